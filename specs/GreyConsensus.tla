@@ -79,8 +79,9 @@ Win(s) ==
     /\ IsQuorum(votes[s])
     /\ Len(log[s]) < MaxLength
     /\ role' = [role EXCEPT ![s] = "leader"]
-    /\ log' = [log EXCEPT ![s] = Append(@, term[s])]
-    /\ match' = [match EXCEPT ![s] = [Nothing EXCEPT ![s] = Len(log[s]) + 1]]
+    /\ LET entries == IF Mistake = "lead_without_an_own_entry" THEN log[s] ELSE Append(log[s], term[s])
+       IN /\ log' = [log EXCEPT ![s] = entries]
+          /\ match' = [match EXCEPT ![s] = [Nothing EXCEPT ![s] = Len(entries)]]
     /\ votes' = [votes EXCEPT ![s] = {}]
     /\ UNCHANGED <<term, vote, commit>>
 
@@ -99,13 +100,18 @@ Accept(s, leader, count) ==
     /\ term[s] <= term[leader]
     /\ LET shared == Min(count, Len(log[s]))
            same == \A i \in 1..shared : log[s][i] = log[leader][i]
-           entries == IF same /\ Len(log[s]) >= count THEN log[s] ELSE SubSeq(log[leader], 1, count)
-       IN log' = [log EXCEPT ![s] = entries]
+           entries ==
+               IF same /\ Len(log[s]) >= count THEN log[s]
+               ELSE IF Mistake = "append_after_any_entry" /\ Len(log[s]) + 1 = count
+                    THEN Append(log[s], log[leader][count])
+               ELSE SubSeq(log[leader], 1, count)
+           compared == IF Mistake = "commit_entries_that_were_not_compared" THEN Len(entries) ELSE count
+       IN /\ log' = [log EXCEPT ![s] = entries]
+          /\ commit' = [commit EXCEPT ![s] = Max(@, Min(commit[leader], compared))]
     /\ vote' = [vote EXCEPT ![s] = IF term[s] < term[leader] THEN Nobody ELSE @]
     /\ term' = [term EXCEPT ![s] = term[leader]]
     /\ role' = [role EXCEPT ![s] = "follower"]
     /\ votes' = [votes EXCEPT ![s] = {}]
-    /\ commit' = [commit EXCEPT ![s] = Max(@, Min(commit[leader], count))]
     /\ match' = [match EXCEPT ![leader][s] = Max(@, count), ![s] = Nothing]
 
 Commit(s) ==
@@ -139,11 +145,8 @@ Next ==
 
 Spec == Init /\ [][Next]_vars
 
-\* A leader sends its whole log again and again, and commits.
-FairSpec ==
-    /\ Spec
-    /\ \A s \in Servers : WF_vars(Commit(s))
-    /\ \A s, other \in Servers : WF_vars(AcceptAll(s, other))
+\* A leader sends its whole log again and again, and commits. Logs are bounded, so one condition covers all servers.
+FairSpec == Spec /\ WF_vars(\E s \in Servers : Commit(s) \/ \E other \in Servers : AcceptAll(s, other))
 
 ------------------------------------------------------------------------------
 
@@ -168,5 +171,5 @@ LeaderCompleteness ==
 IsStable(leader) == role[leader] = "leader" /\ \A s \in Servers : term[s] <= term[leader]
 Termination ==
     \A leader \in Servers : \A i \in 1..MaxLength :
-        <>[]IsStable(leader) => [](Len(log[leader]) >= i => <>(\A s \in Servers : commit[s] >= i))
+        <>[](IsStable(leader) /\ Len(log[leader]) >= i) => []<>(\A s \in Servers : commit[s] >= i)
 ==============================================================================

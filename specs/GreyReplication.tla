@@ -52,7 +52,8 @@ Append(s, r) ==
 
 Commit(r) ==
     /\ r \notin committed
-    /\ IsMajority(With(entries, r))
+    /\ \/ IsMajority(With(entries, r))
+       \/ Mistake = "commit_on_one_server" /\ With(entries, r) # {}
     /\ committed' = committed \cup {r}
     /\ UNCHANGED <<content, entries, proposed, lost>>
 
@@ -61,6 +62,7 @@ Fetch(s, r) ==
     /\ r \in entries[s]
     /\ r \notin content[s]
     /\ With(content, r) # {}
+    /\ Mistake = "fetch_only_until_the_commit" => r \notin committed
     /\ content' = [content EXCEPT ![s] = @ \cup {r}]
     /\ UNCHANGED <<entries, proposed, committed, lost>>
 

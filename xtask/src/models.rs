@@ -5,7 +5,7 @@
 pub enum Expected {
     /// All properties hold, and every action of the specification is taken.
     Holds,
-    /// The mistake breaks this invariant.
+    /// The mistake breaks this invariant or property of liveness.
     Breaks(&'static str),
 }
 
@@ -50,7 +50,20 @@ const TASKS: &[(&str, &str)] = &[
     ("Nobody", "Nobody"),
     ("Quota", "1"),
     ("MaxLosses", "1"),
+    ("MaxReturns", "1"),
     ("MaxEpoch", "2"),
+    ("Deliveries", "{TRUE, FALSE}"),
+];
+/// The quota lets one task wait on a worker behind the other one.
+const PREFETCH: &[(&str, &str)] = &[
+    ("Tasks", "{t1, t2}"),
+    ("Workers", "{w1, w2}"),
+    ("Tenants", "{a}"),
+    ("Nobody", "Nobody"),
+    ("Quota", "2"),
+    ("MaxLosses", "1"),
+    ("MaxReturns", "1"),
+    ("MaxEpoch", "3"),
     ("Deliveries", "{TRUE, FALSE}"),
 ];
 const SHARES: &[(&str, &str)] = &[
@@ -60,16 +73,19 @@ const SHARES: &[(&str, &str)] = &[
     ("Nobody", "Nobody"),
     ("Quota", "6"),
     ("MaxLosses", "0"),
+    ("MaxReturns", "0"),
     ("MaxEpoch", "1"),
     ("Deliveries", "{TRUE}"),
 ];
-const PATIENCE: &[(&str, &str)] = &[
+/// `MaxEpoch` leaves each task an attempt after all losses and revocations.
+const ONE_WORKER: &[(&str, &str)] = &[
     ("Tasks", "{t1, t2}"),
     ("Workers", "{w1}"),
     ("Tenants", "{a}"),
     ("Nobody", "Nobody"),
-    ("Quota", "1"),
+    ("Quota", "2"),
     ("MaxLosses", "1"),
+    ("MaxReturns", "1"),
     ("MaxEpoch", "4"),
     ("Deliveries", "{TRUE}"),
 ];
@@ -115,9 +131,16 @@ impl Model {
 const CONSENSUS_MODEL: Model = safety("consensus", "GreyConsensus", SMALL_LOGS, CONSENSUS);
 const REPLICATION_MODEL: Model = safety("replication", "GreyReplication", DISKS, REPLICATION);
 const SCHEDULER_MODEL: Model = safety("scheduler", "GreyScheduler", TASKS, SCHEDULER);
-/// No worker is lost: a tenant whose tasks return to the queue may be behind for a while.
+const PREFETCH_MODEL: Model = safety("prefetch", "GreyScheduler", PREFETCH, SCHEDULER);
+const TERMINATION_MODEL: Model =
+    liveness("consensus, liveness", "GreyConsensus", SMALL_LOGS, &["Termination"]);
+const CONVERGENCE_MODEL: Model =
+    liveness("replication, liveness", "GreyReplication", ONE_RESULT, &["Convergence"]);
+const STARVATION_MODEL: Model =
+    liveness("scheduler, liveness", "GreyScheduler", ONE_WORKER, &["NoStarvation"]);
+/// No worker is lost and nothing is revoked: a tenant whose tasks return to the queue may be behind for a while.
 const SHARES_MODEL: Model = Model {
-    excluded: &["EndLease", "Lose", "Register"],
+    excluded: &["EndLease", "Lose", "Register", "Revoke", "ReportReturned"],
     ..safety("shares", "GreyScheduler", SHARES, &["Fairness", "OneCompletion"])
 };
 
@@ -130,6 +153,8 @@ pub const MODELS: &[Model] = &[
     CONSENSUS_MODEL.with("second vote", "vote_twice", "ElectionSafety"),
     CONSENSUS_MODEL.with("vote for an old log", "vote_for_an_old_log", "LeaderCompleteness"),
     CONSENSUS_MODEL.with("half a quorum", "half_is_a_quorum", "ElectionSafety"),
+    CONSENSUS_MODEL.with("append after any entry", "append_after_any_entry", "LogMatching"),
+    CONSENSUS_MODEL.with("commit without a comparison", "commit_entries_that_were_not_compared", "Agreement"),
     safety("consensus, 4 terms", "GreyConsensus", FOUR_TERMS, CONSENSUS).large(),
     safety("consensus, 4 terms", "GreyConsensus", FOUR_TERMS, CONSENSUS).with(
         "commit of an earlier term",
@@ -137,16 +162,40 @@ pub const MODELS: &[Model] = &[
         "LeaderCompleteness",
     ),
     safety("consensus, 5 servers", "GreyConsensus", FIVE_SERVERS, CONSENSUS).large(),
-    liveness("consensus, liveness", "GreyConsensus", SMALL_LOGS, &["Termination"]).large(),
+    TERMINATION_MODEL,
+    TERMINATION_MODEL.with("leader without an own entry", "lead_without_an_own_entry", "Termination"),
     REPLICATION_MODEL,
     REPLICATION_MODEL.with("completion before the content", "complete_before_the_content", "Consistency"),
     REPLICATION_MODEL.with("vote before the content", "vote_before_the_content", "Consistency"),
-    liveness("replication, liveness", "GreyReplication", ONE_RESULT, &["Convergence"]),
+    REPLICATION_MODEL.with("commit on one server", "commit_on_one_server", "Durability"),
+    CONVERGENCE_MODEL,
+    CONVERGENCE_MODEL.with("no fetch after the commit", "fetch_only_until_the_commit", "Convergence"),
     SCHEDULER_MODEL,
     SCHEDULER_MODEL.with("no quota", "ignore_the_quota", "NoQuotaViolation"),
     SCHEDULER_MODEL.with("old epoch", "accept_an_old_epoch", "OneCompletion"),
     SCHEDULER_MODEL.with("early loss of a worker", "lose_a_worker_too_early", "OneRuns"),
+    SCHEDULER_MODEL.with("tasks on a lost worker", "leave_tasks_on_a_lost_worker", "NoTaskLost"),
+    PREFETCH_MODEL,
+    PREFETCH_MODEL.with("return of a running attempt", "return_a_running_attempt", "OneRuns"),
+    PREFETCH_MODEL.with("start after the lease", "start_after_the_lease", "OneRuns"),
     SHARES_MODEL,
     SHARES_MODEL.with("no shares", "ignore_the_shares", "Fairness"),
-    liveness("scheduler, liveness", "GreyScheduler", PATIENCE, &["NoStarvation"]),
+    STARVATION_MODEL,
+    STARVATION_MODEL.with("missing attempts", "ignore_missing_attempts", "NoStarvation"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_property_holds_in_one_small_model_and_breaks_in_another() {
+        let properties = |model: &Model| [model.invariants, model.properties].concat();
+        for property in MODELS.iter().flat_map(properties) {
+            for expected in [Expected::Holds, Expected::Breaks(property)] {
+                let mut small = MODELS.iter().filter(|model| !model.is_large && model.expected == expected);
+                assert!(small.any(|model| properties(model).contains(&property)), "{property}: {expected:?}");
+            }
+        }
+    }
+}

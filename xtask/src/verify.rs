@@ -3,7 +3,7 @@
 use crate::models::{Expected, LARGEST, MODELS, Model};
 use crate::pipeline::Pipeline;
 use crate::process::root;
-use crate::tlc::{HOLDS, INVARIANT_BROKEN, Ran, TIMED_OUT, Tlc};
+use crate::tlc::{HOLDS, INVARIANT_BROKEN, LIVENESS_BROKEN, Ran, TIMED_OUT, Tlc};
 use crate::trace_check::validate_traces;
 
 /// Longest times of one model.
@@ -33,9 +33,11 @@ fn configuration(model: &Model) -> String {
     let is_safety = model.properties.is_empty();
     let (specification, symmetry) =
         if is_safety { ("Spec", "SYMMETRY Symmetry\n") } else { ("FairSpec", "") };
-    let list = |kind: &str, names: &[&str]| match names {
-        [] => String::new(),
-        names => format!("{kind} {}\n", names.join(" ")),
+    let list = |kind: &str, names: &[&str]| match (names, model.expected) {
+        ([], _) => String::new(),
+        // TLC stops at the first violation, and does not name a broken property of liveness.
+        (_, Expected::Breaks(name)) => format!("{kind} {name}\n"),
+        (names, Expected::Holds) => format!("{kind} {}\n", names.join(" ")),
     };
     format!(
         "CONSTANTS\n{constants}    Mistake = \"{}\"\n{symmetry}SPECIFICATION {specification}\n{}{}",
@@ -65,13 +67,16 @@ fn judge(model: &Model, ran: &Ran) -> Result<(), String> {
         }
         Expected::Holds if ran.status == Some(TIMED_OUT) => Err("the model takes too long".to_owned()),
         Expected::Holds => Err(format!("a property does not hold:\n{}", ran.end())),
-        Expected::Breaks(invariant) => {
-            let is_found = ran.output.contains(&format!("Invariant {invariant} is violated"));
-            let is_right = ran.status == Some(INVARIANT_BROKEN) && is_found;
+        Expected::Breaks(property) => {
+            let is_right = match ran.status {
+                Some(INVARIANT_BROKEN) => ran.output.contains(&format!("Invariant {property} is violated")),
+                Some(LIVENESS_BROKEN) => model.properties.contains(&property),
+                _ => false,
+            };
             if is_right {
                 Ok(())
             } else {
-                Err(format!("the mistake does not break {invariant}:\n{}", ran.end()))
+                Err(format!("the mistake does not break {property}:\n{}", ran.end()))
             }
         }
     }
@@ -80,7 +85,10 @@ fn judge(model: &Model, ran: &Ran) -> Result<(), String> {
 fn check(tlc: &Tlc, model: &Model, limit_s: u64) -> Result<(), String> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = if model.properties.is_empty() { processors } else { 1 }.to_string();
-    let options = ["-deadlock", "-coverage", "60", "-workers", &workers];
+    let mut options = vec!["-deadlock", "-workers", &workers];
+    if model.expected == Expected::Holds {
+        options.extend(["-coverage", "60"]);
+    }
     judge(model, &tlc.run(&root().join("specs"), model.module, &configuration(model), &options, limit_s)?)
 }
 
@@ -139,6 +147,10 @@ mod tests {
         assert!(judge(&breaks, 0, covered).is_err());
         assert!(judge(&breaks, 12, "Invariant Agreement is violated").is_err());
         assert!(judge(&breaks, 12, "Invariant ElectionSafety is violated").is_ok());
+        assert!(judge(&breaks, 13, "Temporal properties were violated").is_err());
+        let starves = MODELS.iter().find(|model| model.expected == Expected::Breaks("NoStarvation")).unwrap();
+        assert!(judge(starves, 13, "Temporal properties were violated").is_ok());
+        assert!(judge(starves, 0, covered).is_err());
     }
 
     #[test]
