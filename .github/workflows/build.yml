@@ -12,11 +12,11 @@ concurrency:
 env:
   GREY_CI_USD_PER_MINUTE: ${{ vars.GREY_CI_USD_PER_MINUTE }}
 jobs:
-  rust:
+  stage:
     strategy:
       fail-fast: false
       matrix:
-        stage: [format, clippy, debug, release, workflows]
+        stage: [format, clippy, debug, release, go, workflows]
     name: ${{ matrix.stage }}
     runs-on: ubuntu-latest
     timeout-minutes: 30
@@ -49,3 +49,9 @@ jobs:
         with:
           cache: security
       - run: cargo xtask security --only advisories
+  notify:
+    needs: [stage]
+    if: failure() && github.ref == 'refs/heads/main'
+    uses: ./.github/workflows/notify.yml
+    secrets:
+      webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

@@ -6,6 +6,9 @@ on:
   pull_request:
 permissions:
   contents: read
+concurrency:
+  group: client-${{ github.ref }}
+  cancel-in-progress: true
 jobs:
   build:
     strategy:

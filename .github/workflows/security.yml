@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        scan: [advisories, licenses, secrets, sbom, static]
+        scan: [advisories, image, licenses, secrets, sbom, static]
     name: ${{ matrix.scan }}
     runs-on: ubuntu-latest
     timeout-minutes: 30

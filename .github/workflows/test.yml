@@ -29,6 +29,7 @@ jobs:
           - cluster
           - process
           - properties
+          - pipelines
     name: ${{ matrix.suite }}
     runs-on: ubuntu-latest
     timeout-minutes: 45
@@ -47,6 +48,30 @@ jobs:
         if: always()
         with:
           name: test-${{ matrix.suite }}
+          path: target/ci
+          retention-days: 7
+  client:
+    strategy:
+      fail-fast: false
+      matrix:
+        client: [go, python, web]
+    name: ${{ matrix.client }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache: clients
+      - run: cargo xtask test --client "$CLIENT"
+        env:
+          CLIENT: ${{ matrix.client }}
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        if: always()
+        with:
+          name: test-${{ matrix.client }}
           path: target/ci
           retention-days: 7
   coverage:
@@ -96,7 +121,7 @@ jobs:
           path: target/ci
           retention-days: 7
   notify:
-    needs: [suite, coverage, nightly]
+    needs: [suite, client, coverage, nightly]
     if: failure() && github.ref == 'refs/heads/main'
     uses: ./.github/workflows/notify.yml
     secrets:

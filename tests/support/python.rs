@@ -12,7 +12,10 @@ static TURN: Mutex<()> = Mutex::new(());
 /// Runs Python with the packages of a directory.
 pub fn python(packages: &Path) -> Command {
     let mut command = Command::new("python3");
-    command.env("PYTHONPATH", packages).env("PYTHONDONTWRITEBYTECODE", "1").stdin(Stdio::null());
+    command
+        .env("PYTHONPATH", packages)
+        .env("PYTHONPYCACHEPREFIX", packages.join("bytecode"))
+        .stdin(Stdio::null());
     command
 }
 
@@ -32,7 +35,8 @@ pub fn installed(subject: &str, packages: &[&str]) -> Option<PathBuf> {
     // A directory has its final name only when it is complete.
     let partial = tempfile::tempdir_in(place).unwrap();
     let mut pip = Command::new("python3");
-    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--target"]);
+    // Python compiles the few modules that a test imports.
+    pip.args(["-m", "pip", "install", "--no-compile", "--quiet", "--disable-pip-version-check", "--target"]);
     let ran = Ran::of(pip.arg(partial.path()).args(packages).output().unwrap());
     if ran.status != 0 {
         eprintln!("{subject} was not tested: PyPI does not provide it: {}", ran.errors);

@@ -37,6 +37,8 @@ const WARM_UP: Duration = Duration::from_secs(15 * 60);
 const TOLERATED_RATIO: f64 = 0.95;
 /// Load for the report, in seconds.
 const REPORT_LOAD: Duration = Duration::from_secs(120);
+/// Benchmarks enable more features of dependencies. A binary without them would be a second build of most crates.
+const WITH_BENCHMARKS: &[&str] = &["--bench", "network"];
 
 fn figures_file() -> PathBuf {
     results().join("figures.txt")
@@ -49,8 +51,8 @@ fn run_bench(bench: &str, only: &str) -> Result<(), String> {
     run(command.env("GREY_BENCH_ONLY", only))
 }
 
-fn release_binary() -> Result<PathBuf, String> {
-    run(cargo().args(["build", "--locked", "--release", "--bin", "grey"]))?;
+fn release_binary(other_targets: &[&str]) -> Result<PathBuf, String> {
+    run(cargo().args(["build", "--locked", "--release", "--bin", "grey"]).args(other_targets))?;
     crate::package::target_directory().map(|target| target.join("release/grey"))
 }
 
@@ -60,7 +62,7 @@ fn measure(name: &str, warm_up: Duration) -> Result<(), String> {
         "scheduler" => run_bench("scheduler", ""),
         "network" => run_bench("network", ""),
         _ => {
-            let growth = load(&release_binary()?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
+            let growth = load(&release_binary(WITH_BENCHMARKS)?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
             let file = figures_file();
             let known = fs::read_to_string(&file).unwrap_or_default();
             write(&file, format!("{known}memory_growth_mb_per_hour {growth}\n").as_bytes())
@@ -127,7 +129,7 @@ pub fn compare(revision: &str, pairs: usize, tasks: u32) -> Result<(), String> {
     let mut pipeline = Pipeline::new("comparison");
     let mut binaries = None;
     pipeline.stage("build", || {
-        binaries = Some((upgrade::build_release(revision)?, release_binary()?));
+        binaries = Some((upgrade::build_release(revision)?, release_binary(&[])?));
         Ok(())
     });
     if let Some((old, new)) = binaries {
@@ -190,7 +192,7 @@ fn trend(history: &str) -> String {
 pub fn report() -> Result<(), String> {
     let mut pipeline = Pipeline::new("report");
     pipeline.stage("measure", || {
-        let binary = release_binary()?;
+        let binary = release_binary(WITH_BENCHMARKS)?;
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (single, _) = throughput(&binary, 1)?;
         let (all, cpu_us) = throughput(&binary, processors)?;

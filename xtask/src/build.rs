@@ -8,11 +8,12 @@ use crate::tools::listed;
 
 type Stage = (&'static str, fn() -> Result<(), String>);
 
-pub const STAGES: [Stage; 5] = [
+pub const STAGES: [Stage; 6] = [
     ("format", format),
     ("clippy", clippy),
     ("debug", debug),
     ("release", release),
+    ("go", go),
     ("workflows", workflows),
 ];
 
@@ -33,6 +34,10 @@ fn debug() -> Result<(), String> {
 
 fn release() -> Result<(), String> {
     run(cargo().args(["build", "--locked", "--release", "--workspace"]))
+}
+
+fn go() -> Result<(), String> {
+    run(Command::new(root().join(".ci/go")).args(["lint", "systems"]))
 }
 
 /// Checks `.github`: `actionlint` finds mistakes, `zizmor` finds weaknesses.

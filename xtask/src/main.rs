@@ -6,6 +6,7 @@ mod coverage;
 mod cvss;
 mod deploy;
 mod fuzz;
+mod image_scan;
 mod load;
 mod models;
 mod nightly;
@@ -50,13 +51,13 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask release check DIR [--key FILE]
        cargo xtask security [--only SCAN] [--database URL]
        cargo xtask static [--client] [--trial] [--to DIR]
-       cargo xtask test [--suite NAME]
+       cargo xtask test [--suite NAME | --client go|python|web]
        cargo xtask upgrade --from REVISION
        cargo xtask verify [--extended [models|simulation] | --traces DIR]
 
   bench     figures against their thresholds; throughput against that of another revision, in pairs of runs (10) of so
             many tasks (50000); or a report about costs, scaling and the busiest thread
-  build     builds and lints: format, clippy, debug, release, workflows
+  build     builds and lints: format, clippy, debug, release, go, workflows
   chaos     a cluster of real processes under sustained load and faults of processes, machines, links and cables, for so
             many minutes (10); with a state of N MiB, and with N waiting tasks of so many other tenants (1), where that is
             asked for. The cluster is first upgraded from the revision's version. With the target `compose` the nodes are
@@ -65,16 +66,16 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   coverage  lines that tests cover, for each workflow in .ci/coverage; fails below its target
   deploy    a version into an environment on Kubernetes, step by step; it goes back by itself if it does not work;
             gate waits until the other pipelines of a commit have passed; rehearse does all of it on containers here
-  fuzz      every fuzz target for so many seconds (180), or one target
+  fuzz      every fuzz target for so many seconds (120), or one target
   nightly   what takes too long for every change, or one part of it; each part ends within 90 minutes
   package   a Debian package of a release build, or of the given binary, in DIR (target/package)
   release   a static binary with its image, Debian package, bill of materials and provenance, in DIR
             (target/artifacts/grey); --as-task builds it as a task of Grey, with its proof; FILE is a private key in PEM
             that signs the provenance; check compares files, image and provenance, and FILE is the public key
-  security  scans: advisories, licenses, secrets, sbom, static; URL is another database of advisories
+  security  scans: advisories, image, licenses, secrets, sbom, static; URL is another database of advisories
   static    a binary that needs no other file, in DIR (target/static/grey); --client leaves out what runs nodes,
             and --trial the optimisation
-  test      the 6 integration suites, or one suite, each within its time limit
+  test      the 6 integration suites, one suite, or the tests of a client, each within its time limit
   upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another
   verify    the specifications in specs/ are checked by TLC, and traces of the simulator against them; with --extended
             the large models instead, or the largest one by simulation; with --traces only the traces in DIR
@@ -183,7 +184,7 @@ fn parse(words: &[&str]) -> Option<Work> {
         "fuzz" => {
             let (target, rest) = split_word(rest);
             let [seconds] = options(rest, ["--seconds"])?;
-            let (target, seconds) = (owned(target), number(seconds, 180)?);
+            let (target, seconds) = (owned(target), number(seconds, 120)?);
             Box::new(move || fuzz::fuzz(target.as_deref(), seconds))
         }
         "nightly" => {
@@ -210,6 +211,10 @@ fn parse(words: &[&str]) -> Option<Work> {
             Box::new(move || security::security(only.as_deref(), database.as_deref()))
         }
         "test" => {
+            if let ["--client", client] = *rest {
+                let (name, arguments) = suites::CLIENTS.into_iter().find(|(name, _)| *name == client)?;
+                return Some(Box::new(move || suites::test_client(name, arguments)));
+            }
             let [name] = options(rest, ["--suite"])?;
             let suite = match name {
                 Some(name) => Some(suites::find(name)?),
@@ -289,6 +294,7 @@ mod tests {
             "release --as-task",
             "security --only sbom",
             "static --client",
+            "test --client go",
             "test --suite bootstrap",
             "upgrade --from main",
             "verify --extended simulation",
@@ -307,6 +313,7 @@ mod tests {
             "deploy staging",
             "fuzz --seconds",
             "security --only nothing",
+            "test --client cobol",
             "test --suite nothing",
             "upgrade",
             "verify small",

@@ -62,7 +62,7 @@ pub const PARTS: [Part; 13] = [
             Step { environment: &[("GREY_SIM_SEEDS", "1000")], words: SEEDS },
             Step {
                 environment: &[("PROPTEST_CASES", "5000")],
-                words: &["test", "--test", "random_commands"],
+                words: &["test", "--test", "core", "random_commands::"],
             },
         ],
     },

@@ -9,14 +9,16 @@ use serde_json::Value;
 use crate::cvss::{CRITICAL, base_score};
 use crate::pipeline::{NOT_RUN, Pipeline};
 use crate::process::{cargo, output_of, read_text, results, root, run, write};
-use crate::sbom;
 use crate::tools::{from_crates, listed};
+use crate::{image_scan, sbom};
 
 const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.22.2");
 /// Part of its message when it cannot read the database.
 const UNREACHABLE: &str = "failed to fetch advisory database";
 /// Findings of the secret scanner that are no secrets, with their reasons.
 const IGNORED_SECRETS: &str = ".ci/secrets";
+/// Vulnerabilities that do not affect the workers' image, with their reasons.
+const IGNORED_IN_IMAGE: &str = ".ci/image-findings";
 /// Lints that show risky code. They warn: most findings are bounded by a check before them.
 const RISKY: [&str; 5] = [
     "clippy::cast_possible_truncation",
@@ -25,7 +27,7 @@ const RISKY: [&str; 5] = [
     "clippy::mem_forget",
     "clippy::undocumented_unsafe_blocks",
 ];
-pub const SCANS: [&str; 5] = ["advisories", "licenses", "secrets", "sbom", "static"];
+pub const SCANS: [&str; 6] = ["advisories", "image", "licenses", "secrets", "sbom", "static"];
 
 /// The configuration of cargo-deny, which may get another database of advisories.
 fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
@@ -85,14 +87,23 @@ fn advisories(database: Option<&str>) -> Result<(), String> {
     let ran = deny(&["--format", "json", "check", "advisories"], database)?.output();
     let ran = ran.map_err(|error| format!("cargo-deny does not run: {error}"))?;
     let found = judge_advisories(&String::from_utf8_lossy(&ran.stderr))?;
-    for (text, blocks) in &found {
+    conclude(&found, "update the crates, or ignore them in deny.toml with a reason")
+}
+
+fn image() -> Result<(), String> {
+    let known = read_text(&root().join(IGNORED_IN_IMAGE))?;
+    let found = image_scan::scan(&ignored_findings(IGNORED_IN_IMAGE, &known)?)?;
+    conclude(&found, &format!("update the base image, or ignore them in {IGNORED_IN_IMAGE} with a reason"))
+}
+
+/// Prints findings, and fails if one of them blocks.
+fn conclude(found: &[(String, bool)], remedy: &str) -> Result<(), String> {
+    for (text, blocks) in found {
         println!("{}  {text}", if *blocks { "BLOCKS " } else { "warning" });
     }
     match found.iter().filter(|(_, blocks)| *blocks).count() {
         0 => Ok(()),
-        count => Err(format!(
-            "{count} critical advisories: update the crates, or ignore them in deny.toml with a reason"
-        )),
+        count => Err(format!("{count} critical advisories: {remedy}")),
     }
 }
 
@@ -100,13 +111,13 @@ fn licenses() -> Result<(), String> {
     run(&mut deny(&["check", "licenses", "bans", "sources"], None)?)
 }
 
-/// The fingerprints of known findings. Each needs a reason.
-fn ignored_secrets(text: &str) -> Result<Vec<&str>, String> {
+/// The identifiers of known findings in the text of a file. Each needs a reason.
+fn ignored_findings<'a>(file: &str, text: &'a str) -> Result<Vec<&'a str>, String> {
     let lines = text.lines().enumerate().filter(|(_, line)| !line.starts_with('#') && !line.is_empty());
     lines
         .map(|(number, line)| match line.split_once(' ') {
-            Some((fingerprint, reason)) if !reason.trim().is_empty() => Ok(fingerprint),
-            _ => Err(format!("{IGNORED_SECRETS}, line {}: a reason must follow the fingerprint", number + 1)),
+            Some((identifier, reason)) if !reason.trim().is_empty() => Ok(identifier),
+            _ => Err(format!("{file}, line {}: a reason must follow the identifier", number + 1)),
         })
         .collect()
 }
@@ -116,7 +127,7 @@ fn secrets() -> Result<(), String> {
     let scanner = listed("secrets", "betterleaks/bin/betterleaks")?;
     let (ignored, report) = (results().join("secrets.ignored"), results().join("secrets.json"));
     let known = read_text(&root().join(IGNORED_SECRETS))?;
-    write(&ignored, ignored_secrets(&known)?.join("\n").as_bytes())?;
+    write(&ignored, ignored_findings(IGNORED_SECRETS, &known)?.join("\n").as_bytes())?;
     // Wheels do not keep the mode of this file.
     run(Command::new("chmod").arg("+x").arg(&scanner))?;
     let mut scan = Command::new(scanner);
@@ -152,6 +163,7 @@ pub fn security(only: Option<&str>, database: Option<&str>) -> Result<(), String
     for scan in SCANS.into_iter().filter(|scan| only.is_none_or(|only| only == *scan)) {
         pipeline.stage(scan, || match scan {
             "advisories" => advisories(database),
+            "image" => image(),
             "licenses" => licenses(),
             "secrets" => secrets(),
             "sbom" => sbom::write_bill(),
@@ -249,10 +261,11 @@ For a test.
             "--export-all",
             "--listen=127.0.0.1",
             &format!("--port={port}"),
-            "--base-path",
+            &format!("--base-path={}", directory.display()),
         ]);
-        let _server = Server(daemon.arg(&directory).process_group(0).spawn().unwrap());
+        let mut server = Server(daemon.process_group(0).spawn().unwrap());
         while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
+            assert_eq!(server.0.try_wait().unwrap(), None, "the daemon has ended");
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         let judged = advisories(Some(&format!("git://localhost:{port}/db")));
@@ -263,7 +276,10 @@ For a test.
     #[test]
     fn every_ignored_finding_has_a_reason() {
         assert!(configuration(None).is_ok());
-        assert!(!ignored_secrets(&read_text(&root().join(IGNORED_SECRETS)).unwrap()).unwrap().is_empty());
+        for file in [IGNORED_SECRETS, IGNORED_IN_IMAGE] {
+            ignored_findings(file, &read_text(&root().join(file)).unwrap()).unwrap();
+        }
+        let ignored_secrets = |text| ignored_findings(IGNORED_SECRETS, text);
         assert_eq!(ignored_secrets("# title\nab a reason\n").unwrap(), ["ab"]);
         assert!(ignored_secrets("ab \n").is_err() && ignored_secrets("ab").is_err());
     }

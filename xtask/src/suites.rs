@@ -1,9 +1,10 @@
 //! Test suites with their time limits.
 
+use std::process::Command;
 use std::time::Duration;
 
 use crate::pipeline::Pipeline;
-use crate::process::{cargo, read_text, results, run, run_logged};
+use crate::process::{cargo, read_text, results, root, run, run_logged};
 
 pub struct Suite {
     pub name: &'static str,
@@ -29,32 +30,31 @@ const INTEGRATION: [Suite; 6] = [
 ];
 
 /// Suites that `cargo xtask test` runs only by name.
-const OTHERS: [Suite; 8] = [
+const OTHERS: [Suite; 9] = [
     suite("unit", &["--lib", "--bins"], 10),
+    suite("pipelines", &["--package", "xtask"], 5),
     suite("cluster", &["--test", "cluster"], 15),
     suite("process", &["--test", "process"], 15),
-    suite("properties", &["--test", "random_commands", "--test", "properties", "--test", "stable"], 15),
+    suite("properties", &["--test", "core", "--test", "stable"], 15),
     suite(
         "attestation",
         &["--test", "tpm", "--test", "dcap", "--test", "joining", "--test", "handshake"],
         10,
     ),
-    suite(
-        "tenant_isolation",
-        &["--test", "multi_tenant", "--test", "resource_quota", "--test", "storage"],
-        10,
-    ),
+    suite("tenant_isolation", &["--test", "multi_tenant", "--test", "core", "--test", "isolation"], 10),
     Suite {
         name: "state_authorization",
-        targets: &["--lib", "--test", "authority", "--test", "identity", "--test", "lifecycle"],
+        targets: &["--lib", "--test", "core"],
         names: &["auth", "identity", "refused", "unauthorized", "blocked"],
         limit_minutes: 10,
     },
     // Grey has no SQL. Text of a request could become part of a command, a path, a terminal's output or a query.
     Suite {
         name: "injection",
-        targets: &["--lib", "--test", "stable"],
+        targets: &["--lib", "--test", "stable", "--test", "process", "--test", "tidy"],
         names: &[
+            "arguments::",
+            "shells::",
             "submission",
             "task_file",
             "task_stream",
@@ -67,6 +67,10 @@ const OTHERS: [Suite; 8] = [
         limit_minutes: 10,
     },
 ];
+
+/// Clients in other languages: the name of each one's script in `.ci`, and its arguments.
+pub const CLIENTS: [(&str, &[&str]); 3] = [("go", &["test"]), ("python", &[]), ("web", &[])];
+const CLIENT_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 pub fn find(name: &str) -> Option<&'static Suite> {
     INTEGRATION.iter().chain(&OTHERS).find(|suite| suite.name == name)
@@ -101,6 +105,17 @@ pub fn test(suite: Option<&'static Suite>) -> Result<(), String> {
     for suite in suite.map_or(&INTEGRATION[..], std::slice::from_ref) {
         pipeline.stage(suite.name, || suite.run());
     }
+    pipeline.finish()
+}
+
+/// Runs the tests of a client on clusters of the build that the other suites use.
+pub fn test_client(name: &str, arguments: &[&str]) -> Result<(), String> {
+    let mut pipeline = Pipeline::new("test");
+    pipeline.stage(name, || {
+        run(cargo().args(["test", "--locked", "--no-run", "--test", "readme"]))?;
+        let mut script = Command::new(root().join(".ci").join(name));
+        run_logged(script.args(arguments), &results().join(format!("logs/{name}.log")), CLIENT_LIMIT)
+    });
     pipeline.finish()
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::process::{cargo, root, run};
+use crate::process::{cargo, root, run, text_of};
 
 fn place() -> PathBuf {
     root().join("target/tools")
@@ -26,12 +26,19 @@ pub fn from_crates(name: &str, version: &str) -> Result<PathBuf, String> {
     let (directory, program) = program_of(name, version);
     if !program.exists() {
         let mut install = cargo();
+        // The programs run for seconds, and their optimisation takes minutes.
+        install.env("CARGO_PROFILE_DEV_DEBUG", "false");
         install
-            .args(["install", "--locked", "--quiet", name, "--version", version, "--root"])
+            .args(["install", "--locked", "--quiet", "--debug", name, "--version", version, "--root"])
             .arg(&directory);
         run(&mut install).map_err(|error| format!("{name} cannot be installed: {error}"))?;
     }
     Ok(program)
+}
+
+/// A program from conda-forge.
+pub fn from_conda(name: &str, version: &str) -> Result<PathBuf, String> {
+    text_of(Command::new(root().join(".ci/conda")).args([name, version])).map(PathBuf::from)
 }
 
 /// Installs the packages of a list with hashes from PyPI into a directory, unless `program` is there.

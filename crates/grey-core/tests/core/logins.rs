@@ -1,0 +1,77 @@
+//! Logins by an identity provider: their tokens, their nonces, their audit records and their format.
+
+use grey_core::{
+    AUTOMATION_LEVEL, Answer, Command, CreateLoginToken, Effect, Entry, HistoryRecord, LoginNonce, Rejection,
+    State, TokenRole, TokenRow, limits,
+};
+use grey_proof::Digest;
+
+use crate::support::{TENANT, applied, founded_at_newest};
+
+fn login(token: u8, nonce: Option<u8>) -> CreateLoginToken {
+    let token = TokenRow {
+        id: Digest([token; 32]),
+        name: "ada".to_owned(),
+        role: TokenRole::Submitter,
+        tenant: Some(TENANT),
+        expires_wall_ms: 5_000,
+        created_wall_ms: 1_000,
+        created_by: "corp".to_owned(),
+    };
+    let nonce = nonce.map(|nonce| LoginNonce { digest: Digest([nonce; 32]), expires_wall_ms: 4_000 });
+    CreateLoginToken { token, issuer: "https://a".to_owned(), subject: "b".to_owned(), nonce }
+}
+
+fn ask(state: &mut State, body: CreateLoginToken) -> Result<Answer, Rejection> {
+    applied(state, Command::CreateLoginToken(Box::new(body))).answer
+}
+
+#[test]
+fn nonce_of_a_login_counts_only_once() {
+    let (mut state, _) = founded_at_newest();
+    ask(&mut state, login(1, Some(7))).unwrap();
+    let again = ask(&mut state, login(2, Some(7)));
+    assert!(matches!(again, Err(Rejection::NotAdmitted(_))), "{again:?}");
+    assert_eq!(state.tokens().count(), 1, "a refused login creates no token");
+    ask(&mut state, login(2, Some(8))).unwrap();
+    // Programs log in without a nonce, any number of times.
+    ask(&mut state, login(3, None)).unwrap();
+    ask(&mut state, login(4, None)).unwrap();
+    let mut late = login(5, Some(7));
+    (late.token.created_wall_ms, late.token.expires_wall_ms) = (4_001, 9_000);
+    ask(&mut state, late).unwrap();
+}
+
+#[test]
+fn login_is_bounded_and_audited() {
+    let (mut state, _) = founded_at_newest();
+    let mut long = login(1, Some(7));
+    long.nonce.as_mut().unwrap().expires_wall_ms = 1_001 + limits::LOGIN_MS;
+    assert!(matches!(ask(&mut state, long), Err(Rejection::OutOfBounds { .. })));
+    let large = CreateLoginToken { subject: "x".repeat(limits::LOGIN_TEXT_BYTES + 1), ..login(1, None) };
+    assert!(matches!(ask(&mut state, large), Err(Rejection::OutOfBounds { .. })));
+    let effects = applied(&mut state, Command::CreateLoginToken(Box::new(login(1, None)))).effects;
+    let record = effects.iter().find_map(|effect| match effect {
+        Effect::History(HistoryRecord::Audit(leaf)) => {
+            Some(String::from_utf8_lossy(&leaf.bytes).into_owned())
+        }
+        _ => None,
+    });
+    let record = record.unwrap();
+    assert!(record.contains("token.login") && record.contains("issuer https://a, subject b"), "{record}");
+}
+
+#[test]
+fn published_bytes_stay_the_same() {
+    let command = Command::CreateLoginToken(Box::new(login(1, Some(7))));
+    assert_eq!(command.feature_level(), AUTOMATION_LEVEL);
+    let bytes = Entry { time_ms: 0x01020304, command }.encode().unwrap();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let (token, nonce) = ("01".repeat(32), "07".repeat(32));
+    assert_eq!(
+        hex,
+        format!(
+            "130047000403020100000000{token}036164610101028827e80704636f72700968747470733a2f2f61016201{nonce}a01f"
+        )
+    );
+}

@@ -1,0 +1,75 @@
+//! The simulation of the next attempts, with other weights and workers.
+
+use grey_core::{Command, Epoch, Outcome, SetTenantQuota, State, TenantId, WorkerId, plan, simulate};
+
+use crate::support::{TENANT, applied, finished, founded_at_newest, register, report, spec, submit};
+
+const OTHER: TenantId = TenantId(1);
+
+/// A worker for 10 tasks at once, and 200 tasks of 1 s for each of two tenants.
+fn busy() -> State {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    for tenant in [OTHER, TENANT] {
+        let mut job = submit(vec![(spec("long"), 200)]);
+        job.tenant = tenant;
+        applied(&mut state, Command::Submit(job)).answer.unwrap();
+    }
+    state
+}
+
+fn started(state: &State, length_ms: u64) -> [u64; 2] {
+    let outlook = simulate(state.clone(), length_ms, u64::MAX);
+    [OTHER, TENANT].map(|tenant| outlook.tenants[&tenant].started)
+}
+
+#[test]
+fn simulation_follows_changed_weights_and_leaves_the_state_alone() {
+    let mut state = busy();
+    let before = state.clone();
+    let [other, tenant] = started(&state, 9_500);
+    assert!(other.abs_diff(tenant) <= 2 && other + tenant == 100, "{other} {tenant}");
+    assert_eq!(state, before);
+    let weight = SetTenantQuota { tenant: TENANT, weight_milli: Some(3_000), queued_tasks: None, rate: None };
+    applied(&mut state, Command::SetTenantQuota(weight)).answer.unwrap();
+    let [other, tenant] = started(&state, 9_500);
+    assert!((23..=27).contains(&other) && other + tenant == 100, "{other} {tenant}");
+}
+
+#[test]
+fn another_worker_halves_the_time_and_a_cordoned_one_starts_nothing() {
+    let state = busy();
+    let last = |state: State| {
+        let outlook = simulate(state, 3_600_000, u64::MAX);
+        assert!(!outlook.is_cut && outlook.tenants.values().all(|tenant| tenant.waiting == 0));
+        outlook.tenants[&TENANT].last_start_ms.unwrap()
+    };
+    assert_eq!(last(state.clone()), 39_000);
+    let mut larger = state.clone();
+    larger.add_worker_like(WorkerId(1)).unwrap();
+    assert_eq!(last(larger), 19_000);
+    let mut smaller = state.clone();
+    smaller.cordon_worker(WorkerId(1)).unwrap();
+    let outlook = simulate(smaller, 3_600_000, u64::MAX);
+    assert_eq!(outlook.tenants[&TENANT].started, 0);
+    assert_eq!(outlook.tenants[&TENANT].waiting, 200);
+    assert!(simulate(state, 3_600_000, 50).is_cut);
+}
+
+#[test]
+fn short_tasks_leave_no_time_between_them() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    applied(&mut state, Command::Submit(submit(vec![(spec("short"), 50_010)]))).answer.unwrap();
+    let planned = plan(&state, 10);
+    let first = planned.placements[0].tasks;
+    assert_eq!(first.count, 10, "all that the worker has room for");
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    let mut run = finished(first, Epoch(1), Outcome::Exited(0));
+    run.usage.iter_mut().for_each(|usage| usage.duration_us = 2_000);
+    let ended = report(&state, WorkerId(1), Vec::new(), vec![run]);
+    applied(&mut state, Command::Report(ended)).answer.unwrap();
+    let outlook = simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    assert_eq!((outlook.started, outlook.waiting), (50_000, 0));
+    assert_eq!(outlook.last_start_ms, Some(9_998), "5,000 tasks of 2 ms in each of 10 places");
+}

@@ -1,0 +1,238 @@
+//! Stored content: charges, quotas, retention and deletion.
+
+use grey_core::{
+    Answer, Command, Content, DeleteContent, Entry, Epoch, FlowSubmission, JobId, Limited, OutputFile,
+    RaiseFeatureLevel, Rejection, ReleaseStorage, Retained, STORAGE_LEVEL, SetResourceQuota, SetRetention,
+    Source, StageInput, StageSubmission, State, StoredBytes, Submit, TaskId, TaskRange, TaskSpec, TenantId,
+    WorkerId, apply, plan,
+};
+
+use crate::support::{
+    TENANT, applied, blob, finished, founded, founded_at_newest, register, report, spec, submit,
+};
+
+const DAY_MS: u64 = 86_400_000;
+const MIB: u64 = 1 << 20;
+
+fn retention(logs_ms: u64, results_ms: u64, inputs_ms: u64) -> Command {
+    let times_ms = [
+        (Retained::Logs, logs_ms),
+        (Retained::Results, results_ms),
+        (Retained::Inputs, inputs_ms),
+        (Retained::History, 90 * DAY_MS),
+        (Retained::Audit, 400 * DAY_MS),
+    ];
+    Command::SetRetention(SetRetention { times_ms: times_ms.into() })
+}
+
+fn release(retained: &[Retained], until_ms: u64) -> Command {
+    let until_ms = retained.iter().map(|retained| (*retained, until_ms)).collect();
+    Command::ReleaseStorage(ReleaseStorage { until_ms })
+}
+
+fn limit(state: &mut State, bytes: Option<u64>) {
+    let limits = [(Limited::Storage, bytes)].into();
+    let command = Command::SetResourceQuota(SetResourceQuota { tenant: Some(TENANT), limits });
+    applied(state, command).answer.unwrap();
+}
+
+/// A cluster with a worker and retention times.
+fn cluster() -> State {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    applied(&mut state, retention(30 * DAY_MS, 30 * DAY_MS, 7 * DAY_MS)).answer.unwrap();
+    state
+}
+
+fn submitted(state: &mut State, groups: Vec<(TaskSpec, u32)>) -> Result<JobId, Rejection> {
+    match applied(state, Command::Submit(submit(groups))).answer? {
+        Answer::Submitted { job, .. } => Ok(job),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn place(state: &mut State) -> u64 {
+    match applied(state, Command::Plan(plan(state, 100))).answer {
+        Ok(Answer::Planned { placed, .. }) => placed,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Reports the end of a task that wrote a log and an output file of these sizes.
+fn end(state: &mut State, task: u64, log_bytes: u64, file_bytes: u64) {
+    let mut ended = finished(TaskRange::single(TaskId(task)), Epoch(1), grey_core::Outcome::Exited(0));
+    ended.result.stdout = Content::Blob(blob(1, log_bytes));
+    let content = Content::Blob(blob(2, file_bytes));
+    ended.result.files = vec![OutputFile { path: b"out".to_vec(), executable: false, content }];
+    let body = report(state, WorkerId(1), Vec::new(), vec![ended]);
+    applied(state, Command::Report(body)).answer.unwrap();
+}
+
+fn with_input(name: &str, seed: u8, size_bytes: u64) -> TaskSpec {
+    TaskSpec { stdin: Some(blob(seed, size_bytes)), ..spec(name) }
+}
+
+#[test]
+fn tenant_is_charged_for_inputs_once_a_job_and_for_output_of_each_attempt() {
+    let mut state = cluster();
+    let groups =
+        vec![(with_input("a", 7, 500), 2), (with_input("b", 7, 500), 1), (with_input("c", 8, 30), 1)];
+    submitted(&mut state, groups).unwrap();
+    assert_eq!(state.stored_by(TENANT), StoredBytes { inputs: 530, ..StoredBytes::default() });
+    assert_eq!(place(&mut state), 4);
+    (1..=4).for_each(|task| end(&mut state, task, 10_000, 1_000));
+    let all = StoredBytes { inputs: 530, logs: 40_000, results: 4_000 };
+    assert_eq!(state.stored_by(TENANT), all, "an ended job is still stored");
+    assert_eq!(state.stored_by(TenantId(1)), StoredBytes::default());
+    // The charge of each kind ends with its own retention.
+    let ended_ms = 5_000;
+    applied(&mut state, release(&[Retained::Inputs], ended_ms - 1)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT), all);
+    applied(&mut state, release(&[Retained::Inputs], 2 * DAY_MS)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT), StoredBytes { inputs: 0, ..all });
+    applied(&mut state, release(&[Retained::Logs, Retained::Results], 2 * DAY_MS)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT), StoredBytes::default());
+    // Times never go back.
+    applied(&mut state, release(&Retained::ALL, 7)).answer.unwrap();
+    assert_eq!(state.retention().unwrap().released_until_ms(Retained::Logs), 2 * DAY_MS);
+}
+
+#[test]
+fn storage_quota_reserves_output_limit_and_then_counts_real_size() {
+    let mut state = cluster();
+    submitted(&mut state, vec![(spec("early"), 2)]).unwrap();
+    assert_eq!(place(&mut state), 2);
+    // Attempts that run already count from the first quota on. Each may write 1 MiB.
+    limit(&mut state, Some(4 * MIB));
+    submitted(&mut state, vec![(spec("a"), 5)]).unwrap();
+    assert_eq!(place(&mut state), 2);
+    assert_eq!((place(&mut state), state.limits_of(TENANT)[0].used), (0, 4 * MIB));
+    end(&mut state, 1, 5_000, 100);
+    assert_eq!(state.limits_of(TENANT)[0].used, 3 * MIB + 5_100);
+    assert_eq!(place(&mut state), 0, "the stored log takes the room of a whole output limit");
+    end(&mut state, 2, 5_000, 100);
+    assert_eq!(place(&mut state), 1);
+    // Without the limit everything runs, and with it again the same attempts count.
+    limit(&mut state, None);
+    let rest = place(&mut state);
+    limit(&mut state, Some(9 * MIB));
+    assert_eq!((rest, state.limits_of(TENANT)[0].used), (2, 5 * MIB + 10_200));
+    let rows = state.all_rows();
+    let loaded = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
+    assert_eq!(loaded.limits_of(TENANT)[0].used, 5 * MIB + 10_200, "a restart counts each attempt once");
+}
+
+#[test]
+fn inputs_beyond_storage_quota_are_refused_with_usage_and_time_of_release() {
+    let mut state = cluster();
+    limit(&mut state, Some(3 * MIB));
+    let refused = submitted(&mut state, vec![(with_input("a", 1, 4 * MIB), 1)]).unwrap_err();
+    let text = "`inputs` is 4194304; the tenant's quota `max_storage_bytes` is 3145728";
+    assert_eq!(refused.to_string(), text);
+    submitted(&mut state, vec![(with_input("a", 1, 2 * MIB), 1)]).unwrap();
+    let refused = submitted(&mut state, vec![(with_input("a", 1, 2 * MIB), 1)]).unwrap_err();
+    assert!(matches!(refused, Rejection::QuotaInUse { used, .. } if used == 2 * MIB), "{refused}");
+    assert_eq!(state.storage_is_free_at_ms(TENANT, MIB), None, "the first job has not ended");
+    assert_eq!(place(&mut state), 1);
+    end(&mut state, 1, 5_000, 5_000);
+    let free_ms = state.storage_is_free_at_ms(TENANT, MIB).unwrap();
+    assert!((7 * DAY_MS..8 * DAY_MS).contains(&free_ms), "{free_ms}");
+    // A task that may write more than the whole quota would wait for ever.
+    let large = TaskSpec { output_limit_bytes: 4 * MIB, ..spec("large") };
+    let refused = submitted(&mut state, vec![(large, 1)]).unwrap_err();
+    assert!(refused.to_string().starts_with("`tasks[0].output_limit_bytes` is 4194304"), "{refused}");
+}
+
+#[test]
+fn deleted_content_is_neither_charged_nor_used_by_later_jobs() {
+    let mut state = cluster();
+    let job = submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();
+    let tasks = TaskRange::single(TaskId(1));
+    let stored = StoredBytes { inputs: 500, logs: 9_000, results: 800 };
+    let delete =
+        |tenant| Command::DeleteContent(DeleteContent { tenant, job, tasks, ended_at_ms: 5_007, stored });
+    let refused = applied(&mut state, delete(TENANT)).answer.unwrap_err();
+    assert_eq!(refused.to_string(), "job j1 has not ended");
+    place(&mut state);
+    end(&mut state, 1, 9_000, 800);
+    let uses_output = |state: &mut State| {
+        let input = StageInput { sources: vec![Source::Tasks(tasks)], path: "in".to_owned() };
+        let stage = StageSubmission { groups: 1, after: Vec::new(), inputs: vec![input], items: None };
+        let flow = FlowSubmission { stages: vec![stage], ..FlowSubmission::default() };
+        applied(state, Command::Submit(Submit { flow, ..submit(vec![(spec("b"), 1)]) })).answer
+    };
+    uses_output(&mut state).unwrap();
+    let refused = applied(&mut state, delete(TENANT)).answer.unwrap_err();
+    assert_eq!(refused.to_string(), "job j2 uses output files of job j1");
+    place(&mut state);
+    end(&mut state, 2, 5_000, 0);
+    let before = state.stored_by(TENANT);
+    for _ in 0..2 {
+        applied(&mut state, delete(TENANT)).answer.unwrap();
+        assert_eq!(state.stored_by(TENANT).total(), before.total() - stored.total());
+    }
+    assert_eq!(uses_output(&mut state), Err(Rejection::ContentDeleted(job)));
+    assert_eq!(state.deleted_content().map(|deleted| deleted.job).collect::<Vec<_>>(), [job]);
+    applied(&mut state, release(&[Retained::History], 5_007)).answer.unwrap();
+    assert_eq!(state.deleted_content().count(), 0, "its record is gone, too");
+}
+
+#[test]
+fn content_of_job_that_ends_before_first_retention_times_is_released() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    submitted(&mut state, vec![(spec("a"), 1)]).unwrap();
+    place(&mut state);
+    end(&mut state, 1, 9_000, 800);
+    applied(&mut state, retention(DAY_MS, DAY_MS, DAY_MS)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT).total(), 9_800);
+    applied(&mut state, release(&Retained::ALL, 40 * DAY_MS)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT).total(), 0);
+}
+
+#[test]
+fn retention_times_are_complete_and_in_bounds() {
+    let (mut state, _) = founded_at_newest();
+    let one =
+        |retained, time_ms| Command::SetRetention(SetRetention { times_ms: [(retained, time_ms)].into() });
+    let refused = applied(&mut state, one(Retained::Logs, DAY_MS)).answer.unwrap_err();
+    assert_eq!(refused.to_string(), "`results_ms` is missing");
+    applied(&mut state, retention(DAY_MS, DAY_MS, DAY_MS)).answer.unwrap();
+    for (retained, time_ms, text) in [
+        (Retained::Logs, 999, "`logs_ms` is too short; the limit is 1000"),
+        (Retained::Inputs, DAY_MS - 1, "`inputs_ms` is too short; the limit is 86400000"),
+        (Retained::Audit, u64::MAX, "`audit_ms` is too long; the limit is 3155760000000"),
+        (
+            Retained::Results,
+            91 * DAY_MS,
+            "`results_ms` is longer than the retention time of history; the limit is 7776000000",
+        ),
+    ] {
+        assert_eq!(applied(&mut state, one(retained, time_ms)).answer.unwrap_err().to_string(), text);
+    }
+    applied(&mut state, one(Retained::Logs, 2_000)).answer.unwrap();
+    let row = state.retention().unwrap();
+    assert_eq!((row.time_ms(Retained::Logs), row.time_ms(Retained::Results)), (2_000, DAY_MS));
+}
+
+#[test]
+fn content_is_charged_from_its_feature_level_on() {
+    let (mut state, _) = founded();
+    for level in state.feature_level() + 1..STORAGE_LEVEL {
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+    }
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    submitted(&mut state, vec![(with_input("a", 7, 500), 2)]).unwrap();
+    let early = Entry { time_ms: 0, command: retention(DAY_MS, DAY_MS, DAY_MS) };
+    let index = state.applied_index() + 1;
+    let refused = apply(&mut state, 1, index, &early.encode().unwrap()).unwrap().answer;
+    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: STORAGE_LEVEL, .. })), "{refused:?}");
+    place(&mut state);
+    end(&mut state, 1, 9_000, 800);
+    assert_eq!(state.stored_by(TENANT).total(), 0);
+    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level: STORAGE_LEVEL }))
+        .answer
+        .unwrap();
+    end(&mut state, 2, 9_000, 800);
+    assert_eq!(state.stored_by(TENANT), StoredBytes { logs: 9_000, results: 800, inputs: 0 });
+}

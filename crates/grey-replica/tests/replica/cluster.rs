@@ -1,0 +1,234 @@
+//! Elections, durability and membership of a cluster of replicas.
+
+use grey_core::Answer;
+use grey_replica::{MemberChange, Membership, Recovered, ReplicaError, Ticket};
+
+use crate::replicas::{Cluster, Disk, bootstrap, forgetful, register, submit};
+
+#[test]
+fn a_single_server_leads_at_once_in_term_one() {
+    let mut cluster = Cluster::new(1);
+    assert!(cluster.replica(1).leads());
+    assert_eq!(cluster.replica(1).term(), 1);
+}
+
+#[test]
+fn proposal_is_acknowledged_only_after_it_is_durable() {
+    let mut cluster = Cluster::new(1);
+    cluster.propose(1, bootstrap());
+    cluster.servers.get_mut(&1).unwrap().hold_disk = true;
+    let held = cluster.propose(1, submit(3));
+    cluster.elapse(1_000);
+    assert_eq!(cluster.answer(1, held), None);
+    assert_eq!(cluster.replica(1).state().meta().jobs_submitted, 0);
+
+    cluster.servers.get_mut(&1).unwrap().hold_disk = false;
+    cluster.settle();
+    assert!(matches!(cluster.answer(1, held), Some(Answer::Submitted { .. })));
+}
+
+#[test]
+fn restart_keeps_acknowledged_jobs_and_loses_unsynced_ones() {
+    let mut cluster = Cluster::new(1);
+    cluster.propose(1, bootstrap());
+    let kept = cluster.propose(1, submit(1));
+    assert!(cluster.answer(1, kept).is_some());
+    let hash = cluster.replica(1).state().hash();
+    cluster.servers.get_mut(&1).unwrap().hold_disk = true;
+    cluster.propose(1, submit(1));
+    cluster.kill(1);
+    cluster.start(1);
+    assert_eq!(cluster.replica(1).state().meta().jobs_submitted, 1);
+    assert_eq!(cluster.replica(1).term(), 2);
+    assert_ne!(cluster.replica(1).state().hash(), hash, "the new term's own entry counts");
+}
+
+#[test]
+fn checkpoint_with_log_restores_same_state_as_log_alone() {
+    let mut plain = Cluster::new(1);
+    let mut checkpointed = Cluster::new(1);
+    checkpointed.kill(1);
+    checkpointed.servers.get_mut(&1).unwrap().disk.lock().unwrap().recovered.hard_state = Default::default();
+    *checkpointed.servers[&1].disk.lock().unwrap() = Disk {
+        recovered: Recovered {
+            membership: Membership { voters: vec![1], ..Membership::default() },
+            ..Recovered::default()
+        },
+        ..Disk::default()
+    };
+    checkpointed.checkpoint_bytes = 500;
+    checkpointed.start(1);
+    for cluster in [&mut plain, &mut checkpointed] {
+        cluster.propose(1, bootstrap());
+        cluster.propose(1, register());
+        for count in 1..30 {
+            cluster.propose(1, submit(count));
+        }
+        cluster.kill(1);
+        cluster.start(1);
+    }
+    assert!(checkpointed.servers[&1].disk.lock().unwrap().recovered.checkpoint_index > 20);
+    assert!(checkpointed.servers[&1].disk.lock().unwrap().log.len() < 20, "the log was truncated");
+    assert_eq!(plain.hashes(), checkpointed.hashes());
+}
+
+#[test]
+fn the_leader_places_waiting_tasks_by_itself() {
+    let mut cluster = Cluster::new(1);
+    cluster.propose(1, bootstrap());
+    cluster.propose(1, submit(250));
+    assert_eq!(cluster.replica(1).state().live().len(), 0);
+    cluster.propose(1, register());
+    assert_eq!(cluster.replica(1).state().live().len(), 100, "as many as the worker has slots");
+}
+
+#[test]
+fn three_servers_elect_one_leader_and_hold_the_same_state() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.leader();
+    let ticket = cluster.propose(leader, bootstrap());
+    assert_eq!(cluster.answer(leader, ticket), Some(Answer::Founded));
+    cluster.propose(leader, register());
+    cluster.propose(leader, submit(10));
+    cluster.elapse(200);
+    assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());
+    let leaders = cluster.servers.values().filter(|server| server.replica.as_ref().unwrap().leads()).count();
+    assert_eq!(leaders, 1);
+}
+
+#[test]
+fn a_follower_refuses_proposals_and_names_the_leader() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.leader();
+    cluster.elapse(100);
+    let follower = 1 + leader % 3;
+    let refused = cluster.replica(follower).propose(Ticket(9), bootstrap());
+    assert!(matches!(refused, Err(ReplicaError::NotLeader { leader: named }) if named == leader));
+}
+
+#[test]
+fn new_leader_has_acknowledged_jobs_and_pending_proposal_is_unknown() {
+    let mut cluster = Cluster::new(3);
+    let old = cluster.leader();
+    cluster.propose(old, bootstrap());
+    let kept = cluster.propose(old, submit(5));
+    assert!(cluster.answer(old, kept).is_some());
+
+    cluster.cut.insert(old);
+    let lost = cluster.propose(old, submit(7));
+    let new = cluster.leader();
+    assert_ne!(new, old);
+    assert_eq!(cluster.replica(new).state().meta().jobs_submitted, 1);
+    let term = cluster.replica(new).term();
+
+    cluster.cut.clear();
+    cluster.elapse(2_000);
+    assert_eq!(cluster.servers[&old].answers.get(&lost), Some(&None), "unknown, never failed");
+    assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());
+    assert!(cluster.replica(old).term() >= term);
+}
+
+#[test]
+fn a_leader_cut_off_from_the_others_serves_no_read() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.leader();
+    cluster.propose(leader, bootstrap());
+    cluster.replica(leader).read(Ticket(501)).unwrap();
+    cluster.settle();
+    assert!(cluster.servers[&leader].readable.contains(&501));
+
+    cluster.cut.insert(leader);
+    let asked = cluster.replica(leader).read(Ticket(502));
+    cluster.elapse(3_000);
+    assert!(asked.is_ok(), "it still believes that it leads when asked");
+    assert!(!cluster.servers[&leader].readable.contains(&502));
+    assert!(!cluster.replica(leader).leads(), "it steps down without a quorum");
+}
+
+#[test]
+fn a_pause_of_the_process_starts_no_election() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.leader();
+    let term = cluster.replica(leader).term();
+    let follower = 1 + leader % 3;
+    cluster.replica(follower).elapse(60_000).unwrap();
+    cluster.settle();
+    cluster.elapse(500);
+    assert_eq!(cluster.replica(leader).term(), term);
+    assert!(cluster.replica(leader).leads());
+}
+
+#[test]
+fn replica_refuses_malformed_message() {
+    let mut cluster = Cluster::new(1);
+    assert!(matches!(cluster.replica(1).receive(&[0xff; 9]), Err(ReplicaError::BadMessage)));
+}
+
+#[test]
+fn the_same_seeds_give_the_same_history() {
+    let history = || {
+        let mut cluster = Cluster::new(3);
+        let leader = cluster.leader();
+        cluster.propose(leader, bootstrap());
+        cluster.cut.insert(leader);
+        let next = cluster.leader();
+        let term = cluster.replica(next).term();
+        (leader, next, term, cluster.hashes())
+    };
+    assert_eq!(history(), history());
+}
+
+#[test]
+fn a_server_enters_as_a_learner_catches_up_and_then_votes() {
+    let mut cluster = forgetful();
+    cluster.outrun();
+    cluster.add_blank(4);
+    assert_eq!(cluster.reconfigure(&[MemberChange::AddLearner(4)]), Some(true));
+    cluster.elapse(2_000);
+    assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());
+    let leader = cluster.leader();
+    assert!(cluster.replica(leader).has_caught_up(4));
+    assert_eq!(cluster.replica(4).membership().learners, [4]);
+
+    // When: it replaces another voter, in one step.
+    let replaced = 1 + leader % 3;
+    let step = [MemberChange::Promote(4), MemberChange::Remove(replaced)];
+    assert_eq!(cluster.reconfigure(&step), Some(true));
+    let membership = cluster.replica(leader).membership();
+    assert!(membership.voters.contains(&4) && !membership.voters.contains(&replaced));
+    assert!(membership.voters_outgoing.is_empty(), "the joint configuration was left");
+}
+
+#[test]
+fn removed_leader_steps_down_and_remaining_servers_elect_another() {
+    let mut cluster = forgetful();
+    let old = cluster.leader();
+    cluster.reconfigure(&[MemberChange::Remove(old)]);
+    assert!(!cluster.replica(old).leads());
+    cluster.cut.insert(old);
+    let new = cluster.leader();
+    assert_ne!(new, old);
+    let ticket = cluster.propose(new, submit(1));
+    assert!(cluster.answer(new, ticket).is_some());
+}
+
+#[test]
+fn leadership_transfers_on_request() {
+    let mut cluster = forgetful();
+    let old = cluster.leader();
+    let heir = 1 + old % 3;
+    cluster.replica(old).transfer_leadership(heir).unwrap();
+    cluster.elapse(300);
+    assert_eq!(cluster.leader(), heir);
+}
+
+#[test]
+fn reconfiguration_that_is_empty_or_leaves_no_voter_is_refused() {
+    let mut cluster = Cluster::new(1);
+    for changes in
+        [&[][..], &[MemberChange::Remove(1)], &[MemberChange::AddLearner(1)], &[MemberChange::Promote(0)]]
+    {
+        let refused = cluster.replica(1).reconfigure(Ticket(5), changes);
+        assert!(matches!(refused, Err(ReplicaError::BadReconfiguration)), "{changes:?}");
+    }
+}
