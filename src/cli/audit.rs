@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
 use grey_proof::{AuditLine, AuditVerifier, utc_ms};
 
+use super::atomic_file::is_replaceable;
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
 use super::listing::{Page, print};
 use super::output::{Output, harmless};
@@ -190,8 +191,7 @@ fn last_number(part: &[u8]) -> Result<Option<u64>, CliError> {
 /// Exports into a file, which takes its name when it is complete: a failed export must not replace an earlier one, whose
 /// records may have expired.
 async fn export_to(client: &Client, from: u64, path: &Path, output: &Output) -> Result<u64, CliError> {
-    // A device or a pipe keeps its place.
-    if path.metadata().is_ok_and(|facts| !facts.is_file()) {
+    if !is_replaceable(path) {
         return export(client, from, Some(path), output).await;
     }
     let mut name = path.file_name().unwrap_or_default().to_os_string();

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use grey_api::Body;
 
+use super::atomic_file::write_one_of_many;
 use super::error::CliError;
 use super::object_storage::{Bucket, Location};
 use super::output::harmless;
 use super::system::make_executable;
-use super::task::write_one_of_many;
 
 /// A directory, or a prefix.
 #[derive(Clone)]

@@ -89,11 +89,15 @@ impl From<ClientError> for CliError {
     }
 }
 
-/// Advice for a refused certificate, by the name that the TLS library gives to the reason.
+/// Advice for a refused certificate, by the words that the TLS library gives to the reason.
 fn certificate_hint(message: &str) -> Option<&'static str> {
-    let is_out_of_time = ["NotValidYet", "Expired"].iter().any(|reason| message.contains(reason));
+    let is_out_of_time = ["NotValidYet", "Expired", "certificate not valid yet", "certificate expired"]
+        .iter()
+        .any(|reason| message.contains(reason));
     if message.contains("UnknownIssuer") {
         Some("GREY_CA must name the `ca.pem` of this cluster")
+    } else if message.contains("not valid for name") {
+        Some("write the host as in the server's `--advertise`: its certificate has only that name")
     } else {
         is_out_of_time.then_some("compare the clocks of this machine and of the server")
     }
@@ -114,6 +118,12 @@ mod tests {
         for (reason, advice) in [
             ("UnknownIssuer", Some("GREY_CA")),
             ("NotValidYet", Some("clocks")),
+            ("invalid peer certificate: certificate expired: verification time 9 (UNIX)", Some("clocks")),
+            (
+                "invalid peer certificate: certificate not valid yet: verification time 9 (UNIX)",
+                Some("clocks"),
+            ),
+            ("invalid peer certificate: certificate not valid for name \"localhost\"", Some("--advertise")),
             ("connection refused", None),
         ] {
             let error = ClientError::Unreachable { address: "a".to_owned(), reason: reason.to_owned() };

@@ -50,7 +50,7 @@ pub enum JobCommand {
         /// The job
         job: String,
         /// Show only tasks in this state
-        #[arg(long)]
+        #[arg(long, value_parser = units::state)]
         state: Option<String>,
         /// Write a JUnit report of all tasks to this file
         #[arg(long, value_name = "FILE")]
@@ -125,7 +125,7 @@ pub struct ListArguments {
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     /// List only jobs in this state: active, completed, failed or cancelled
-    #[arg(long)]
+    #[arg(long, value_parser = units::state)]
     state: Option<String>,
     /// List only jobs with this label, such as team=a, or team for any value; may be repeated
     #[arg(long = "label", value_name = "KEY[=VALUE]")]

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use grey_api::{Client, JobStatus, TaskStatus};
 
+use super::atomic_file::write_whole;
 use super::error::CliError;
 use super::job::every_task;
 use super::run::failure;
-use super::task::write_whole;
 
 /// The most characters of a command that names a task.
 const MAX_COMMAND: usize = 80;

@@ -1,6 +1,7 @@
 //! The command line: parses the arguments, and runs the command.
 
 mod archives;
+mod atomic_file;
 mod audit;
 mod backup;
 mod bench;
@@ -20,6 +21,7 @@ mod doctor;
 mod error;
 mod events;
 mod exec;
+mod field_options;
 #[doc(hidden)]
 pub mod fuzzing;
 #[cfg(feature = "hosting")]
@@ -261,6 +263,8 @@ pub fn main() -> ExitCode {
     match dispatch(arguments, &output) {
         Ok(status) => ExitCode::from(status),
         Err(error) => {
+            let given: Vec<OsString> = std::env::args_os().collect();
+            let error = field_options::explain(error, &Arguments::command(), &given);
             output.complain(&error);
             ExitCode::from(error.exit_status)
         }

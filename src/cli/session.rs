@@ -218,7 +218,7 @@ fn environment_token() -> Result<Option<String>, CliError> {
     let well_formed = contexts::well_formed(given.trim());
     well_formed
         .map(Some)
-        .ok_or_else(|| CliError::usage("GREY_TOKEN is invalid; a token has only visible characters"))
+        .ok_or_else(|| CliError::usage("GREY_TOKEN is invalid; a token has only visible characters: write it without spaces and `Bearer`"))
 }
 
 fn environment_trust() -> Result<Option<Trust>, CliError> {

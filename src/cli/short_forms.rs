@@ -67,6 +67,9 @@ pub fn advice(unknown: &str, arguments: &[OsString]) -> Option<String> {
             "the local cluster starts by itself with the first task: `grey run echo hello`".to_owned()
         }
         "exec" | "start-task" => "`grey run COMMAND`".to_owned(),
+        "remove" | "delete" | "rm" if arguments.windows(2).any(|words| words == ["tenant", unknown]) => {
+            "tenants cannot be removed; `grey tenant suspend NAME` refuses their new jobs".to_owned()
+        }
         "info" => "`grey cluster status`, `grey doctor`".to_owned(),
         _ => return None,
     })

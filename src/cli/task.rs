@@ -1,7 +1,5 @@
 //! `grey task`: one task at a time.
 
-use std::fs::File;
-use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 
 use grey_api::{
@@ -10,6 +8,7 @@ use grey_api::{
 };
 use grey_proof::{DIRECTORY_MARK, RootFile};
 
+use super::atomic_file::write_whole;
 use super::destination::Destination;
 use super::error::{ANSWER_IS_NO, CliError};
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
@@ -41,7 +40,7 @@ pub enum TaskCommand {
         #[arg(long)]
         job: Option<String>,
         /// List only tasks in this state
-        #[arg(long)]
+        #[arg(long, value_parser = units::state)]
         state: Option<String>,
         /// Maximum number of tasks; 0 for all
         #[arg(long, default_value_t = 100)]
@@ -114,29 +113,6 @@ pub enum TaskCommand {
         #[arg(value_parser = units::duration_ms, value_name = "TIME")]
         time: u64,
     },
-}
-
-/// Writes a file atomically.
-pub fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    replace(path, bytes, File::sync_all)
-}
-
-/// Like [`write_whole`], for one of many files: a disk takes some milliseconds to make each durable.
-pub fn write_one_of_many(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    replace(path, bytes, |_| Ok(()))
-}
-
-fn replace(path: &Path, bytes: &[u8], end: fn(&File) -> std::io::Result<()>) -> Result<(), CliError> {
-    let mut name = path.file_name().unwrap_or_default().to_os_string();
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = path.with_file_name(name);
-    let written = File::create(&temporary)
-        .and_then(|mut file| file.write_all(bytes).and_then(|()| end(&file)))
-        .and_then(|()| std::fs::rename(&temporary, path));
-    written.map_err(|error| {
-        drop(std::fs::remove_file(&temporary));
-        CliError::io("write", path.display(), &error)
-    })
 }
 
 /// Fetches a proof into a file. Returns the class of the root that signed it.

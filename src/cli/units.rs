@@ -21,12 +21,21 @@ fn with_advice(reason: String, repaired: Option<String>) -> String {
     }
 }
 
-/// The number of an amount, with a decimal point, and its unit in small letters.
+/// The number of an amount, with a decimal point and without commas between thousands, and its unit in small letters.
 pub fn parts(text: &str) -> (String, String) {
     let text = text.trim();
     let split = text.find(|letter: char| !letter.is_ascii_digit() && !['.', ','].contains(&letter));
     let (number, unit) = text.split_at(split.unwrap_or(text.len()));
-    (number.replace(',', "."), unit.trim().to_lowercase())
+    let mut groups = number.split('.').next().unwrap_or_default().split(',');
+    let has_thousands = groups.next().is_some_and(|first| !first.is_empty() && !first.starts_with('0'))
+        && groups.all(|group| group.len() == 3)
+        && number.find('.').is_none_or(|point| number.rfind(',') < Some(point));
+    (number.replace(',', if has_thousands { "" } else { "." }), unit.trim().to_lowercase())
+}
+
+/// The name of a state, as the API spells it.
+pub fn state(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(text.to_lowercase().replace("canceled", "cancelled").replace("succeeded", "completed"))
 }
 
 /// The size that a text in another form probably means.
@@ -257,9 +266,16 @@ mod tests {
 
     #[test]
     fn refused_amount_is_followed_by_the_probable_one() {
-        for (text, meant) in
-            [("16G", "16GiB"), ("1,5 gb", "1.5GiB"), ("512", "512MiB"), ("lots", ""), ("1e3", "")]
-        {
+        for (text, meant) in [
+            ("16G", "16GiB"),
+            ("1,5 gb", "1.5GiB"),
+            ("2,000MB", "2000MiB"),
+            ("0,125GB", "0.125GiB"),
+            ("1.000,5MB", ""),
+            ("512", "512MiB"),
+            ("lots", ""),
+            ("1e3", ""),
+        ] {
             let reason = size_bytes(text).unwrap_err();
             let advice = reason.split_once("; write ").map_or("", |(_, advice)| advice);
             assert_eq!(advice, meant, "{text}: {reason}");

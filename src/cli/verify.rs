@@ -172,6 +172,13 @@ impl Drop for PipeCopy {
 }
 
 pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, CliError> {
+    if arguments.proof.is_dir() {
+        let directory = arguments.proof.display();
+        let error = CliError::usage(format!("{directory} is a directory, not a proof"));
+        return Err(
+            error.hint(format!("for all tasks: find {directory} -name proof.json | xargs -n1 grey verify"))
+        );
+    }
     let root = trusted_root(arguments.root.as_deref(), target, output)?;
     let copy = PipeCopy::of(&arguments.proof)?;
     let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.0);

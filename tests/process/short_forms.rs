@@ -33,3 +33,36 @@ fn short_form_acts_like_its_long_form() {
     let unknown = home.grey(&["logs"]);
     assert!(unknown.status == 2 && unknown.errors.contains("unrecognized subcommand"), "{}", unknown.errors);
 }
+
+#[test]
+fn states_in_other_spellings_select_the_same_jobs_and_tasks() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    for (list, state, found) in [
+        (&["jobs"][..], "COMPLETED", "j1\n"),
+        (&["ps", "--job", "j1"], "Succeeded", "t1\n"),
+        (&["ps", "--job", "j1"], "canceled", ""),
+    ] {
+        let listed = home.grey(&[list, &["--state", state, "-o", "name"]].concat());
+        assert_eq!((listed.status, listed.text.as_str()), (0, found), "{state}: {}", listed.errors);
+    }
+}
+
+#[test]
+fn refused_commands_say_what_to_write_instead() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    let _socket = std::os::unix::net::UnixListener::bind(home.path("socket")).unwrap();
+    for (arguments, status, said) in [
+        (&["rerun", "j1"][..], 1, "grey job rerun j1 --all"),
+        (&["tenant", "remove", "a"], 2, "grey tenant suspend"),
+        (&["cluster", "retention", "--history", "1s"], 3, "the option --logs"),
+        (&["cluster", "snapshot", "."], 1, "not a regular file"),
+        (&["cluster", "snapshot", "socket"], 1, "not a regular file"),
+        (&["verify", "."], 2, "-name proof.json"),
+        (&["tenant", "usage", "--from", "2200-01-01"], 3, "must begin before its end"),
+    ] {
+        let refused = home.grey(arguments);
+        assert!(refused.status == status && refused.errors.contains(said), "{}", refused.errors);
+    }
+}

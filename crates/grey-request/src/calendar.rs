@@ -45,8 +45,13 @@ impl Calendar {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(cron).map_err(|error| {
-            refuse("cron", format!("`{}` is not a cron expression: {error}", shown(cron))).hint(
-                "it has 5 fields: minute, hour, day of the month, month, day of the week, such as `30 3 * * mon-fri`",
+            let reason = match cron.split_whitespace().count() {
+                5 => error.to_string(),
+                _ if cron.starts_with('@') => "the names are @hourly, @daily, @weekly, @monthly, @yearly".to_owned(),
+                fields => format!("it has {fields} fields instead of 5"),
+            };
+            refuse("cron", format!("`{}` is not a cron expression: {reason}", shown(cron))).hint(
+                "write 5 fields: minute, hour, day of the month, month, day of the week, such as `30 3 * * mon-fri`",
             )
         })?;
         Ok(Calendar { cron, zone })

@@ -14,6 +14,7 @@ use super::output::{Output, harmless};
 use super::run::connect;
 use super::session::{Target, runtime};
 use super::units;
+use crate::cli::atomic_file::is_replaceable;
 
 /// Suffix of an incomplete backup's name.
 const UNFINISHED: &str = "part";
@@ -80,8 +81,16 @@ impl Summary {
     }
 }
 
-/// Writes a backup of the cluster to a file, atomically.
-async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<(), CliError> {
+fn check(file: &Path) -> Result<SnapshotSummary, CliError> {
+    grey_node::check_snapshot(file).map_err(|error| CliError::failed(error.to_string()))
+}
+
+/// Writes a checked backup of the cluster to a file, atomically.
+async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<SnapshotSummary, CliError> {
+    if !is_replaceable(file) {
+        let error = CliError::failed(format!("{} is not a regular file", file.display()));
+        return Err(error.hint("name a file for the backup, such as backups/grey.snapshot"));
+    }
     let client = connect(target, output).await?;
     let mut body = client.stream("/v1/cluster/snapshot").await?;
     let mut name = file.as_os_str().to_owned();
@@ -103,30 +112,19 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<(), CliE
         output.progress("");
         written.sync_all().map_err(failed)
     };
-    let checked = match received.await {
-        Ok(()) => {
-            let checked = grey_node::check_snapshot(&unfinished);
-            checked.map(drop).map_err(|error| CliError::failed(error.to_string()))
-        }
-        Err(error) => Err(error),
-    };
-    if let Err(error) = checked {
-        drop(std::fs::remove_file(&unfinished));
-        return Err(error);
-    }
+    let checked = received.await.and_then(|()| check(&unfinished));
+    let summary = checked.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))?;
     // Sync the directory: a power failure could otherwise lose the new name.
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let renamed = std::fs::rename(&unfinished, file).and_then(|()| File::open(folder)?.sync_all());
-    renamed.map_err(failed)
+    renamed.map(|()| summary).map_err(failed)
 }
 
-/// Writes a backup, unless an existing one is only checked. Then checks it.
+/// Writes a backup, or checks an existing one.
 pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
-    if !arguments.check {
-        runtime()?.block_on(fetch(target, output, &arguments.file))?;
-    }
-    let summary = grey_node::check_snapshot(&arguments.file);
-    let summary = summary.map_err(|error| CliError::failed(error.to_string()))?;
+    let file = &arguments.file;
+    let summary =
+        if arguments.check { check(file)? } else { runtime()?.block_on(fetch(target, output, file))? };
     let summary = Summary::new(&arguments.file, &summary);
     output.result(&summary, || summary.text())?;
     Ok(0)

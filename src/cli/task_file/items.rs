@@ -87,6 +87,7 @@ impl Each {
             return Err("it has the items of local files only; name objects in `inputs`".to_owned());
         }
         if let Some(numbers) = self.numbers() {
+            notes.extend(self.range.as_deref().and_then(dropped_zeros));
             return numbers;
         } else if let Some(pattern) = &self.files {
             for name in files(pattern, directory)? {
@@ -116,6 +117,28 @@ fn numbers(range: &str) -> Result<Items, String> {
     }
     let count = last.abs_diff(first).saturating_add(1);
     Ok(Items::Numbers { first, count: counted(count)? })
+}
+
+/// The note for a range such as `001..100`. A shell would keep its zeros.
+fn dropped_zeros(range: &str) -> Option<String> {
+    let (first, _) = range.split_once("..").filter(|(first, _)| first.len() > 1 && first.starts_with('0'))?;
+    let digits = first.len();
+    Some(format!(
+        "the items of `{range}` have no leading zeros; `printf %0{digits}d \"$GREY_ITEM\"` adds them"
+    ))
+}
+
+/// The note for a command that has a variable of arrays as a whole argument. Only a shell replaces it.
+pub fn unexpanded_variable(command: &[String]) -> Option<String> {
+    let is_variable = |word: &&String| {
+        let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
+        matches!(name, Some("GREY_ITEM" | "GREY_INDEX"))
+    };
+    // After `-c`, the variable is the script of a shell.
+    let word = command.iter().take_while(|word| *word != "-c").find(is_variable)?;
+    Some(format!(
+        "the program gets the text `{word}`, not its value; a shell replaces variables: [\"sh\", \"-c\", \"LINE\"]"
+    ))
 }
 
 /// Refuses files whose names are not UTF-8 text. A search by pattern leaves them out.

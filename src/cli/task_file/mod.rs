@@ -395,6 +395,8 @@ impl<'a> Builder<'a> {
             Some(TreeRequest { path, digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
+        let notes = &mut self.prepared.notes;
+        notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
         let each = entry.each.take();
         let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };
         self.prepared.inputs.absorb(&mut inputs);

@@ -179,11 +179,27 @@ fn usual_mistakes_have_a_remedy() {
 }
 
 #[test]
+fn habits_of_shells_that_have_no_effect_get_a_note() {
+    let directory = tempfile::tempdir().unwrap();
+    for (command, range, expected) in [
+        ("[gzip, $GREY_ITEM]", "1..3", Some("the text `$GREY_ITEM`")),
+        ("[x, '$(GREY_INDEX)']", "1..3", Some("the text `$(GREY_INDEX)`")),
+        ("[x]", "001..100", Some("printf %03d")),
+        ("[sh, -c, $GREY_ITEM]", "0..10", None),
+    ] {
+        let text = format!("version: 1\ntask:\n- command: {command}\n  each: {{ range: '{range}' }}\n");
+        let notes = prepared(directory.path(), "job.yaml", &text).unwrap().notes.concat();
+        assert!(expected.map_or(notes.is_empty(), |part| notes.contains(part)), "{text}: {notes}");
+    }
+}
+
+#[test]
 fn wrong_schedule_is_found_without_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
     for (schedule, expected) in [
         ("{ cron: '0 3 * * *', zone: Europe/Berlin }", None),
         ("{ cron: '99 * * * *' }", Some("`schedule.cron`: `99 * * * *` is not a cron expression")),
+        ("{ cron: '0 0 3 * * ?' }", Some("it has 6 fields instead of 5")),
         ("{ zone: Europe/Berlim }", Some("did you mean `Europe/Berlin`")),
     ] {
         let text = format!("version: 1\nschedule: {schedule}\ntask: [{{ command: [x] }}]\n");

@@ -142,7 +142,9 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
         }
     }
     let info = info.filter(|_| !groups.is_empty()).ok_or_else(|| {
-        Refusal(Problem::new(ErrorCode::NotFound, format!("no task of {id} has failed or was cancelled")))
+        let problem =
+            Problem::new(ErrorCode::NotFound, format!("no task of {id} has failed or was cancelled"));
+        Refusal(problem.hint(format!("`grey job rerun {id} --all` runs all of its tasks again")))
     })?;
     if let Some(first) = groups.first_mut() {
         first.spec.options.webhook = webhook;

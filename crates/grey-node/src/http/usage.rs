@@ -58,7 +58,7 @@ pub(super) fn period(query: &Parameters) -> Result<Period, Refusal> {
     if from_ms < until_ms {
         return Ok(Period { from_ms, until_ms });
     }
-    let detail = "`from_ms` must be before `until_ms`, which is now by default";
+    let detail = "the period must begin before its end, which is now by default";
     Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).field("from_ms")))
 }
 

@@ -1,0 +1,38 @@
+//! Refusals of a server name fields of the API. Users of the command line know them as options.
+
+use std::ffi::OsString;
+
+use clap::Command;
+
+use super::error::CliError;
+
+/// The ends of fields' names, and their units.
+const UNITS: [(&str, &str); 4] = [
+    ("_ms", "milliseconds"),
+    ("_bytes", "bytes"),
+    ("_millicores", "thousandths of a processor"),
+    ("_milli", "thousandths"),
+];
+
+/// Names the option of a field with a unit in the message, if the called subcommand has one.
+fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> Option<String> {
+    let all = command.clone().try_get_matches_from(arguments).ok()?;
+    let (mut called, mut matches) = (command, &all);
+    while let Some((name, below)) = matches.subcommand() {
+        (called, matches) = (called.find_subcommand(name)?, below);
+    }
+    message.split('`').skip(1).step_by(2).find_map(|field| {
+        let (name, unit) = UNITS.iter().find_map(|(end, unit)| Some((field.strip_suffix(end)?, unit)))?;
+        let option = name.replace('_', "-");
+        let exists = called.get_arguments().any(|argument| argument.get_long() == Some(&option));
+        exists.then(|| format!("`{field}` is the option --{option}, in {unit}"))
+    })
+}
+
+/// Explains the field of a server's refusal that has no other advice.
+pub fn explain(mut error: CliError, command: &Command, arguments: &[OsString]) -> CliError {
+    if error.code.is_some() && error.hint.is_none() {
+        error.hint = option_of_field(command, arguments, &error.message);
+    }
+    error
+}
