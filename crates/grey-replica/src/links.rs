@@ -70,7 +70,9 @@ impl Default for LinkOptions {
                     heartbeats: Amount { count: 16, bytes: MIB },
                     endings: Amount { count: slots, bytes: 16 * MIB },
                     // More than the slots, so that the attempts of one worker never fill it to the level `Blocked`.
-                    shared: Amount { count: 2 * slots, bytes: 64 * MIB },
+                    // Their size must not fill it either: the next session would get the same ones, and end again.
+                    // Queued assignments share their specifications with the state, and the window bounds encoded ones.
+                    shared: Amount { count: 2 * slots, bytes: 2 * slots * limits::ENTRY_BYTES as u64 },
                 },
                 in_order: true,
                 ..OutboxOptions::default()
@@ -353,5 +355,44 @@ impl Links {
 
     pub(crate) fn level(&self, peer: Peer) -> Option<Level> {
         self.links.get(&peer).map(|link| link.outbox.level())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use grey_core::{Assignment, Epoch, JobId, Placement, TaskId, TaskRange, TaskSpec, WorkerId};
+
+    use super::*;
+
+    #[test]
+    fn outbox_of_a_worker_takes_a_large_assignment_for_every_slot() {
+        let (mut links, node) = (Links::new(LinkOptions::default()).unwrap(), Digest::ZERO);
+        links.connected(Peer::Worker(node), 0).unwrap();
+        let spec = Arc::new(TaskSpec { command: vec!["x".repeat(1 << 20)], ..grey_fixtures::task_spec() });
+        for task in (1..=u64::from(limits::WORKER_SLOTS)).map(TaskId) {
+            let assignment = Assignment {
+                placement: Placement { worker: WorkerId(1), tasks: TaskRange::single(task), epoch: Epoch(1) },
+                job: JobId(1),
+                group: TaskId(1),
+                tenant: "default".into(),
+                spec: spec.clone(),
+                stage: None,
+                timeout_ms: 1,
+                term: 1,
+                index: 1,
+            };
+            assert!(links.push_worker(node, 1, 1, WorkerMessage::Assign(Box::new(assignment)), 0), "{task}");
+        }
+        let mut written = 0;
+        while written < limits::WORKER_SLOTS as usize {
+            let window: Vec<_> = std::iter::from_fn(|| links.take(Peer::Worker(node), 0)).collect();
+            assert!((1..=64).contains(&window.len()), "{} MiB are in flight", window.len());
+            written += window.len();
+            window
+                .iter()
+                .for_each(|sent| links.settled(Peer::Worker(node), sent.number, CallOutcome::Succeeded, 0));
+        }
     }
 }

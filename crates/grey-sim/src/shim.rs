@@ -85,10 +85,11 @@ impl Shim {
         self.held.values().filter(|one| one.ended.is_none()).count()
     }
 
-    /// Changes the timeout, which counts from the start of the attempt.
-    pub fn change_timeout(&mut self, attempt: &AttemptId, timeout_ms: u64) {
+    /// Changes the timeout, which counts from the start of the attempt. An attempt that has run longer ends now.
+    pub fn change_timeout(&mut self, attempt: &AttemptId, timeout_ms: u64, local_us: u64) {
+        let now_us = self.clock_us(local_us);
         if let Some(one) = self.held.get_mut(attempt) {
-            one.timeout_ms = timeout_ms;
+            one.timeout_ms = timeout_ms.max(now_us.saturating_sub(one.begun_us) / 1_000);
         }
     }
 
@@ -177,6 +178,14 @@ mod tests {
             assert_eq!(shim.elapse_to(end.0), [(ATTEMPT, end.1)]);
             assert!(!shim.runs(&ATTEMPT) && shim.elapse_to(u64::MAX).is_empty(), "it ends once");
         }
+    }
+
+    #[test]
+    fn shortened_timeout_does_not_end_an_attempt_in_the_past() {
+        let mut shim = holding(90_000, 100);
+        shim.change_timeout(&ATTEMPT, 10, 50_000);
+        assert_eq!(shim.elapse_to(50_000), [(ATTEMPT, Outcome::TimedOut)]);
+        assert_eq!(shim.get(&ATTEMPT).unwrap().ended, Some((50_000, Outcome::TimedOut)));
     }
 
     #[test]

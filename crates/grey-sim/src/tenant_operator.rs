@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use grey_core::{Command, CordonNode, NodeRow, NodeStanding, SetTenantSuspended, State, TenantId};
-use grey_health::Amount;
 use grey_proof::Digest;
 use grey_replica::{LinkOptions, Peer};
 
@@ -196,15 +195,15 @@ impl World {
         row.map(|row| format!("{} is cordoned or leaving", row.name))
     }
 
-    /// Gives servers links, with outboxes so small that they fill.
+    /// Gives servers links, with small windows, and outboxes for servers so small that they fill. That of a worker must
+    /// have room for all of its attempts.
     pub fn use_links(&mut self) {
         let mut chance = Stream::new(self.seed, 3_020);
         let mut links = LinkOptions { seed: self.seed | 1, ..LinkOptions::default() };
-        let (waiting, assigned) = (chance.between(16, 256), chance.between(64, 1_024));
-        for (outbox, count) in [(&mut links.servers, waiting), (&mut links.workers, assigned)] {
-            outbox.capacity.shared = Amount { count, ..outbox.capacity.shared };
-            outbox.most_window = Amount { count: count.min(64), ..outbox.most_window };
-        }
+        let waiting = chance.between(16, 256);
+        links.servers.capacity.shared.count = waiting;
+        links.servers.most_window.count = waiting.min(64);
+        links.workers.most_window.count = 64;
         self.behaviour.links = Some(links);
     }
 

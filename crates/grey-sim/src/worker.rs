@@ -428,7 +428,9 @@ impl Worker {
                 self.shim.stop(&attempt, self.now_us, outcome);
                 self.gone(attempt, outcome);
             }
-            Output::ChangeTimeout(attempt, timeout_ms) => self.shim.change_timeout(&attempt, timeout_ms),
+            Output::ChangeTimeout(attempt, timeout_ms) => {
+                self.shim.change_timeout(&attempt, timeout_ms, self.now_us)
+            }
             Output::Persist(changes) => {
                 self.to_write = Some(changes);
                 self.ordered.push(Ordered::JournalWork);

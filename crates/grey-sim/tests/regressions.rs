@@ -42,3 +42,18 @@ fn server_loss_waits_until_all_voters_know_membership() {
 fn worker_with_surplus_attempts_returns_them_for_idle_workers() {
     holds(&Options::new(11));
 }
+
+/// The assignments of a worker did not fit into its outbox, so each session ended with its registration. `grey-replica`
+/// has the test that reproduces this with large tasks.
+#[test]
+fn worker_with_many_missed_assignments_registers_again() {
+    holds(&Options { seconds: 10, ..Options::new(693) });
+}
+
+/// Content is deleted after its release, a shortened timeout has passed, and more attempts fit on a worker than it runs.
+#[test]
+fn checkers_accept_rare_orders_of_correct_events() {
+    for seed in [192, 240, 310] {
+        holds(&Options { seconds: 10, ..Options::new(seed) });
+    }
+}

@@ -18,6 +18,9 @@ struct Account {
     tenant: TenantId,
     least: u64,
     most: u64,
+    /// Content whose retention has ended. The simulated operator releases content ahead of time, so later jobs share
+    /// its row, and a deletion after the release ends their charge early.
+    released: u64,
     has_ended: bool,
     /// Whether the retention times were set before its end. Otherwise a deletion does not find the charge, which ends
     /// with the retention.
@@ -62,7 +65,8 @@ impl Charges {
                 continue;
             }
             let Some(account) = self.jobs.get_mut(&deleted.job) else { continue };
-            *self.doubtful.entry(account.tenant).or_default() += account.most - account.least;
+            *self.doubtful.entry(account.tenant).or_default() +=
+                account.most - account.least + account.released;
             account.least = 0;
             if follows && account.is_found {
                 account.most = 0;
@@ -73,7 +77,9 @@ impl Charges {
             self.released_ms = released_ms;
             self.doubtful.clear();
             if follows {
-                self.jobs.retain(|_, account| !account.has_ended);
+                for account in self.jobs.values_mut().filter(|account| account.has_ended) {
+                    account.released += std::mem::take(&mut account.most);
+                }
             }
             // Otherwise a job may have ended after the release, in the same turn.
             self.jobs.values_mut().filter(|account| account.has_ended).for_each(|account| account.least = 0);

@@ -2,7 +2,7 @@
 //! starts do too, as long as the delay between the two is limited:
 //!
 //! - An attempt that waits on its worker for more than 3 s is passed by at most 16 attempts of 100 ms or more that
-//!   start after its assignment and end before its start, or by as many as run there if these are more. The count begins
+//!   start after its assignment and end before its start, or by as many as fit there if these are more. The count begins
 //!   again with each leader, because nobody else takes attempts back. This holds from the feature level that limits
 //!   prefetching.
 //! - Under one leader, no worker without attempts stays idle for 10 s while tasks that it could run have waited for 1
@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_core::{Answer, AttemptId, Epoch, Presence, SERVICE_LEVEL, State, Worker, WorkerId};
+use grey_core::{Answer, AttemptId, Epoch, Presence, Resources, SERVICE_LEVEL, State, Worker, WorkerId};
 use grey_proof::Digest;
 
 use super::Checker;
@@ -49,10 +49,10 @@ pub struct Starts {
     is_plan_full: bool,
     /// Time at which the worker received each attempt, or of the last change of the leader.
     given: BTreeMap<AttemptId, u64>,
-    /// Start of each running attempt.
-    running: BTreeMap<(Digest, AttemptId), u64>,
-    /// Start and end of the long attempts of each worker, in the order in which they ended.
-    ended: BTreeMap<Digest, Vec<(u64, u64)>>,
+    /// Start and resources of each running attempt.
+    running: BTreeMap<(Digest, AttemptId), (u64, Resources)>,
+    /// Start, end and resources of the long attempts of each worker, in the order in which they ended.
+    ended: BTreeMap<Digest, Vec<(u64, u64, Resources)>>,
     /// For each idle worker, the time in milliseconds for which tasks have waited that it could run, and the sequence
     /// number of its last report.
     idle: BTreeMap<WorkerId, (u64, u64)>,
@@ -82,16 +82,21 @@ impl Starts {
         Starts { planned_tasks: planned_tasks.into(), ..Starts::default() }
     }
 
-    fn start(&mut self, at_us: u64, worker: Digest, attempt: AttemptId) -> Result<(), String> {
-        self.running.insert((worker, attempt), at_us);
+    fn start(
+        &mut self,
+        at_us: u64,
+        worker: Digest,
+        attempt: AttemptId,
+        capacity: &Resources,
+    ) -> Result<(), String> {
         let Some(given_us) = self.given.remove(&attempt) else { return Ok(()) };
         let ended = self.ended.get(&worker).into_iter().flatten().rev();
-        let since = ended.take_while(|(_, ended_us)| *ended_us >= given_us);
-        let passed = since.filter(|(started_us, _)| *started_us >= given_us).count();
-        if at_us - given_us > MIN_WAIT_US
-            && passed > PASSED
-            && passed > self.running.keys().filter(|(other, _)| *other == worker).count()
-        {
+        let since = ended.take_while(|(_, ended_us, _)| *ended_us >= given_us);
+        let passing = since.filter(|(started_us, ..)| *started_us >= given_us);
+        let passed = passing.clone().count();
+        let fit = passing.map(|(.., needs)| needs.cpu_millicores).sum::<u64>() <= capacity.cpu_millicores;
+        // Attempts that fit together were not prefetched. A real worker runs them at once, a simulated one at most 6.
+        if at_us - given_us > MIN_WAIT_US && passed > PASSED && !fit {
             return Err(format!(
                 "{attempt:?} waited on its worker while {passed} others started there and ended"
             ));
@@ -177,13 +182,16 @@ impl Checker for Starts {
                 }
                 Ok(())
             }
-            Fact::Started { worker, attempt, .. } => self.start(at_us, *worker, *attempt),
+            Fact::Started { worker, attempt, needs, capacity } => {
+                self.running.insert((*worker, *attempt), (at_us, *needs));
+                self.start(at_us, *worker, *attempt, capacity)
+            }
             Fact::Stopped { worker, attempt, .. } => {
-                let started_us = self.running.remove(&(*worker, *attempt));
-                if let Some(started_us) =
-                    started_us.filter(|since_us| at_us - since_us >= MIN_LONG_ATTEMPT_US)
+                let started = self.running.remove(&(*worker, *attempt));
+                if let Some((started_us, needs)) =
+                    started.filter(|(since_us, _)| at_us - since_us >= MIN_LONG_ATTEMPT_US)
                 {
-                    self.ended.entry(*worker).or_default().push((started_us, at_us));
+                    self.ended.entry(*worker).or_default().push((started_us, at_us, needs));
                 }
                 Ok(())
             }
