@@ -265,6 +265,7 @@ impl Server {
                 }
             }
         }
+        self.source.elapse(elapsed_ms);
         if let Some(mut arriving) = self.arriving.take() {
             let arrival = arriving.elapse(elapsed_ms, &self.disk);
             self.arrived(arriving, arrival)?;

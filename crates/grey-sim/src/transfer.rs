@@ -13,6 +13,9 @@ use crate::network::NodeIndex;
 const QUIET_MS: u64 = 300;
 /// Maximum number of attempts of a transfer. After that, the leader has to request it again.
 const ATTEMPTS: u32 = 20;
+/// Time for which the transfer of a snapshot can be resumed, in milliseconds. A real server has such a limit, too:
+/// without it, a server with the rows of an outdated snapshot would never get a newer one.
+const RESUME_TIMEOUT_MS: u64 = 20_000;
 
 /// A request for another server's snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,12 +41,20 @@ pub struct Piece {
 #[derive(Default)]
 pub struct Source {
     frozen: Option<Frozen>,
+    /// The age of `frozen`.
+    frozen_ms: u64,
     /// The last applied index at the first request of each server. The checkpoint must include it, so that its
     /// membership has the server.
     asked_at: BTreeMap<NodeIndex, u64>,
 }
 
 impl Source {
+    /// Advances the time.
+    pub fn elapse(&mut self, elapsed_ms: u64) {
+        self.frozen_ms += elapsed_ms;
+        self.frozen.take_if(|_| self.frozen_ms >= RESUME_TIMEOUT_MS);
+    }
+
     /// The stream for a server, in pieces; `None` until there is a checkpoint that is new enough.
     pub fn answer(
         &mut self,
@@ -58,7 +69,10 @@ impl Source {
         let frozen = match self.frozen.take().filter(resumes) {
             Some(frozen) => frozen,
             None => match side.freeze()?.filter(|frozen| frozen.facts().index >= needed) {
-                Some(frozen) => frozen,
+                Some(frozen) => {
+                    self.frozen_ms = 0;
+                    frozen
+                }
                 None => return Ok(None),
             },
         };

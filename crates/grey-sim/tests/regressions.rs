@@ -57,3 +57,9 @@ fn checkers_accept_rare_orders_of_correct_events() {
         holds(&Options { seconds: 10, ..Options::new(seed) });
     }
 }
+
+/// A server had fetched a snapshot that it did not need. Later it needed one, and resumed the outdated one each time.
+#[test]
+fn server_with_rows_of_an_outdated_snapshot_gets_a_new_one() {
+    holds(&Options { seconds: 10, ..Options::new(657) });
+}
