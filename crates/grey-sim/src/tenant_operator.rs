@@ -195,7 +195,7 @@ impl World {
         row.map(|row| format!("{} is cordoned or leaving", row.name))
     }
 
-    /// Gives servers links, with small windows, and outboxes for servers so small that they fill. That of a worker must
+    /// Gives servers links, with small windows, and outboxes for servers so small that they fill. A worker's outbox must
     /// have room for all of its attempts.
     pub fn use_links(&mut self) {
         let mut chance = Stream::new(self.seed, 3_020);
