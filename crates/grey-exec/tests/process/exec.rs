@@ -72,7 +72,8 @@ fn all(stream: OwnedFd) -> String {
 fn shares_files_and_processes_of_the_task() {
     let rig = Rig::new();
     let attempt = begun(&rig);
-    let text = "cat file; id -u >user; cat; echo $GREY_TASK >&2; echo done >go; exit 7";
+    let text =
+        "until test -s file; do sleep 0.02; done; cat file; id -u >user; cat; echo $GREY_TASK >&2; exit 7";
     let ExecStreams { stdin, stdout, stderr, reports } =
         rig.executor.exec(attempt, &order(&["sh", "-c", text])).unwrap();
     assert_eq!(next(&reports), ExecNews::Started);
@@ -80,6 +81,8 @@ fn shares_files_and_processes_of_the_task() {
     assert_eq!(all(stdout), "mine\ntyped\n");
     assert_eq!(all(stderr.unwrap()), format!("{}\n", attempt.task));
     assert_eq!(next(&reports), ExecNews::Ended(7));
+    // The end of the task kills programs inside of it, so a second one ends it.
+    let _streams = rig.executor.exec(attempt, &order(&["sh", "-c", "echo done >new; mv new go"])).unwrap();
     let executed = rig.expect_finished();
     assert_eq!(
         (executed.outcome, crate::rig::text(&executed.stdout)),
