@@ -172,4 +172,21 @@ IsStable(leader) == role[leader] = "leader" /\ \A s \in Servers : term[s] <= ter
 Termination ==
     \A leader \in Servers : \A i \in 1..MaxLength :
         <>[](IsStable(leader) /\ Len(log[leader]) >= i) => []<>(\A s \in Servers : commit[s] >= i)
+
+------------------------------------------------------------------------------
+
+(* A state without the names of servers: how many servers are of each kind. TLC explores one state of each such view. *)
+(* `Symmetry` needs 120 permutations for each state of 5 servers, and distinguishes states by the names of voters.    *)
+(* States with the same view take the same steps if `ElectionSafety` and `VotesAreCounted` hold: a term names its    *)
+(* leader, and `Grant` adds 1 vote exactly if the voter has none in the candidate's term.                            *)
+Kind(s) ==
+    <<term[s], vote[s] = Nobody, role[s], log[s], commit[s], Cardinality(votes[s]),
+      {<<term[leader], match[leader][s]>> : leader \in {other \in Servers : role[other] = "leader"}}>>
+Nameless ==
+    LET kinds == [s \in Servers |-> Kind(s)] @@ <<>>
+    IN {<<kinds[s], Cardinality({other \in Servers : kinds[other] = kinds[s]})>> : s \in Servers}
+
+VotesAreCounted ==
+    \A candidate, s \in Servers : role[candidate] = "candidate" /\ term[s] <= term[candidate] =>
+        (s \in votes[candidate] <=> term[s] = term[candidate] /\ vote[s] = candidate)
 ==============================================================================

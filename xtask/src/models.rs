@@ -21,6 +21,8 @@ pub struct Model {
     pub invariants: &'static [&'static str],
     /// Properties of liveness. TLC 2.15 checks them correctly only with 1 worker and without symmetry.
     pub properties: &'static [&'static str],
+    /// The line of TLC's configuration that merges equivalent states, for invariants only.
+    pub reduction: &'static str,
     pub expected: Expected,
     /// Actions that this size excludes.
     pub excluded: &'static [&'static str],
@@ -28,7 +30,8 @@ pub struct Model {
     pub is_large: bool,
 }
 
-const CONSENSUS: &[&str] = &["ElectionSafety", "LogMatching", "Agreement", "LeaderCompleteness"];
+const CONSENSUS: &[&str] =
+    &["ElectionSafety", "LogMatching", "Agreement", "LeaderCompleteness", "VotesAreCounted"];
 const REPLICATION: &[&str] = &["Durability", "Consistency"];
 const SCHEDULER: &[&str] = &["NoQuotaViolation", "OneCompletion", "NoTaskLost", "OneRuns"];
 
@@ -103,6 +106,7 @@ const fn safety(
         mistake: "none",
         invariants,
         properties: &[],
+        reduction: "SYMMETRY Symmetry",
         expected: Expected::Holds,
         excluded: &[],
         is_large: false,
@@ -115,7 +119,12 @@ const fn liveness(
     constants: &'static [(&'static str, &'static str)],
     properties: &'static [&'static str],
 ) -> Model {
-    Model { properties, ..safety(name, module, constants, &[]) }
+    Model { properties, reduction: "", ..safety(name, module, constants, &[]) }
+}
+
+/// A size of `GreyConsensus` that is too slow with permutations of the servers.
+const fn nameless(name: &'static str, constants: &'static [(&'static str, &'static str)]) -> Model {
+    Model { reduction: "VIEW Nameless", ..safety(name, "GreyConsensus", constants, CONSENSUS) }
 }
 
 impl Model {
@@ -129,6 +138,7 @@ impl Model {
 }
 
 const CONSENSUS_MODEL: Model = safety("consensus", "GreyConsensus", SMALL_LOGS, CONSENSUS);
+const FOUR_TERMS_MODEL: Model = nameless("consensus, 4 terms", FOUR_TERMS);
 const REPLICATION_MODEL: Model = safety("replication", "GreyReplication", DISKS, REPLICATION);
 const SCHEDULER_MODEL: Model = safety("scheduler", "GreyScheduler", TASKS, SCHEDULER);
 const PREFETCH_MODEL: Model = safety("prefetch", "GreyScheduler", PREFETCH, SCHEDULER);
@@ -145,23 +155,22 @@ const SHARES_MODEL: Model = Model {
 };
 
 /// This size has about 10¹² states. Random runs visit some of them.
-pub const LARGEST: Model =
-    safety("consensus, 5 servers, 5 terms, 5 entries", "GreyConsensus", FIVE_OF_ALL, CONSENSUS);
+pub const LARGEST: Model = Model {
+    reduction: "",
+    ..safety("consensus, 5 servers, 5 terms, 5 entries", "GreyConsensus", FIVE_OF_ALL, CONSENSUS)
+};
 
 pub const MODELS: &[Model] = &[
     CONSENSUS_MODEL,
     CONSENSUS_MODEL.with("second vote", "vote_twice", "ElectionSafety"),
+    CONSENSUS_MODEL.with("vote that 2 candidates count", "vote_twice", "VotesAreCounted"),
     CONSENSUS_MODEL.with("vote for an old log", "vote_for_an_old_log", "LeaderCompleteness"),
     CONSENSUS_MODEL.with("half a quorum", "half_is_a_quorum", "ElectionSafety"),
     CONSENSUS_MODEL.with("append after any entry", "append_after_any_entry", "LogMatching"),
     CONSENSUS_MODEL.with("commit without a comparison", "commit_entries_that_were_not_compared", "Agreement"),
-    safety("consensus, 4 terms", "GreyConsensus", FOUR_TERMS, CONSENSUS).large(),
-    safety("consensus, 4 terms", "GreyConsensus", FOUR_TERMS, CONSENSUS).with(
-        "commit of an earlier term",
-        "commit_an_earlier_term",
-        "LeaderCompleteness",
-    ),
-    safety("consensus, 5 servers", "GreyConsensus", FIVE_SERVERS, CONSENSUS).large(),
+    FOUR_TERMS_MODEL.with("commit of an earlier term", "commit_an_earlier_term", "LeaderCompleteness"),
+    FOUR_TERMS_MODEL.large(),
+    nameless("consensus, 5 servers", FIVE_SERVERS).large(),
     TERMINATION_MODEL,
     TERMINATION_MODEL.with("leader without an own entry", "lead_without_an_own_entry", "Termination"),
     REPLICATION_MODEL,

@@ -30,9 +30,7 @@ pub enum Scope {
 fn configuration(model: &Model) -> String {
     let constants: String =
         model.constants.iter().map(|(name, value)| format!("    {name} = {value}\n")).collect();
-    let is_safety = model.properties.is_empty();
-    let (specification, symmetry) =
-        if is_safety { ("Spec", "SYMMETRY Symmetry\n") } else { ("FairSpec", "") };
+    let specification = if model.properties.is_empty() { "Spec" } else { "FairSpec" };
     let list = |kind: &str, names: &[&str]| match (names, model.expected) {
         ([], _) => String::new(),
         // TLC stops at the first violation, and does not name a broken property of liveness.
@@ -40,8 +38,9 @@ fn configuration(model: &Model) -> String {
         (names, Expected::Holds) => format!("{kind} {}\n", names.join(" ")),
     };
     format!(
-        "CONSTANTS\n{constants}    Mistake = \"{}\"\n{symmetry}SPECIFICATION {specification}\n{}{}",
+        "CONSTANTS\n{constants}    Mistake = \"{}\"\n{}\nSPECIFICATION {specification}\n{}{}",
         model.mistake,
+        model.reduction,
         list("INVARIANTS", model.invariants),
         list("PROPERTIES", model.properties),
     )
@@ -89,16 +88,19 @@ fn check(tlc: &Tlc, model: &Model, limit_s: u64) -> Result<(), String> {
     if model.expected == Expected::Holds {
         options.extend(["-coverage", "60"]);
     }
-    judge(model, &tlc.run(&root().join("specs"), model.module, &configuration(model), &options, limit_s)?)
+    let ran = tlc.run(&root().join("specs"), model.module, &configuration(model), &options, limit_s)?;
+    if let Some(size) = ran.output.lines().rfind(|line| line.contains(" distinct states found")) {
+        println!("{}: {size}", model.name);
+    }
+    judge(model, &ran)
 }
 
 /// Random runs of a model for a time. They prove nothing, but reach states that no complete check does.
 fn simulate(tlc: &Tlc, model: &Model) -> Result<(), String> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from).to_string();
     let options = ["-deadlock", "-simulate", "-depth", "200", "-workers", &processors];
-    let configuration = configuration(model).replace("SYMMETRY Symmetry\n", "");
     let specs = root().join("specs");
-    let ran = tlc.run(&specs, model.module, &configuration, &options, SIMULATION_SECONDS)?;
+    let ran = tlc.run(&specs, model.module, &configuration(model), &options, SIMULATION_SECONDS)?;
     if ran.status != Some(TIMED_OUT) {
         return Err(format!("the simulation found a violation:\n{}", ran.end()));
     }
