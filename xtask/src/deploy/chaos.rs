@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::cluster::{is_member, leader, members, rows, text, wait_for};
 use super::engine::{Operator, answer_of};
+use super::rehearsal::machine::{Machine, NEW};
 use super::rehearsal::traffic::Tenant;
 use crate::process::{results, root, run, text_of, write};
 
@@ -65,31 +66,61 @@ fn chosen(names: &str) -> Result<Vec<Fault>, String> {
 
 /// The development cluster, which ends with this value.
 struct Composed {
-    /// Compose as a program of its own, or as a part of `docker`.
-    program: &'static [&'static str],
+    /// An engine for this cluster alone. Without one, the cluster runs on the engine of the user.
+    own_engine: Option<Machine>,
+    /// Compose as a part of `docker` or as a program of its own, with its first arguments.
+    program: (&'static str, &'static [&'static str]),
+    tag: String,
+}
+
+/// Whether the engine of the user responds, and has the image of workers with this tag.
+fn has_image(tag: &str) -> bool {
+    let image = format!("grey-worker:{tag}");
+    text_of(Command::new("docker").args(["image", "inspect", "--format", "{{.Id}}", &image])).is_ok()
+}
+
+fn compose_program() -> Result<(&'static str, &'static [&'static str]), String> {
+    let programs: [(&str, &[&str]); 2] = [("docker", &["compose"]), ("docker-compose", &[])];
+    let runs = |(program, words): &(&str, &[&str])| {
+        text_of(Command::new(program).args(*words).arg("version")).is_ok()
+    };
+    programs
+        .into_iter()
+        .find(runs)
+        .ok_or_else(|| "Compose is missing: install Debian's package docker-compose".to_owned())
 }
 
 impl Composed {
+    /// Uses the image that `GREY_TAG` names. Without that variable, the cluster has the binary of this checkout.
     fn start() -> Result<Composed, String> {
-        text_of(Command::new("docker").args(["version", "--format", "{{.Server.Version}}"]))
-            .map_err(|error| format!("no Docker engine responds; DOCKER_HOST names another one: {error}"))?;
-        let is_part = text_of(Command::new("docker").args(["compose", "version"])).is_ok();
-        let program: &[&str] = if is_part { &["docker", "compose"] } else { &["docker-compose"] };
-        let image =
-            format!("grey-worker:{}", std::env::var("GREY_TAG").unwrap_or_else(|_| "latest".to_owned()));
-        if text_of(Command::new("docker").args(["image", "inspect", "--format", "{{.Id}}", &image])).is_err()
-        {
-            run(&mut Command::new(root().join("deploy/image/build")))?;
-        }
-        let composed = Composed { program };
+        let program = compose_program()?;
+        let composed = match std::env::var("GREY_TAG") {
+            Ok(tag) if has_image(&tag) => Composed { own_engine: None, program, tag },
+            Ok(tag) => {
+                return Err(format!(
+                    "no Docker engine has the image grey-worker:{tag}: build it by deploy/image/build, or unset GREY_TAG"
+                ));
+            }
+            Err(_) => {
+                let machine = Machine::start()?;
+                machine.build_image(NEW, &[])?;
+                Composed { own_engine: Some(machine), program, tag: NEW.to_owned() }
+            }
+        };
         composed.up()?;
         Ok(composed)
     }
 
+    fn client(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.envs(self.own_engine.iter().map(|machine| ("DOCKER_HOST", machine.socket())));
+        command.env("GREY_TAG", &self.tag);
+        command
+    }
+
     fn compose(&self, arguments: &[&str]) -> Command {
-        let mut words = self.program.iter();
-        let mut command = Command::new(words.next().unwrap_or(&"docker"));
-        command.args(words).args(["--project-name", "grey-chaos", "--file"]);
+        let mut command = self.client(self.program.0);
+        command.args(self.program.1).args(["--project-name", "grey-chaos", "--file"]);
         command.arg(root().join("deploy/compose/compose.yaml")).args(arguments);
         command
     }
@@ -104,7 +135,7 @@ impl Composed {
     }
 
     fn change_network(&self, action: &[&str], service: &str) -> Result<(), String> {
-        let mut docker = Command::new("docker");
+        let mut docker = self.client("docker");
         docker.arg("network").args(action).args(["grey-chaos_default", &self.container(service)?]);
         text_of(&mut docker).map(drop)
     }
@@ -191,7 +222,7 @@ impl Composed {
 impl Operator for Composed {
     fn operate(&self, script: &str) -> Result<String, String> {
         let servers = SERVERS.map(|server| format!("https://{server}:7654")).join(",");
-        let mut docker = Command::new("docker");
+        let mut docker = self.client("docker");
         docker.args(["exec", "--env", "GREY_OPERATOR=/founding", "--env", &format!("GREY_ADDR={servers}")]);
         answer_of(docker.arg(self.container(CLIENT)?).args(["sh", "-c", script]))
     }

@@ -140,28 +140,24 @@ impl Machine {
         text_of(self.docker().args(["build", "--quiet", "--tag", &tag]).arg(&context)).map(drop)
     }
 
-    /// Builds the images of all versions from one debug binary.
+    /// Builds the images of one version from the debug binary, without a registry. `changes` are instructions of a
+    /// Dockerfile.
+    pub fn build_image(&self, version: &str, changes: &[String]) -> Result<(), String> {
+        // The example enables the features of tests, so that the binary is the one that tests have built.
+        let targets = ["--bin", "grey", "--example", "falsify"];
+        run(cargo().args(["build", "--profile", "test", "--locked"]).args(targets))?;
+        let binary = target_directory()?.join("debug/grey");
+        self.base(&binary, version, changes)?;
+        let mut build = Command::new(root().join("deploy/image/build"));
+        build.arg(&binary).env("DOCKER_HOST", self.socket()).env("GREY_TAG", version);
+        text_of(build.env("GREY_BASE", format!("grey-base:{version}"))).map(drop)
+    }
+
+    /// Builds the images of all versions.
     pub fn build_images(&self) -> Result<(), String> {
-        run(cargo().args([
-            "build",
-            "--profile",
-            "test",
-            "--locked",
-            "--bin",
-            "grey",
-            "--example",
-            "falsify",
-        ]))?;
-        let target = target_directory()?.join("debug");
-        let (binary, falsify) = (target.join("grey"), target.join("examples/falsify"));
-        for (version, changes) in
-            [(OLD, vec![format!("ENV GREY_FEATURE_LEVEL_LIMIT={OLD_LEVEL}")]), (NEW, Vec::new())]
-        {
-            self.base(&binary, version, &changes)?;
-            let mut build = Command::new(root().join("deploy/image/build"));
-            build.arg(&binary).env("DOCKER_HOST", self.socket()).env("GREY_TAG", version);
-            text_of(build.env("GREY_BASE", format!("grey-base:{version}")))?;
-        }
+        self.build_image(OLD, &[format!("ENV GREY_FEATURE_LEVEL_LIMIT={OLD_LEVEL}")])?;
+        self.build_image(NEW, &[])?;
+        let falsify = target_directory()?.join("debug/examples/falsify");
         let names = [NEW, NEWER].map(|version| format!("grey-worker:{version}"));
         text_of(self.docker().arg("tag").args(&names))?;
         FAULTY.iter().try_for_each(|faulty| self.build_faulty(faulty, &falsify))

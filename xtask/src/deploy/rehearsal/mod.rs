@@ -1,6 +1,6 @@
 //! `cargo xtask deploy rehearse`: staging, production, the edge and their rollbacks, on containers of this machine.
 
-mod machine;
+pub mod machine;
 pub mod traffic;
 
 use std::time::{Duration, Instant};
