@@ -1,5 +1,6 @@
 //! All problems of a task file, with their lines and fields.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::document::{Node, Value};
@@ -60,11 +61,18 @@ pub struct Problems<'a> {
     found: Vec<Problem>,
     /// Problems that were not kept.
     more: usize,
+    /// The names that misspelt keys are read as, by the byte at which each key begins.
+    meant: BTreeMap<usize, &'static str>,
 }
 
 impl<'a> Problems<'a> {
     pub fn new(document: &'a Node<'a>) -> Problems<'a> {
-        Problems { document, found: Vec::new(), more: 0 }
+        Problems { document, found: Vec::new(), more: 0, meant: BTreeMap::new() }
+    }
+
+    /// Lets later problems of the field `name` point into the value of a misspelt key.
+    pub fn read_as(&mut self, key_at: usize, name: &'static str) {
+        self.meant.insert(key_at, name);
     }
 
     pub fn are_none(&self) -> bool {
@@ -78,15 +86,71 @@ impl<'a> Problems<'a> {
 
     /// Records a problem of a field, or of the innermost one around it that the file has.
     pub fn note(&mut self, path: &[Step], message: impl Into<String>) {
-        let at = if self.found.len() < MAX_SHOWN { place(self.document, path) } else { 0 };
+        let at = if self.found.len() < MAX_SHOWN { self.place(path) } else { 0 };
         self.note_at(at, path, message);
     }
 
     pub fn note_at(&mut self, at: usize, path: &[Step], message: impl Into<String>) {
         if self.found.len() < MAX_SHOWN {
-            self.found.push(Problem { at, field: field(self.document, path), message: message.into() });
+            self.found.push(Problem { at, field: self.field(path), message: message.into() });
         } else {
             self.more += 1;
+        }
+    }
+
+    fn child(&self, node: &'a Node<'a>, step: &Step) -> Option<(usize, &'a Node<'a>)> {
+        match (&node.value, step) {
+            (Value::List(items), Step::Item(position)) => items.get(*position).map(|item| (item.at, item)),
+            // A single value may stand for a list with one item.
+            (_, Step::Item(0)) => Some((node.at, node)),
+            (Value::Table(entries), Step::Key(name)) => {
+                let exact = entries.iter().find(|(key, _)| key.name == *name);
+                let misspelt =
+                    || entries.iter().find(|(key, _)| self.meant.get(&key.at) == Some(&name.as_str()));
+                exact.or_else(misspelt).map(|(key, value)| (key.at, value))
+            }
+            _ => None,
+        }
+    }
+
+    /// The byte at which a field begins, or the innermost one around it that exists.
+    fn place(&self, path: &[Step]) -> usize {
+        let (mut at, mut node) = (self.document.at, self.document);
+        for step in path {
+            let Some((begins, inner)) = self.child(node, step) else { break };
+            (at, node) = (begins, inner);
+        }
+        at
+    }
+
+    /// The name of a field for people: ``task 2 `gzip`, `each.items[3]` ``.
+    fn field(&self, path: &[Step]) -> String {
+        let (mut said, mut rest) = (String::new(), path);
+        if let [Step::Key(key), Step::Item(position), inner @ ..] = path
+            && ["task", "tasks"].contains(&key.as_str())
+        {
+            said = format!("task {}", position + 1);
+            let task = self
+                .child(self.document, &key.as_str().into())
+                .and_then(|(_, tasks)| self.child(tasks, &(*position).into()));
+            let name = task.and_then(|(_, task)| self.child(task, &"name".into()));
+            if let Some((_, Node { value: Value::Text(name), .. })) = name {
+                said.push_str(&format!(" `{}`", shown(name)));
+            }
+            rest = inner;
+        }
+        let mut names = String::new();
+        for step in rest {
+            match step {
+                Step::Key(key) if names.is_empty() => names.push_str(&shown(key)),
+                Step::Key(key) => names.push_str(&format!(".{}", shown(key))),
+                Step::Item(position) => names.push_str(&format!("[{position}]")),
+            }
+        }
+        match (said.is_empty(), names.is_empty()) {
+            (_, true) => said,
+            (true, false) => format!("`{names}`"),
+            (false, false) => format!("{said}, `{names}`"),
         }
     }
 
@@ -124,57 +188,5 @@ pub fn error(file: &Path, text: &str, mut problems: Vec<Problem>, mut more: usiz
     match lines.as_slice() {
         [line] => CliError::usage(format!("{file}: {line}")),
         _ => CliError::usage(format!("{file}:\n  {}", lines.join("\n  "))),
-    }
-}
-
-fn child<'n, 'a>(node: &'n Node<'a>, step: &Step) -> Option<(usize, &'n Node<'a>)> {
-    match (&node.value, step) {
-        (Value::List(items), Step::Item(position)) => items.get(*position).map(|item| (item.at, item)),
-        // A single value may stand for a list with one item.
-        (_, Step::Item(0)) => Some((node.at, node)),
-        (Value::Table(entries), Step::Key(name)) => {
-            entries.iter().find(|(key, _)| key.name == *name).map(|(key, value)| (key.at, value))
-        }
-        _ => None,
-    }
-}
-
-/// The byte at which a field begins, or the innermost one around it that exists.
-fn place(document: &Node, path: &[Step]) -> usize {
-    let (mut at, mut node) = (document.at, document);
-    for step in path {
-        let Some((begins, inner)) = child(node, step) else { break };
-        (at, node) = (begins, inner);
-    }
-    at
-}
-
-/// The name of a field for people: ``task 2 `gzip`, `each.items[3]` ``.
-fn field(document: &Node, path: &[Step]) -> String {
-    let (mut said, mut rest) = (String::new(), path);
-    if let [Step::Key(key), Step::Item(position), inner @ ..] = path
-        && ["task", "tasks"].contains(&key.as_str())
-    {
-        said = format!("task {}", position + 1);
-        let task =
-            child(document, &key.as_str().into()).and_then(|(_, tasks)| child(tasks, &(*position).into()));
-        let name = task.and_then(|(_, task)| child(task, &"name".into()));
-        if let Some((_, Node { value: Value::Text(name), .. })) = name {
-            said.push_str(&format!(" `{}`", shown(name)));
-        }
-        rest = inner;
-    }
-    let mut names = String::new();
-    for step in rest {
-        match step {
-            Step::Key(key) if names.is_empty() => names.push_str(&shown(key)),
-            Step::Key(key) => names.push_str(&format!(".{}", shown(key))),
-            Step::Item(position) => names.push_str(&format!("[{position}]")),
-        }
-    }
-    match (said.is_empty(), names.is_empty()) {
-        (_, true) => said,
-        (true, false) => format!("`{names}`"),
-        (false, false) => format!("{said}, `{names}`"),
     }
 }

@@ -349,6 +349,7 @@ impl<'a> Reader<'a> {
                 });
                 if let (Some(field), Some(value)) = (meant, value) {
                     found.entry(field.name).or_insert(value);
+                    self.problems.read_as(key.at, field.name);
                 }
                 misspelt.extend(meant.map(|field| field.name));
                 complete = false;

@@ -149,6 +149,11 @@ fn usual_mistakes_have_a_remedy() {
             "version: 1\ntask:\n  fetch:\n    command: [a]\n  merge: { command: [b] }\n",
             "the tasks are a list, and each has its name inside",
         ),
+        (
+            "a.yaml",
+            "version: 1\ntasks:\n- name: a\n  command: [a]\n  each: { lines: missing.txt }\n",
+            "line 5, task 1 `a`, `each.lines`",
+        ),
         ("a.yaml", "version: 1\ntask:\n- name: a\n   command: [a]\n", "compare the indentation"),
         (
             "a.yaml",
@@ -341,7 +346,7 @@ fn names_and_files_are_checked_beside_wrong_values() {
     assert_eq!(lines.len(), 5, "{message}");
     for (line, said) in lines.iter().zip([
         "line 3, task 1, `nmae`: the key is unknown; did you mean `name`?",
-        "line 5, task 1, `memory`",
+        "line 5, task 1 `a`, `memory`",
         "line 7, task 2, `after[1]`: it names `b`",
         "line 8, task 2, `stdin`",
         "line 10, task 2, `priority`",
