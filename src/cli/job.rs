@@ -331,7 +331,12 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Proof { job, out } => proofs(&client, segment(job)?, out, output).await,
             JobCommand::Wait { job } => {
-                Ok(wait(&client, segment(job)?, output).await?.unwrap_or(INTERRUPTED))
+                let job = segment(job)?;
+                // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
+                if matches!(target, Target::Remote(_)) {
+                    client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?;
+                }
+                Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
             }
             JobCommand::Rerun { job, failed: _, all, tasks, key } => {
                 let which = match tasks.as_slice() {
@@ -481,8 +486,6 @@ pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<
     let (first_ms, wait_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
     let mut path = format!("/v1/jobs/{job}?wait_ms={first_ms}");
     let (begun, mut first, mut said) = (Instant::now(), None::<u64>, None);
-    // A retry makes sense only if the cluster has answered once.
-    client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?;
     let mut tries = 0;
     let continues = || format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`");
     let status: JobStatus = loop {

@@ -1,7 +1,12 @@
 //! Tasks and jobs as people see them: causes of failures, output, and next steps.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use grey_api::{JobCreated, JobStatus, TaskList};
 use serde_json::json;
@@ -229,4 +234,41 @@ fn wait_for_a_job_survives_a_crash_of_the_cluster() {
     assert_eq!(home.grey(&["job", "list"]).status, 0);
     let waited = finish(waiting);
     assert_eq!(waited.status, 0, "{}", waited.errors);
+}
+
+/// Passes a connection on to the cluster. It breaks at a request for a job while `breaks` is above 0.
+fn relay(mut client: UnixStream, cluster: &Path, breaks: &AtomicU32) {
+    let mut server = UnixStream::connect(cluster).unwrap();
+    let (mut answers, mut back) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+    std::thread::spawn(move || std::io::copy(&mut answers, &mut back));
+    let mut part = [0; 8192];
+    while let Ok(length @ 1..) = client.read(&mut part) {
+        let is_broken = part[..length].starts_with(b"GET /v1/jobs/")
+            && breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+        if is_broken || server.write_all(&part[..length]).is_err() {
+            break;
+        }
+    }
+    let _ = (client.shutdown(Shutdown::Both), server.shutdown(Shutdown::Both));
+}
+
+#[test]
+fn submit_waits_for_its_job_when_the_first_requests_after_the_submission_break() {
+    let home = Home::new();
+    home_with_cluster(&home);
+    let (socket, cluster) = (home.path("relay.sock"), home.data().join("grey.sock"));
+    let listener = UnixListener::bind(&socket).unwrap();
+    let breaks = Arc::new(AtomicU32::new(3));
+    let left = breaks.clone();
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let (cluster, breaks) = (cluster.clone(), breaks.clone());
+            std::thread::spawn(move || relay(client, &cluster, &breaks));
+        }
+    });
+    let file = home.path("job.toml");
+    std::fs::write(&file, "version = 1\n[[task]]\ncommand = [\"true\"]\n").unwrap();
+    let address = format!("unix:{}", socket.display());
+    let ran = home.grey(&["--addr", &address, "submit", file.to_str().unwrap(), "--wait"]);
+    assert_eq!((ran.status, left.load(Ordering::SeqCst)), (0, 0), "{}", ran.errors);
 }
