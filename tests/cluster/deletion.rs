@@ -1,4 +1,4 @@
-//! Deleted content disappears from every server, also from one that was down.
+//! Deleted content disappears from every server, also from one that was down. Copies disappear from workers.
 
 use crate::leader;
 use crate::support::wait_until;
@@ -49,4 +49,24 @@ fn deleted_content_disappears_from_every_server_also_from_one_that_was_down() {
     assert!(refused.errors.contains("is deleted"), "{}", refused.errors);
     let ran = cluster.grey(&["task", "proof", "t1", "--out", "p.json"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
+}
+
+#[test]
+fn worker_removes_its_copies_of_inputs_and_outputs_and_fetches_them_again() {
+    let cluster = TestCluster::founded(1);
+    let (config, input) = (cluster.path("worker.toml"), cluster.path("input"));
+    std::fs::write(&config, "[worker]\ncache_time = \"1s\"\n").unwrap();
+    std::fs::write(&input, vec![b'x'; 100_000]).unwrap();
+    let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    worker.arg("--config").arg(&config);
+    cluster.spawn("w1", worker);
+    let run = || {
+        let ran = cluster.grey(&["run", "-q", "--stdin", input.to_str().unwrap(), "--", "tr", "x", "y"]);
+        assert_eq!((ran.status, ran.text.len()), (0, 100_000), "{}", ran.errors);
+    };
+    run();
+    assert_eq!(cluster.blobs("s1"), 2);
+    wait_until("the worker has removed its copies", || cluster.blobs("w1") == 0);
+    assert_eq!(cluster.grey(&["task", "logs", "t1"]).text, "y".repeat(100_000));
+    run();
 }

@@ -484,7 +484,7 @@ impl TestCluster {
         states.len() == servers && states.windows(2).all(|pair| pair[0] == pair[1])
     }
 
-    /// How many blobs a server has.
+    /// How many blobs a node has.
     pub fn blobs(&self, name: &str) -> usize {
         let folders = std::fs::read_dir(self.path(name).join("blobs")).into_iter().flatten().flatten();
         let folders = folders.filter(|folder| folder.file_name() != "incoming").map(|folder| folder.path());

@@ -126,6 +126,34 @@ fn inputs_with_same_file_name_are_refused_and_named() {
 }
 
 #[test]
+fn inputs_that_overlap_are_merged_or_refused_at_the_first_attempt() {
+    let home = Home::new();
+    std::fs::create_dir(home.path("rows")).unwrap();
+    for name in ["rows/a.csv", "other"] {
+        std::fs::write(home.path(name), name).unwrap();
+    }
+    let run = |tasks: &str| {
+        std::fs::write(home.path("job.yaml"), format!("version: 1\ntask:\n{tasks}")).unwrap();
+        home.grey(&["submit", "job.yaml", "--wait", "-q"]).status
+    };
+    // The item is a file of an input directory.
+    assert_eq!(run("- {command: [cat, rows/a.csv], each: {files: rows/*}, inputs: [rows]}"), 0);
+    // Two tasks leave the same empty directory.
+    let empty = "- {name: a, count: 2, command: [sh, -c, 'mkdir -p $GREY_OUT/d/e'], outputs: 'd/**'}\n\
+                 - {command: [test, -d, in/d/e], inputs: [{from: a, to: in}]}";
+    assert_eq!(run(empty), 0);
+    // No worker can place these, so that a further attempt is pointless.
+    let long = "x".repeat(300);
+    for (to, task) in [("rows/a.csv", "t5"), ("rows", "t6"), ("rows/a.csv/below", "t7"), (&long, "t8")] {
+        let clash =
+            format!("- {{command: [ls], each: {{files: rows/*}}, inputs: [{{path: other, to: {to}}}]}}");
+        assert_eq!(run(&clash), 1, "{to}");
+        let result = home.get::<TaskStatus>(&format!("/v1/tasks/{task}")).unwrap().result.unwrap();
+        assert_eq!((result.outcome.as_str(), result.attempt), ("input_refused", 1), "{}", result.message);
+    }
+}
+
+#[test]
 fn invalid_task_order_is_refused_with_its_field() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);

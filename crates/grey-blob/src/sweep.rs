@@ -100,7 +100,9 @@ pub struct Hold {
 }
 
 impl Hold {
-    fn add(&mut self, digest: Digest) {
+    /// Holds a blob that is there, or that comes later. A sweep may still remove it until the next
+    /// [`BlobStore::count_on`] returns.
+    pub fn add(&mut self, digest: Digest) {
         let mut held = self.store.watch.held();
         *held.now.entry(digest).or_insert(0) += 1;
         if let Some(since) = &mut held.since {
@@ -153,6 +155,8 @@ pub struct Swept {
 #[derive(Debug)]
 pub struct Sweep {
     store: Arc<BlobStore>,
+    /// Blobs with a later modification time stay. Unset, that time is the present.
+    cutoff: Option<SystemTime>,
     /// The result so far.
     pub swept: Swept,
 }
@@ -183,11 +187,19 @@ impl BlobStore {
     pub fn begin_sweep(self: &Arc<Self>) -> Sweep {
         let mut held = self.watch.held();
         held.since = Some(held.now.keys().copied().collect());
-        Sweep { store: self.clone(), swept: Swept::default() }
+        Sweep { store: self.clone(), cutoff: None, swept: Swept::default() }
     }
 }
 
 impl Sweep {
+    /// Treats promises as ended up to this time instead of the present. A cache, whose blobs have the time of their last
+    /// use, chooses with it how many blobs stay.
+    #[must_use]
+    pub fn up_to(mut self, cutoff: SystemTime) -> Sweep {
+        self.cutoff = Some(cutoff);
+        self
+    }
+
     /// Checks one of the [`FOLDERS`], and removes blobs that are neither named, nor held, nor promised. It calls `rest`
     /// regularly, and `before_first` before the first removal. An error of either ends the sweep.
     pub fn folder<E: From<BlobError>>(
@@ -244,7 +256,8 @@ impl Sweep {
             let since = held.since.as_ref();
             since.is_none_or(|since| since.len() > MAX_REMEMBERED || since.contains(digest))
         };
-        let counted_on = facts.modified().map_err(failed("look for"))? > SystemTime::now();
+        let counted_on =
+            facts.modified().map_err(failed("look for"))? > self.cutoff.unwrap_or_else(SystemTime::now);
         if held || counted_on {
             self.swept.blobs += 1;
             self.swept.bytes += facts.len();

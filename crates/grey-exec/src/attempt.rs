@@ -590,7 +590,13 @@ impl<'a> Running<'a> {
             Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
             Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
             Some(Report::Failed(stage, error, position)) => {
-                return (Outcome::Infrastructure, self.explain_failure(stage, error, position));
+                // The task's paths cause these errors on every worker, so they must not open a worker's breaker.
+                let of_paths = [Errno::EXIST, Errno::NOTDIR, Errno::ISDIR, Errno::NAMETOOLONG];
+                let is_refused = stage == Stage::Input
+                    && position != SECRETS_REFUSED
+                    && of_paths.iter().any(|known| known.raw_os_error() == error);
+                let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
+                return (outcome, self.explain_failure(stage, error, position));
             }
             Some(Report::Probed(_) | Report::Started | Report::LeaseEnded) | None => {
                 let message = "the attempt's guard ended without reporting the program's exit";

@@ -82,9 +82,17 @@ impl Blobs {
         self.others.as_ref().map(|others| &others.servers)
     }
 
-    /// Fetches a missing blob from another server. A blob that is already here keeps its expiry, because reading a blob
-    /// does not promise to keep it.
+    /// Fetches a missing blob from another server. A blob that is already on a server keeps its expiry, because reading a
+    /// blob does not promise to keep it.
     pub(crate) async fn ensure(&self, digest: &Digest) -> Result<(), BlobsError> {
+        if self.others.as_ref().is_some_and(|others| others.own.is_none()) {
+            // The blobs of a worker are a cache, and each has the time of its last use.
+            let now = SystemTime::now();
+            return match self.local.count_on(digest, now).await? {
+                Some(_) => Ok(()),
+                None => self.fetch(digest, now).await,
+            };
+        }
         // The record that names the blob may not have arrived yet.
         self.fetch(digest, SystemTime::now() + UPLOAD_GRACE).await
     }

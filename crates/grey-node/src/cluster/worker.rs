@@ -38,8 +38,8 @@ use crate::spawn::{spawn, spawn_task};
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
 use crate::worker::{
-    Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees, Worker,
-    WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls, link_to_leader,
+    BlobCache, Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees,
+    Worker, WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls, link_to_leader,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
@@ -177,6 +177,8 @@ async fn work(
     let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
     let agent = Agent::new(options, key, outbox, &adoptable)?;
     let local = Arc::new(BlobStore::open(&directory.join("blobs"))?);
+    let cache = BlobCache { blobs: local.clone(), worker: itself.clone(), max_age: config.cache_time };
+    spawn_task("blob-cache", cache.run());
     let servers = Servers::new(dialler.clone(), places.clone());
     let (say, said) = unbounded_channel();
     let tails = Arc::new(LocalLogs::new(process.clone()));

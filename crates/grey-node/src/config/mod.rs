@@ -52,6 +52,8 @@ const MAX_TOKEN_BYTES: u64 = 4 * 1024;
 const MAX_NAME_BYTES: usize = 64;
 /// The longest name of a host, in bytes (RFC 1035).
 const MAX_HOST_BYTES: usize = 253;
+/// The default of `WorkerConfig::cache_time`.
+const CACHE_TIME: Duration = Duration::from_secs(3_600);
 /// Log after which a checkpoint is due, in bytes.
 pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
 /// The limits for the size of the log after which a checkpoint is written.
@@ -267,6 +269,8 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
+    /// How long copies of inputs and outputs stay after their last use.
+    pub cache_time: Duration,
     /// Caps of tasks at the level `limits` that name none.
     pub default_limits: TaskLimits,
     /// Private addresses that tasks with the network `internet` may reach.
@@ -600,6 +604,7 @@ fn worker(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let mounts = mounts::mounts(section.section("mounts"), data_dir.as_deref());
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
+    let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
     let drain_on_term = section.parsed("drain_on_term", duration_ms).map(Duration::from_millis);
@@ -622,6 +627,7 @@ fn worker(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         mounts,
         cdi_dirs,
         trees_bytes,
+        cache_time,
         default_limits,
         network_allow,
         drain_on_term,
@@ -678,9 +684,8 @@ fn retention(mut section: Section<'_>) -> Retention {
         inputs_ms: section.parsed("inputs", duration_ms).unwrap_or(usual.inputs_ms),
         audit_ms: section.parsed("audit", duration_ms).unwrap_or(usual.audit_ms),
     };
-    if let Err(error) = retention.check() {
-        // The error names the flags, which have the same limits.
-        section.wrong("logs", error.to_string());
+    for (key, problem) in retention.problems("") {
+        section.wrong(key, format!("it {problem}"));
     }
     section.end();
     retention

@@ -60,7 +60,17 @@ impl Retention {
     /// Refuses times that are too short or too long, and logs and results that outlive the records which
     /// refer to them.
     pub fn check(&self) -> Result<(), NodeError> {
-        let refuse = |reason: String| Err(NodeError::Retention { reason });
+        match self.problems("--retain-").first() {
+            Some((name, problem)) => {
+                Err(NodeError::Retention { reason: format!("--retain-{name} {problem}") })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The name of each wrong time, with the rest of a sentence about it. Names in the sentence begin with `prefix`.
+    pub(super) fn problems(&self, prefix: &str) -> Vec<(&'static str, String)> {
+        let mut found = Vec::new();
         for (name, given_ms, shortest_ms) in [
             ("logs", self.logs_ms, limits::MIN_RETENTION_MS),
             ("results", self.results_ms, limits::MIN_RETENTION_MS),
@@ -71,21 +81,19 @@ impl Retention {
             if !(shortest_ms..=limits::RETENTION_MS).contains(&given_ms) {
                 let (given, shortest, longest) =
                     (shown(given_ms), shown(shortest_ms), shown(limits::RETENTION_MS));
-                return refuse(format!(
-                    "--retain-{name} is {given}; it must be from {shortest} to {longest}"
-                ));
+                found.push((name, format!("is {given}; it must be from {shortest} to {longest}")));
             }
         }
         for (name, given_ms) in [("logs", self.logs_ms), ("results", self.results_ms)] {
             if given_ms > self.history_ms {
                 let (given, history) = (shown(given_ms), shown(self.history_ms));
-                return refuse(format!(
-                    "--retain-{name} is {given}; it must not be longer than --retain-history, which is \
-                     {history}"
+                found.push((
+                    name,
+                    format!("is {given}; it must not be longer than {prefix}history, which is {history}"),
                 ));
             }
         }
-        Ok(())
+        found
     }
 }
 

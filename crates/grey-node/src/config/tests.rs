@@ -171,6 +171,8 @@ fn times_need_units_and_keep_to_their_bounds() {
     assert!(with("logs = \"7\"").unwrap_err().to_string().contains("units: ms, s, m, min, h, d"));
     assert!(with("logs = \"1ms\"").unwrap_err().to_string().contains("must be from 1s"));
     assert!(with("logs = \"100d\"").unwrap_err().to_string().contains("90d"));
+    let wrong = fields(with("inputs = \"1h\"\nresults = \"100d\""));
+    assert_eq!(wrong, ["server.retention.inputs", "server.retention.results"]);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use grey_agent::SecretValues;
-use grey_blob::BlobStore;
+use grey_blob::{BlobStore, Hold};
 use grey_core::{AttemptId, BlobReference, Content, InputFile, OutputFile, Stage, TaskId, limits};
-use grey_proof::Digest;
+use grey_proof::{DIRECTORY_MARK, Digest};
 use tokio::sync::watch;
 
 use super::items::{Item, ItemLists};
@@ -94,15 +94,16 @@ impl Inputs {
         }
     }
 
-    /// The path of a blob. The blob is fetched if it is missing, and its content is verified.
-    pub(crate) async fn path(&self, blob: &BlobReference) -> Result<PathBuf, GatherError> {
-        self.fetch(blob).await?;
+    /// The path of a blob. The blob is fetched if it is missing, and its content is verified. It stays as long as `hold`.
+    pub(crate) async fn path(&self, blob: &BlobReference, hold: &mut Hold) -> Result<PathBuf, GatherError> {
+        self.fetch(blob, hold).await?;
         let path = self.blobs.local.verified_path(&blob.digest).await;
         path.map_err(|error| GatherError::Failed(error.to_string()))
     }
 
     /// Fetches a missing blob. It waits for disk space, unless the disk is too small for the blob.
-    async fn fetch(&self, blob: &BlobReference) -> Result<(), GatherError> {
+    async fn fetch(&self, blob: &BlobReference, hold: &mut Hold) -> Result<(), GatherError> {
+        hold.add(blob.digest);
         let mut room = RoomWait::new();
         while let Err(error) = self.blobs.ensure(&blob.digest).await {
             if !error.is_full() || !could_hold(self.blobs.local.directory(), blob.size_bytes) {
@@ -115,8 +116,13 @@ impl Inputs {
     }
 
     /// The item of one task of an array.
-    pub(crate) async fn item(&self, list: BlobReference, index: u32) -> Result<Item, GatherError> {
-        self.fetch(&list).await?;
+    pub(crate) async fn item(
+        &self,
+        list: BlobReference,
+        index: u32,
+        hold: &mut Hold,
+    ) -> Result<Item, GatherError> {
+        self.fetch(&list, hold).await?;
         self.items.item(&self.blobs.local, list, index).await
     }
 }
@@ -169,6 +175,10 @@ fn find(
                 })?;
                 let path = format!("{}/{name}", outputs.path);
                 if !places.insert(path.clone()) {
+                    // Empty directories of the same name merge.
+                    if name.rsplit('/').next() == Some(DIRECTORY_MARK) && file.content.size_bytes() == 0 {
+                        continue;
+                    }
                     let message = format!("two inputs have the path `{path}`; one is an output of {task}");
                     return Err(GatherError::Refused(message));
                 }

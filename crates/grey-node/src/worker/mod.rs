@@ -1,5 +1,6 @@
 //! The worker: its thread, the inputs and outputs of attempts, and its connection to the leader.
 
+mod blob_cache;
 mod cdi;
 mod inputs;
 pub(crate) mod items;
@@ -12,6 +13,7 @@ mod room_wait;
 mod thread;
 mod trees;
 
+pub(crate) use blob_cache::BlobCache;
 pub(crate) use cdi::directories as cdi_directories;
 pub(crate) use inputs::{Gatherer, Inputs};
 pub(crate) use items::{ItemLists, ListProblem};

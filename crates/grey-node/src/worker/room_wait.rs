@@ -2,6 +2,7 @@
 
 use core::fmt::Display;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,9 @@ pub(crate) const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_ROOM_RETRY_INTERVAL: Duration = Duration::from_secs(8);
 /// How often the log reports a full disk.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A process has one worker, and so one disk.
+static LACKS_ROOM: AtomicBool = AtomicBool::new(false);
 
 /// The delays between the retries of one write. Each is twice as long as the one before, up to the longest.
 pub(crate) struct RoomWait(Duration);
@@ -25,9 +29,15 @@ impl RoomWait {
     }
 }
 
-/// Logs that something waits for disk space, at most once per minute.
+/// Whether a write has waited for disk space since the last call.
+pub(super) fn take_lack_of_room() -> bool {
+    LACKS_ROOM.swap(false, Ordering::Relaxed)
+}
+
+/// Notes that something waits for disk space, and logs it at most once per minute.
 pub(crate) fn waits_for_room(error: &dyn Display) {
     static SAID: Mutex<Option<Instant>> = Mutex::new(None);
+    LACKS_ROOM.store(true, Ordering::Relaxed);
     let mut said = SAID.lock().unwrap_or_else(PoisonError::into_inner);
     if said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
         *said = Some(Instant::now());

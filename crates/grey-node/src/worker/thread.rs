@@ -14,8 +14,8 @@ use grey_agent::{
 };
 use grey_blob::{BlobError, Hold};
 use grey_core::{
-    AttemptId, AttemptResult, BlobReference, Content, ExecutorKind, FromWorker, Items, Outcome, OutputFile,
-    SandboxLevel, Stage, TaskSpec, Usage, UsageSource, limits,
+    AttemptId, AttemptResult, BlobReference, Content, ExecutorKind, FromWorker, InputFile, Items, Outcome,
+    OutputFile, SandboxLevel, Stage, TaskSpec, Usage, UsageSource, limits,
 };
 use grey_proof::Digest;
 use grey_store::Journal;
@@ -442,6 +442,7 @@ async fn prepare(
     assigned_index: u64,
     devices: Vec<(String, Vec<u32>)>,
 ) -> Result<(), GatherError> {
+    let mut hold = inputs.blobs.local.hold();
     if let Some(stage) = stage {
         let gathered = inputs.gather(&stage, assigned_index, &execution.spec.inputs).await?;
         let spec = Arc::make_mut(&mut execution.spec);
@@ -450,19 +451,25 @@ async fn prepare(
             None => None,
             Some(Items::Numbers(first)) => Some(first.saturating_add(i64::from(execution.index)).to_string()),
             Some(Items::Listed(list)) => {
-                let item = inputs.item(list, execution.index).await?;
-                spec.inputs.extend(item.file);
+                let item = inputs.item(list, execution.index, &mut hold).await?;
+                // A directory of `inputs` may have the item's file, too.
+                let is_given = |file: &InputFile| {
+                    spec.inputs.iter().any(|given| given.path == file.path && given.blob == file.blob)
+                };
+                let file = item.file.filter(|file| !is_given(file));
+                spec.inputs.extend(file);
                 Some(item.text)
             }
         };
         spec.environment.extend(item.map(|item| ("GREY_ITEM".to_owned(), item)));
     }
     if let Some(stdin) = &execution.spec.stdin {
-        execution.stdin = Some(inputs.path(stdin).await?);
+        execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
     }
     for input in &execution.spec.inputs {
-        execution.inputs.push(inputs.path(&input.blob).await?);
+        execution.inputs.push(inputs.path(&input.blob, &mut hold).await?);
     }
+    execution.held.push(Arc::new(hold));
     let mounts = execution.spec.options.mounts.as_ref();
     execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;
     inputs.trees.show(inputs, execution).await?;

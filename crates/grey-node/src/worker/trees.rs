@@ -58,7 +58,8 @@ impl Trees {
             if let Some(tree) = self.cache.get(&blob.digest) {
                 return Ok(tree);
             }
-            let archive = inputs.path(blob).await?;
+            let mut hold = inputs.blobs.local.hold();
+            let archive = inputs.path(blob, &mut hold).await?;
             let (trees, digest) = (self.clone(), blob.digest);
             let unpacked = tokio::task::spawn_blocking(move || trees.cache.unpack(&digest, &archive)).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
