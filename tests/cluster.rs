@@ -65,6 +65,8 @@ mod unplaceable_tasks;
 mod upgrade;
 #[path = "cluster/verification.rs"]
 mod verification;
+#[path = "cluster/waiting_times.rs"]
+mod waiting_times;
 #[path = "cluster/webhooks.rs"]
 mod webhooks;
 #[path = "cluster/weights.rs"]

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptPointer, Counts, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions, Outcome,
-    ReportRecord, StatementVersion, TaskId, TaskRange,
+    AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions,
+    Outcome, ReportRecord, StatementVersion, TaskId, TaskRange,
 };
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
@@ -207,6 +207,13 @@ fn undecodable() -> StoreError {
     }
 }
 
+/// The block of attempts that was read last. Neighbouring tasks share it.
+#[derive(Default)]
+pub(crate) struct LastBlock {
+    block: Option<u64>,
+    records: Vec<AttemptsRecord>,
+}
+
 impl Records {
     pub(crate) fn new(reader: HistoryReader, retention: Arc<AppliedRetention>) -> Records {
         Records { reader, retention }
@@ -244,6 +251,24 @@ impl Records {
     /// All attempts of a task that were reported, lowest epoch first.
     pub(crate) fn attempts(&self, task: TaskId) -> Result<Vec<FoundAttempt>, StoreError> {
         self.attempts_in(ATTEMPTS, task)
+    }
+
+    /// Whether no earlier attempt of a task was reported. The epoch alone does not tell that: it also rises when a task
+    /// returns to the queue before its start.
+    pub(crate) fn is_first_attempt(
+        &self,
+        task: TaskId,
+        epoch: Epoch,
+        last: &mut LastBlock,
+    ) -> Result<bool, StoreError> {
+        if epoch.0 <= 1 {
+            return Ok(true);
+        }
+        let block = task.0 >> BLOCK_BITS;
+        if last.block != Some(block) {
+            *last = LastBlock { block: Some(block), records: self.block(ATTEMPTS, block)? };
+        }
+        Ok(!last.records.iter().any(|record| record.epoch < epoch.0 && record.tasks.contains(task)))
     }
 
     /// Attempts of a task whose results were refused, because it was cancelled or lost before; lowest epoch first.
@@ -289,13 +314,15 @@ impl Records {
         Ok(runs.collect())
     }
 
-    fn attempts_in(&self, kind: RecordKind, task: TaskId) -> Result<Vec<FoundAttempt>, StoreError> {
-        let block = task.0 >> BLOCK_BITS;
+    fn block(&self, kind: RecordKind, block: u64) -> Result<Vec<AttemptsRecord>, StoreError> {
         let from = RecordKey { kind, key: block, subkey: 0 };
         let to = RecordKey { kind, key: block + 1, subkey: 0 };
+        self.reader.scan(from, to, BLOCK_RECORDS, false)?.iter().map(|(_, bytes)| decode(bytes)).collect()
+    }
+
+    fn attempts_in(&self, kind: RecordKind, task: TaskId) -> Result<Vec<FoundAttempt>, StoreError> {
         let mut found = Vec::new();
-        for (_, bytes) in self.reader.scan(from, to, BLOCK_RECORDS, false)? {
-            let record: AttemptsRecord = decode(&bytes)?;
+        for record in self.block(kind, task.0 >> BLOCK_BITS)? {
             if record.tasks.contains(task) {
                 let offset = u32::try_from(task.0 - record.tasks.first.0).unwrap_or(u32::MAX);
                 let AttemptPointer { position, leaf } = record.pointer;

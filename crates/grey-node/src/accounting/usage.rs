@@ -7,9 +7,9 @@ use grey_core::{Outcome, Resources};
 
 use super::attempts::{ReportedAttempt, ended_attempts};
 use super::jobs::{JobFacts, JobFinder};
-use super::{Period, incomplete_before, narrow};
+use super::{Period, damaged, incomplete_before, narrow};
 use crate::config::Prices;
-use crate::records::Records;
+use crate::records::{LastBlock, Records};
 
 /// The most rows of a report.
 const MAX_ROWS: usize = 10_000;
@@ -77,7 +77,7 @@ struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, attempt: &ReportedAttempt<'_>, job: Option<&JobFacts>) {
+    fn add(&mut self, attempt: &ReportedAttempt<'_>, job: Option<&JobFacts>, is_first: bool) {
         // No proof has its result, so the tenant does not pay for it.
         if attempt.is_cancelled {
             self.cancelled += 1;
@@ -89,7 +89,7 @@ impl Sum {
             Outcome::Cancelled => self.cancelled += 1,
             _ => self.failed += 1,
         }
-        if let Some(job) = job.filter(|_| attempt.finished.epoch.0 == 1) {
+        if let Some(job) = job.filter(|_| is_first) {
             self.started += 1;
             self.waiting_ms += u128::from(usage.started_at_ms.saturating_sub(job.info.created_at_ms));
         }
@@ -139,6 +139,7 @@ pub(crate) fn usage(
     prices: Option<&Prices>,
 ) -> Result<UsageReport, Problem> {
     let mut sums: BTreeMap<(String, Option<String>), Sum> = BTreeMap::new();
+    let mut block = LastBlock::default();
     ended_attempts(records, query.period, |attempt| {
         let tenant = &attempt.context.tenant;
         if query.tenant.as_ref().is_some_and(|only| **only != **tenant) {
@@ -152,7 +153,8 @@ pub(crate) fn usage(
             let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("by").limit(MAX_ROWS as u64);
             return Err(problem.hint("ask for a shorter period, for one tenant, or for other groups"));
         }
-        sums.entry(key).or_default().add(attempt, job.as_deref());
+        let is_first = records.is_first_attempt(attempt.task, attempt.finished.epoch, &mut block);
+        sums.entry(key).or_default().add(attempt, job.as_deref(), is_first.map_err(damaged)?);
         Ok(())
     })?;
     let rows = sums.into_iter().map(|((tenant, group), sum)| sum.row(&tenant, group, prices));

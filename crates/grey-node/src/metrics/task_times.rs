@@ -1,12 +1,17 @@
 //! How long tasks wait and run. The control thread counts them in plain numbers while its server leads.
 
-use grey_core::{ExecutorKind, JobId, ReportRecord};
+use std::collections::BTreeSet;
+
+use grey_core::{ExecutorKind, JobId, ReportRecord, TaskId};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
 /// The upper bounds of times, in seconds. The last bucket has all longer ones.
 const BOUNDS: [f64; 13] =
     [0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3_600.0, 14_400.0, 86_400.0, f64::INFINITY];
+
+/// The most tasks in `TaskTimes::failed`.
+const MAX_FAILED: usize = 65_536;
 
 /// A histogram of one thread.
 #[derive(Debug, Clone, Default)]
@@ -45,6 +50,9 @@ pub(crate) struct TaskTimes {
     pub(super) waits: Times,
     /// Of each attempt.
     pub(super) runs: Times,
+    /// The newest tasks with a failed attempt, whose next start is not their first. The epoch does not tell that: it also
+    /// rises when a task returns to the queue before its start.
+    failed: BTreeSet<TaskId>,
 }
 
 impl TaskTimes {
@@ -55,10 +63,17 @@ impl TaskTimes {
             else {
                 continue;
             };
-            let submitted = submitted(context.job).filter(|_| run.finished.epoch.0 == 1);
-            for usage in &run.finished.usage {
+            let submitted = submitted(context.job);
+            for (task, usage) in run.finished.tasks.tasks().zip(&run.finished.usage) {
                 self.runs.add(usage.duration_us / 1_000);
-                if let Some(submitted_ms) = submitted {
+                let is_first = match run.finished.result.outcome.is_success() {
+                    true => !self.failed.remove(&task),
+                    false => self.failed.insert(task),
+                };
+                if self.failed.len() > MAX_FAILED {
+                    self.failed.pop_first();
+                }
+                if let Some(submitted_ms) = submitted.filter(|_| is_first) {
                     // Two machines measured the times, and their clocks may differ.
                     self.waits.add(usage.started_at_ms.saturating_sub(submitted_ms));
                 }

@@ -1,0 +1,39 @@
+//! The time from a submission to a task's first start, in usage reports and metrics.
+
+use serde_json::json;
+
+use crate::support::metrics::{free_port, scrape};
+use crate::support::wait_until;
+use crate::test_cluster::TestCluster;
+
+#[test]
+fn wait_counts_once_for_a_task_that_was_returned_or_retried() {
+    let (cluster, port) = (TestCluster::new(1), free_port());
+    cluster.init();
+    let mut server = cluster.server_command(1, None);
+    server.env("GREY_METRICS_LISTEN", port.to_string());
+    cluster.spawn("s1", server);
+    wait_until("the server leads", || crate::leader(&cluster).is_some());
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    // Each task needs the whole worker, so that the second one is prefetched.
+    let cores = std::thread::available_parallelism().unwrap().get();
+    let script = format!("until [ -e {:?} ]; do sleep 0.05; done", cluster.path("go"));
+    let task = json!({ "count": 2, "cpu": cores, "command": ["sh", "-c", script] });
+    let file = cluster.path("job.json");
+    std::fs::write(&file, json!({ "version": 1, "task": [task] }).to_string()).unwrap();
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    let second = || cluster.json(&["task", "status", "t2"]).unwrap();
+    wait_until("the second task is prefetched", || second()["state"] == "assigned");
+    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+    wait_until("it has returned to the queue", || second()["state"] == "pending");
+    std::fs::write(cluster.path("go"), "").unwrap();
+    assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0);
+    assert!(second()["result"]["attempt"].as_u64().unwrap() > 1, "{}", second());
+    assert_eq!(cluster.grey(&["run", "--retries", "1", "--", "false"]).status, 1);
+    let usage = &cluster.json(&["tenant", "usage"]).unwrap()["rows"][0];
+    assert_eq!([&usage["completed"], &usage["failed"], &usage["started"]], [2, 2, 3], "{usage}");
+    wait_until("all attempts are counted", || scrape(port).contains("\ngrey_task_run_seconds_count 4\n"));
+    assert!(scrape(port).contains("\ngrey_task_wait_seconds_count 3\n"), "{}", scrape(port));
+}
