@@ -18,6 +18,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a failing request is reported to programs and log files.
 const REMARK_AFTER: Duration = Duration::from_secs(5);
+/// The same for a request without any answer, which a busy server may still give.
+const SILENCE_REMARK_AFTER: Duration = Duration::from_secs(30);
 
 /// How often a command that prints for a long time looks whether anything still reads its output.
 const CLOSED_INTERVAL: Duration = Duration::from_millis(50);
@@ -292,7 +294,7 @@ impl Output {
     }
 
     /// Shows delayed requests as progress. Without a terminal, one line reports the first request that fails for
-    /// `REMARK_AFTER`.
+    /// `REMARK_AFTER`, or has no answer for `SILENCE_REMARK_AFTER`.
     pub fn observer(&self) -> Option<Observer> {
         if self.quiet {
             return None;
@@ -305,8 +307,7 @@ impl Output {
         }
         let has_remark = AtomicBool::new(false);
         Some(Observer::new(move |delay: Option<&SlowResponse>| {
-            let failing = delay.filter(|delay| delay.said.is_some() && delay.waited >= REMARK_AFTER);
-            if let Some(delay) = failing
+            if let Some(delay) = delay.filter(|delay| is_remarkable(delay))
                 && !has_remark.swap(true, Ordering::Relaxed)
             {
                 drop(writeln!(io::stderr().lock(), "grey: {}", waits(delay, 0)));
@@ -388,6 +389,10 @@ fn waits(delay: &SlowResponse, columns: usize) -> String {
     format!("{begin}: {said}{end}")
 }
 
+fn is_remarkable(delay: &SlowResponse) -> bool {
+    delay.waited >= if delay.said.is_some() { REMARK_AFTER } else { SILENCE_REMARK_AFTER }
+}
+
 /// Rows as columns of equal width below a header; without one when it is empty.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).chain([header.len()]).max().unwrap_or(0);
@@ -436,6 +441,16 @@ mod tests {
         ] {
             assert_eq!(waits(&delay, 0), expected);
         }
+    }
+
+    #[test]
+    fn failures_are_remarked_sooner_than_silence() {
+        let after = |seconds: u64, said: Option<&str>| {
+            let (waited, said) = (Duration::from_secs(seconds), said.map(str::to_owned));
+            is_remarkable(&SlowResponse { address: String::new(), waited, said, tried_for: None })
+        };
+        assert_eq!([after(4, Some("refused")), after(5, Some("refused"))], [false, true]);
+        assert_eq!([after(29, None), after(30, None)], [false, true]);
     }
 
     #[test]

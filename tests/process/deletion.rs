@@ -80,9 +80,11 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
     // The next task may write 200 KiB, and only 153.5 KiB are left.
     assert_eq!(home.grey(&large).status, 0);
     let explained = home.json(&["task", "explain", "t2", "--json"]);
-    let used = "tenant red uses 150000 bytes of at most 307200 bytes of storage; ";
+    let used = "tenant red uses 150000 bytes of at most 307200 bytes of storage, and the task reserves its output \
+                limit of 204800 bytes; ";
     let remedy = "retention makes room later, and `grey job delete` of ended jobs makes room now";
     assert_eq!(explained["reason"], format!("{used}{remedy}"));
+    assert!(explained["estimated_wait_ms"].is_null(), "{explained}");
     // An input is stored from the submission on, so it cannot wait.
     std::fs::write(home.path("input"), vec![7; 200_000]).unwrap();
     file("input.toml", "inputs = ['input']\n");

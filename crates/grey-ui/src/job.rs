@@ -169,9 +169,7 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
 /// The files of the listed tasks, and how many more there are, in words.
 fn files(list: &TaskList) -> (Vec<File>, Option<String>) {
     let results = list.tasks.iter().filter_map(|task| task.result.as_ref());
-    let mut all: Vec<File> = results
-        .flat_map(|result| result.files.iter().map(move |file| File::new(&result.task, result.attempt, file)))
-        .collect();
+    let mut all: Vec<File> = results.flat_map(File::all_of).collect();
     let more = all.len().saturating_sub(FILES_SHOWN);
     all.truncate(FILES_SHOWN);
     (all, tasks::further(more))

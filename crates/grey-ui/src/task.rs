@@ -113,10 +113,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
     let result = task.result.as_ref().filter(|_| task.ended());
-    let mut files: Vec<File> = result
-        .iter()
-        .flat_map(|result| result.files.iter().map(move |file| File::new(&result.task, result.attempt, file)))
-        .collect();
+    let mut files: Vec<File> = result.into_iter().flat_map(File::all_of).collect();
     let more_files = files.len().saturating_sub(FILES_SHOWN);
     files.truncate(FILES_SHOWN);
     let asked = task.resources.as_ref();

@@ -1,6 +1,7 @@
 //! Rows of tasks, and the output files of a task.
 
-use grey_api::{FileStatus, TaskStatus};
+use grey_api::{FileStatus, TaskResult, TaskStatus};
+use grey_proof::DIRECTORY_MARK;
 
 use crate::text::{command_line, count, cut, duration, encoded, size};
 
@@ -75,7 +76,15 @@ pub(crate) struct File {
 }
 
 impl File {
-    pub(crate) fn new(task: &str, attempt: u32, file: &FileStatus) -> File {
+    /// The files of a result, without the marks of empty directories.
+    pub(crate) fn all_of(result: &TaskResult) -> impl Iterator<Item = File> {
+        let is_mark =
+            |file: &FileStatus| file.size_bytes == 0 && file.path.rsplit('/').next() == Some(DIRECTORY_MARK);
+        let files = result.files.iter().filter(move |file| !is_mark(file));
+        files.map(|file| File::new(&result.task, result.attempt, file))
+    }
+
+    fn new(task: &str, attempt: u32, file: &FileStatus) -> File {
         File {
             address: format!("/ui/tasks/{}/outputs/{}?attempt={attempt}", encoded(task), file.number),
             path: file.path.clone(),

@@ -4,6 +4,7 @@
 use grey_core::{AttemptId, Phase, State, TaskId, TaskRange, expected_wait_us};
 use grey_store::StoreError;
 
+use super::quota::waits_for_removal;
 use super::waiting_reason::closed_reason;
 use crate::records::Records;
 use crate::server::EndRate;
@@ -40,14 +41,17 @@ pub(crate) enum Basis {
     Peers(Peers),
     /// Several tenants wait, and the planner's rule determines when the task starts.
     Share(Estimate),
-    /// Nothing is known: several tenants wait and it is open which of their tasks start first, or no worker takes tasks.
+    /// Nothing is known: several tenants wait and it is open which of their tasks start first, no worker takes tasks,
+    /// or stored content fills the quota.
     Nothing,
 }
 
 /// Collects the data for an estimate from the state.
 pub(crate) fn basis(state: &State, task: TaskId) -> Option<Basis> {
     let spec = state.group_of(task).and_then(|(first, _)| state.spec(first));
-    if spec.is_some_and(|spec| state.waits_for_secrets_key(spec) || closed_reason(state, spec).is_some()) {
+    if spec.is_some_and(|spec| state.waits_for_secrets_key(spec) || closed_reason(state, spec).is_some())
+        || waits_for_removal(state, task)
+    {
         return Some(Basis::Nothing);
     }
     if state.ready().len() <= 1 {

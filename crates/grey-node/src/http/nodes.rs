@@ -8,7 +8,7 @@ use axum::response::Response;
 use grey_api::{ErrorCode, NodeList, NodeStatus, Problem};
 use grey_core::{
     Command, CordonNode, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding, NodeVersion,
-    SetNodeStanding, SetQuarantine, SetSpare, WorkerId,
+    Presence, SetNodeStanding, SetQuarantine, SetSpare, WorkerId,
 };
 use grey_proof::Digest;
 
@@ -106,12 +106,16 @@ pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
     found.await
 }
 
-/// Finds a node by its identity, by the beginning of its identity, or by a unique name.
+/// Finds a node by its identity, by the beginning of its identity, or by a unique name. A lost worker leaves its name
+/// to its successor.
 pub(super) fn find<'a>(
     all: &'a [(Digest, NodeStatus)],
     text: &str,
 ) -> Result<&'a (Digest, NodeStatus), Problem> {
-    let mut named = all.iter().filter(|(_, status)| status.name == text);
+    let named = all.iter().filter(|(_, status)| status.name == text);
+    let is_lost = |status: &NodeStatus| status.presence.as_deref() == Some(Presence::Lost.name());
+    let has_successor = named.clone().any(|(_, status)| !is_lost(status));
+    let mut named = named.filter(|(_, status)| !(has_successor && is_lost(status)));
     match (named.next(), named.next()) {
         (Some(one), None) => Ok(one),
         (Some(_), Some(_)) => {
@@ -274,6 +278,18 @@ mod tests {
             (found("s1"), found("22222222"), found("w"), found("x")),
             (Ok(0x11), Ok(0x22), Err(400), Err(404))
         );
+    }
+
+    #[test]
+    fn name_of_a_lost_worker_means_its_successor() {
+        let worker = |byte: u8, presence: &str| {
+            let row = row(byte, "w", None);
+            (row.node, NodeStatus { presence: Some(presence.to_owned()), ..status(&row, None, 1, None) })
+        };
+        let found = |all: &[_]| find(all, "w").ok().map(|(digest, _)| digest.0[0]);
+        assert_eq!(found(&[worker(1, "lost"), worker(2, "present"), worker(3, "lost")]), Some(2));
+        assert_eq!(found(&[worker(1, "lost")]), Some(1));
+        assert_eq!(found(&[worker(1, "lost"), worker(3, "lost")]), None);
     }
 
     #[test]

@@ -235,11 +235,22 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
     let remedy = match limited {
         Limited::Storage => {
             let lacking = used.saturating_add(needed).saturating_sub(limit);
-            storage_remedy(state, id, tenant, used, lacking)
+            let reserved = amount(limited, needed);
+            let remedy = storage_remedy(state, id, tenant, used, lacking);
+            format!(", and the task reserves its output limit of {reserved}{remedy}")
         }
         _ => String::new(),
     };
     Some(format!("tenant {tenant} {verb} {} of at most {most}{resource}{remedy}", amount(limited, used)))
+}
+
+/// Whether a task waits for storage that the end of no running task can free.
+pub(super) fn waits_for_removal(state: &Replicated, task: TaskId) -> bool {
+    let job = state.group_of(task).and_then(|(_, group)| state.jobs().get(&group.job));
+    job.zip(state.lacking_quota(task)).is_some_and(|(job, (usage, needed))| {
+        *usage.limited == Limited::Storage
+            && state.stored_by(job.info.tenant).total().saturating_add(needed) > usage.limit
+    })
 }
 
 /// How a tenant gets `lacking` bytes of storage; empty if its running tasks may leave that much when they end.
