@@ -106,6 +106,39 @@ fn output_beside_output_directory_is_named() {
 }
 
 #[test]
+fn task_that_changes_its_stored_output_fails_without_blame_for_the_worker() {
+    let home = Home::new();
+    let stored = "seq 5000; until [ \"$(tail -n 1 ../stdout)\" = 5000 ]; do sleep 0.01; done";
+    let scripts = [
+        format!("{stored}; rm -rf ../*"),
+        format!("{stored}; seq 2 5001 >../stdout"),
+        format!("{stored}; rm ../stdout; mkdir ../stdout"),
+        "mkdir ../stderr; seq 5000 >&2".to_owned(),
+    ];
+    for (script, task) in scripts.iter().zip(["t1", "t2", "t3", "t4"]) {
+        assert_eq!(home.grey(&["run", "--buffered", "--", "sh", "-c", script]).status, 125, "{script}");
+        let result = home.json(&["task", "result", task, "--json"]);
+        assert_eq!(
+            (result["outcome"].as_str(), result["attempt"].as_u64()),
+            (Some("output_refused"), Some(1)),
+            "{result}"
+        );
+    }
+}
+
+#[test]
+fn missing_output_names_an_entry_that_was_not_searched() {
+    let home = Home::new();
+    let make =
+        "cd $GREY_OUT; for n in $(seq 30); do d=$(printf %0200d $n); mkdir $d; cd -P $d; done; echo >a.csv";
+    check(
+        &home.grey(&["run", "--out", "**/*.csv", "--", "sh", "-c", make]),
+        125,
+        "has a path that is too long",
+    );
+}
+
+#[test]
 fn odd_output_is_left_out_and_others_are_kept() {
     let home = Home::new();
     let make = "cd $GREY_OUT; echo a >a; ln -s a latest; ln a same; mkfifo pipe; ln -s /etc/passwd outside";

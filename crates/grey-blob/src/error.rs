@@ -32,6 +32,13 @@ pub enum BlobError {
         /// Digest found.
         found: Digest,
     },
+    /// The file to store is gone, is no file, or must not be read.
+    #[error("cannot read {what}: {source}")]
+    Unavailable {
+        /// The file.
+        what: String,
+        source: std::io::Error,
+    },
     /// The blob exceeds the reader's limit.
     #[error("blob {digest} has {size_bytes} bytes; the limit is {limit_bytes}")]
     TooLarge { digest: Digest, size_bytes: u64, limit_bytes: u64 },
@@ -69,6 +76,17 @@ fn is_full(error: &(dyn std::error::Error + 'static)) -> bool {
 }
 
 impl BlobError {
+    /// The error of a file that is to be stored.
+    pub(crate) fn of_file(what: &str, source: std::io::Error) -> BlobError {
+        use std::io::ErrorKind::{InvalidFilename, IsADirectory, NotADirectory, NotFound, PermissionDenied};
+        match source.kind() {
+            InvalidFilename | IsADirectory | NotADirectory | NotFound | PermissionDenied => {
+                BlobError::Unavailable { what: what.to_owned(), source }
+            }
+            _ => BlobError::failed("read", what)(source),
+        }
+    }
+
     pub(crate) fn failed<E>(action: &'static str, what: impl ToString) -> impl FnOnce(E) -> BlobError
     where
         E: std::error::Error + Send + Sync + 'static,

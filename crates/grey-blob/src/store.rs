@@ -143,7 +143,8 @@ impl BlobStore {
         if size_bytes > self.room_bytes() {
             return Err(BlobError::Full { what: format!("blob {digest}") });
         }
-        let mut file = tokio::fs::File::open(path).await.map_err(BlobError::failed("open", &shown))?;
+        let mut file =
+            tokio::fs::File::open(path).await.map_err(|error| BlobError::of_file(&shown, error))?;
         let (location, place) = self.next_incoming();
         let upload = self.store.put_multipart(&location).await;
         let upload = upload.map_err(BlobError::failed("write", format!("blob {digest}")))?;
@@ -164,7 +165,7 @@ impl BlobStore {
                     }
                     writer.put(piece.into());
                 }
-                Err(error) => break Err(BlobError::failed("read", &shown)(error)),
+                Err(error) => break Err(BlobError::of_file(&shown, error)),
             }
         };
         let (_, found) = hash.finish();

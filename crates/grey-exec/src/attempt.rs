@@ -508,8 +508,18 @@ impl<'a> Running<'a> {
                 false
             }
             Err(error) => {
-                let message = format!("the output cannot be stored: {error}");
-                self.halt(Halted::OutputLost, Outcome::Infrastructure, message);
+                use io::ErrorKind::{AlreadyExists, IsADirectory, NotFound, PermissionDenied};
+                // The worker has made the directory, so only the task causes these errors in it.
+                let (outcome, message) = match error.kind() {
+                    AlreadyExists | IsADirectory | NotFound | PermissionDenied => (
+                        Outcome::OutputRefused,
+                        format!(
+                            "the task changed the directory above its working directory, which stores its output: {error}"
+                        ),
+                    ),
+                    _ => (Outcome::Infrastructure, format!("the output cannot be stored: {error}")),
+                };
+                self.halt(Halted::OutputLost, outcome, message);
                 self.pass_over(number)
             }
         }

@@ -309,7 +309,11 @@ impl Search {
                  from $GREY_OUT",
                 shown(&name)
             ),
-            None => format!("no file matches the pattern `{text}` in $GREY_OUT"),
+            // A directory that cannot be read belongs to no pattern, and may have the file.
+            None => match self.left_out.iter().find(|(_, patterns)| patterns.is_empty()) {
+                Some((why, _)) => format!("no file matches the pattern `{text}` in $GREY_OUT; {why}"),
+                None => format!("no file matches the pattern `{text}` in $GREY_OUT"),
+            },
         }
     }
 }

@@ -593,8 +593,8 @@ fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
     }
 }
 
-/// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, not a failure of the
-/// task.
+/// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, unless the task has
+/// changed the files: that must not count against the worker.
 async fn store(hold: &mut Hold, executed: Executed) -> AttemptResult {
     let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
     let message = executed.message.clone();
@@ -603,11 +603,16 @@ async fn store(hold: &mut Hold, executed: Executed) -> AttemptResult {
             AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message }
         }
         Err(error) => {
-            tracing::error!(%error, "storing an attempt's outputs failed");
-            let mut message = format!("its outputs could not be stored: {error}");
+            let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
+            let (outcome, mut message) = if is_changed && outcome != Outcome::Infrastructure {
+                (Outcome::OutputRefused, format!("the stored output was changed: {error}"))
+            } else {
+                tracing::error!(%error, "storing an attempt's outputs failed");
+                (Outcome::Infrastructure, format!("its outputs could not be stored: {error}"))
+            };
             message.truncate(message.floor_char_boundary(limits::MESSAGE_BYTES));
             AttemptResult {
-                outcome: Outcome::Infrastructure,
+                outcome,
                 sandbox,
                 usage_source,
                 stdout: Content::EMPTY,
