@@ -170,6 +170,24 @@ def test_cancel_ends_a_running_call(client, executor):
         future.result()
 
 
+def test_shutdown_cancels_waiting_calls_and_lets_the_running_one_end(client, tmp_path):
+    def wait_for(path):
+        while not path.exists():
+            time.sleep(0.01)
+        return "ended"
+
+    executor = grey.Executor(client, max_workers=1)
+    running = executor.submit(wait_for, tmp_path / "go")
+    while not running.running():
+        time.sleep(0.01)
+    waiting = executor.submit(time.sleep, 600)
+    executor.shutdown(wait=False, cancel_futures=True)
+    (tmp_path / "go").touch()
+    assert running.result(60) == "ended"
+    assert waiting.cancelled()
+    executor.shutdown()
+
+
 def test_unpicklable_parts_are_named_before_anything_is_sent(executor):
     lock = threading.Lock()
     with pytest.raises(grey.PickleError, match=r"argument 2 of `pow`, a `lock`"):

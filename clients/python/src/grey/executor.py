@@ -237,15 +237,22 @@ class Executor(futures.Executor):
         return len(cancelled)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
-        """Accept no further calls. Waits for the others, or cancels them, also while they run."""
+        """Accept no further calls. `cancel_futures` cancels those that have not started; running ones end as usual."""
+        self._shut_down(wait=wait, cancels=lambda call: cancel_futures and not self.is_running(call))
+
+    def abort(self, *, wait: bool = True) -> None:
+        """Accept no further calls, and cancel all others, also while they run."""
+        self._shut_down(wait=wait, cancels=lambda _: True)
+
+    def _shut_down(self, *, wait: bool, cancels: Callable[[Future[Any] | MappedCall], bool]) -> None:
         with self._changed:
             self._is_shut = True
             self._changed.notify_all()
             self._sent.notify_all()
             waiting = list(self._open)
         self._sessions.retire()
-        if cancel_futures:
-            self.cancel(waiting)
+        if cancelled := [call for call in waiting if cancels(call)]:
+            self.cancel(cancelled)
         if wait:
             with self._changed:
                 while self._open:
@@ -258,15 +265,19 @@ class Executor(futures.Executor):
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Wait for all calls, or cancel them after Ctrl-C."""
-        is_interrupted = kind is not None and not issubclass(kind, Exception)
-        self.shutdown(cancel_futures=is_interrupted)
+        if kind is None or issubclass(kind, Exception):
+            self.shutdown()
+        else:
+            self.abort()
 
     def __reduce__(self) -> NoReturn:
         """Refuse to travel with a function that uses the executor."""
         raise PickleError(f"a function or an argument uses an executor, and {NO_NESTED_CALLS}", NESTED_HINT)
 
-    def is_running(self, future: Future[Any]) -> bool:
-        """Whether the task of a call runs."""
+    def is_running(self, future: Future[Any] | MappedCall) -> bool:
+        """Whether a call runs in a session, or its task runs."""
+        if future.is_from_session:
+            return True
         number = number_of(future.task or "t0")
         with self._changed:
             task = self._tasks.get(number)
@@ -761,7 +772,7 @@ def _cancel_open_calls() -> None:
     """Cancel calls whose results nobody can read any more."""
     for executor in list(_executors):
         with contextlib.suppress(GreyError):
-            executor.shutdown(wait=False, cancel_futures=True)
+            executor.abort(wait=False)
 
 
 def is_cancelled(task: Task) -> bool:

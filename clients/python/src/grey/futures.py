@@ -123,7 +123,7 @@ class Future(futures.Future[T]):
         """Whether the call runs, as far as the cluster knows. Calls that share a task run as long as it does."""
         if self._task is None or self.done():
             return False
-        return self.is_from_session or self._executor.is_running(self)
+        return self._executor.is_running(self)
 
     def cancel(self) -> bool:
         """Cancel the call, also while it runs. Returns False if it has ended."""
