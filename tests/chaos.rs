@@ -438,6 +438,10 @@ fn process_and_link_faults_lose_or_repeat_no_acknowledged_work() {
     if std::env::var_os(MINUTES).is_some() {
         faults.splice(..0, chosen(&MAINTENANCE));
     }
+    if std::env::var_os(EARLIER_VERSION).is_none() {
+        // It would end at once, before the tenant has a job whose end the round waits for.
+        faults.retain(|fault| !matches!(fault, Fault::ChangeVersion));
+    }
     if !faults.is_empty() {
         torment(TestCluster::of_three_behind_a_switch(), &faults);
     }
