@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::load::load;
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, output_of, read_text, results, root, run, text_of, write};
-use crate::upgrade;
+use crate::upgrade::{self, WITH_BENCHMARKS};
 
 /// A threshold, and the benchmark that measures its figure.
 struct Threshold {
@@ -37,8 +37,6 @@ const WARM_UP: Duration = Duration::from_secs(15 * 60);
 const TOLERATED_RATIO: f64 = 0.95;
 /// Load for the report, in seconds.
 const REPORT_LOAD: Duration = Duration::from_secs(120);
-/// Benchmarks enable more features of dependencies. A binary without them would be a second build of most crates.
-const WITH_BENCHMARKS: &[&str] = &["--bench", "network"];
 
 fn figures_file() -> PathBuf {
     results().join("figures.txt")
@@ -51,8 +49,8 @@ fn run_bench(bench: &str, only: &str) -> Result<(), String> {
     run(command.env("GREY_BENCH_ONLY", only))
 }
 
-fn release_binary(other_targets: &[&str]) -> Result<PathBuf, String> {
-    run(cargo().args(["build", "--locked", "--release", "--bin", "grey"]).args(other_targets))?;
+fn release_binary() -> Result<PathBuf, String> {
+    run(cargo().args(["build", "--locked", "--release", "--bin", "grey"]).args(WITH_BENCHMARKS))?;
     crate::package::target_directory().map(|target| target.join("release/grey"))
 }
 
@@ -62,7 +60,7 @@ fn measure(name: &str, warm_up: Duration) -> Result<(), String> {
         "scheduler" => run_bench("scheduler", ""),
         "network" => run_bench("network", ""),
         _ => {
-            let growth = load(&release_binary(WITH_BENCHMARKS)?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
+            let growth = load(&release_binary()?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
             let file = figures_file();
             let known = fs::read_to_string(&file).unwrap_or_default();
             write(&file, format!("{known}memory_growth_mb_per_hour {growth}\n").as_bytes())
@@ -129,7 +127,7 @@ pub fn compare(revision: &str, pairs: usize, tasks: u32) -> Result<(), String> {
     let mut pipeline = Pipeline::new("comparison");
     let mut binaries = None;
     pipeline.stage("build", || {
-        binaries = Some((upgrade::build_release(revision)?, release_binary(&[])?));
+        binaries = Some((upgrade::build_release(revision)?, release_binary()?));
         Ok(())
     });
     if let Some((old, new)) = binaries {
@@ -179,7 +177,7 @@ fn throughput(binary: &std::path::Path, processors: usize) -> Result<(f64, f64),
 
 /// The last reports, one line each, newest last.
 fn trend(history: &str) -> String {
-    let mut text = "revision       tasks/s  CPU µs/task  resident MiB  scaling\n".to_owned();
+    let mut text = "revision       tasks/s  CPU µs/task    memory MiB  scaling\n".to_owned();
     let lines: Vec<&str> = history.lines().collect();
     for line in lines.iter().rev().take(30).rev() {
         let _ = writeln!(text, "{line}");
@@ -192,7 +190,7 @@ fn trend(history: &str) -> String {
 pub fn report() -> Result<(), String> {
     let mut pipeline = Pipeline::new("report");
     pipeline.stage("measure", || {
-        let binary = release_binary(WITH_BENCHMARKS)?;
+        let binary = release_binary()?;
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (single, _) = throughput(&binary, 1)?;
         let (all, cpu_us) = throughput(&binary, processors)?;
@@ -203,10 +201,10 @@ pub fn report() -> Result<(), String> {
         threads.extend(loaded.threads.iter().map(|(name, seconds)| ((seconds * 1e3) as u64, name.as_str())));
         let (busiest_ms, busiest) = threads.pop_last().unwrap_or_default();
         let revision = text_of(Command::new("git").current_dir(root()).args(["rev-parse", "--short", "HEAD"]))?;
-        let resident = loaded.last_resident_mib();
+        let memory = loaded.last_allocated_mib();
         let history = root().join("target/trends/reports.txt");
         let known = fs::read_to_string(&history).unwrap_or_default();
-        let line = format!("{revision:12} {all:>9.0} {cpu_us:>12.0} {resident:>13.1} {scaling:>8.2}\n");
+        let line = format!("{revision:12} {all:>9.0} {cpu_us:>12.0} {memory:>13.1} {scaling:>8.2}\n");
         write(&history, format!("{known}{line}").as_bytes())?;
         let hour_usd = std::env::var("GREY_CI_USD_PER_MINUTE").ok().and_then(|text| text.parse::<f64>().ok());
         let cost = hour_usd.map_or_else(

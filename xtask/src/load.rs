@@ -80,18 +80,22 @@ impl Drop for Local {
 
 /// Measurements of one run.
 pub struct Measured {
-    /// Seconds since the start, and resident memory in KiB.
+    /// Seconds since the start, and allocated memory in KiB.
     memory: Vec<(f64, f64)>,
     /// Processor seconds of each kind of thread.
     pub threads: BTreeMap<String, f64>,
     pub tasks: u64,
 }
 
-fn resident_kib(process: &str) -> Result<f64, String> {
-    let status = fs::read_to_string(format!("/proc/{process}/status"));
-    let status = status.map_err(|error| format!("the cluster has ended: {error}"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
-    line.split_whitespace().next().and_then(|word| word.parse().ok()).ok_or_else(|| "no VmRSS".to_owned())
+/// The memory that a process has allocated, from its status in `/proc`. Pages of files do not count: the system drops
+/// them when they are idle, which would hide a leak.
+fn allocated_kib(status: &str) -> Result<f64, String> {
+    let field = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+        kib.ok_or_else(|| format!("the status of the cluster's process has no {name}"))
+    };
+    ["RssAnon", "RssShmem", "VmSwap"].into_iter().map(field).sum()
 }
 
 fn processor_seconds(process: &str) -> BTreeMap<String, f64> {
@@ -113,7 +117,9 @@ pub fn load(binary: &Path, lasts: Duration) -> Result<Measured, String> {
     let (begun, mut memory) = (Instant::now(), Vec::new());
     for second in 0..lasts.as_secs() {
         local.submit(second)?;
-        memory.push((begun.elapsed().as_secs_f64(), resident_kib(&process)?));
+        let status = fs::read_to_string(format!("/proc/{process}/status"));
+        let status = status.map_err(|error| format!("the cluster has ended: {error}"))?;
+        memory.push((begun.elapsed().as_secs_f64(), allocated_kib(&status)?));
         std::thread::sleep(Duration::from_secs(second + 1).saturating_sub(begun.elapsed()));
     }
     let tasks = lasts.as_secs() * (NOOP_TASKS + PROCESSES);
@@ -137,7 +143,7 @@ impl Measured {
         slope(&warm) * 3_600.0 * 1_024.0 / 1e6
     }
 
-    pub fn last_resident_mib(&self) -> f64 {
+    pub fn last_allocated_mib(&self) -> f64 {
         self.memory.last().map_or(0.0, |(_, kib)| kib / 1_024.0)
     }
 }
@@ -145,6 +151,14 @@ impl Measured {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn allocated_memory_has_swapped_pages_and_no_pages_of_files() {
+        let status =
+            "VmRSS:\t 930 kB\nRssAnon:\t 20 kB\nRssFile:\t 900 kB\nRssShmem:\t 10 kB\nVmSwap:\t 4 kB\n";
+        assert_eq!(allocated_kib(status), Ok(34.0));
+        assert!(allocated_kib("VmRSS:\t 930 kB\n").unwrap_err().contains("RssAnon"));
+    }
 
     #[test]
     fn growth_ignores_warm_up() {

@@ -7,6 +7,9 @@ use crate::process::{cargo, root, run, run_suite};
 
 /// Number of digits that identify a revision.
 const REVISION_DIGITS: usize = 12;
+/// Benchmarks enable more features of dependencies. A release binary without them would be a second build of most
+/// crates, so every revision is built with them.
+pub const WITH_BENCHMARKS: [&str; 2] = ["--bench", "network"];
 
 fn git() -> Command {
     let mut command = Command::new("git");
@@ -47,6 +50,8 @@ fn build(revision: &str, profile: &str) -> Result<PathBuf, String> {
     if profile == "dev" {
         // A revision may ask for optimised dependencies, which take most of the build and change nothing here.
         command.args(["--config", "profile.dev.package.\"*\".opt-level=0"]);
+    } else {
+        command.args(WITH_BENCHMARKS);
     }
     let compiled = run(command.current_dir(&source).env("CARGO_TARGET_DIR", &built));
     let kept = compiled.and_then(|()| {
