@@ -37,6 +37,14 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     if (!failed && clock == CLOCK_REALTIME && moved_s) now->tv_sec += *moved_s;
     return failed;
 }
+
+/* OpenSSL checks certificates by this function, which does not call the one above. */
+time_t time(time_t *kept) {
+    struct timespec now;
+    if (clock_gettime(CLOCK_REALTIME, &now)) return -1;
+    if (kept) *kept = now.tv_sec;
+    return now.tv_sec;
+}
 "#;
 
 /// Wraps a command in another one, which replaces itself with it.
