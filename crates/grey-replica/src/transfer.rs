@@ -164,6 +164,10 @@ impl Replica {
     fn install_fetched(&mut self, mut message: Message) -> Result<(), ReplicaError> {
         let Some(fetched) = &self.transfers.fetched else { return Ok(()) };
         let (index, term) = fetched.position();
+        // The sender has entries of a later term by now. The snapshot waits for the message of that term's leader.
+        if term > message.term {
+            return Ok(());
+        }
         message.set_snapshot(snapshot_without_data(index, term, &fetched.membership));
         let checked = message_validation::snapshot_message(&message);
         let outcome = match checked {

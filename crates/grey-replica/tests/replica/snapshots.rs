@@ -120,6 +120,28 @@ fn fetched_snapshot_is_installed_after_leader_change() {
 }
 
 #[test]
+fn fetched_snapshot_of_a_term_that_the_follower_does_not_know_waits_for_its_leader() {
+    let mut cluster = fetching();
+    let old = cluster.leader();
+    let behind = 1 + old % 3;
+    cluster.kill(behind);
+    cluster.outrun();
+    cluster.start(behind);
+    cluster.elapse(500);
+    // The follower hears nothing of the next term, whose entries are in the snapshot of the earlier leader.
+    let paused = cluster.servers.get_mut(&behind).unwrap().replica.take();
+    let heir = (1..=3).find(|id| ![old, behind].contains(id)).unwrap();
+    cluster.replica(old).transfer_leadership(heir).unwrap();
+    cluster.elapse(500);
+    assert_eq!(cluster.leader(), heir);
+    cluster.servers.get_mut(&behind).unwrap().replica = paused;
+    cluster.carry_snapshot();
+    cluster.elapse(7_000);
+    assert_eq!((cluster.servers[&behind].installed, cluster.wanted.len()), (1, 0));
+    assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());
+}
+
+#[test]
 fn failed_snapshot_fetch_is_retried() {
     let mut cluster = fetching();
     let behind = 1 + cluster.leader() % 3;
