@@ -63,3 +63,15 @@ fn checkers_accept_rare_orders_of_correct_events() {
 fn server_with_rows_of_an_outdated_snapshot_gets_a_new_one() {
     holds(&Options { seconds: 10, ..Options::new(657) });
 }
+
+/// A follower fetched a snapshot while its source became the leader of another term, and refused its own message.
+#[test]
+fn follower_keeps_a_snapshot_of_a_later_term() {
+    holds(&Options { seconds: 10, ..Options::new(1_498) });
+}
+
+/// A lossy link ended each session of a worker before the revocations of its prefetched attempts arrived.
+#[test]
+fn worker_without_a_lasting_session_may_start_what_it_has_prefetched() {
+    holds(&Options { seconds: 10, ..Options::new(1_328) });
+}

@@ -3,8 +3,8 @@
 //!
 //! - An attempt that waits on its worker for more than 3 s is passed by at most 16 attempts of 100 ms or more that
 //!   start after its assignment and end before its start, or by as many as fit there if these are more. The count begins
-//!   again with each leader, because nobody else takes attempts back. This holds from the feature level that limits
-//!   prefetching.
+//!   again with each leader and each session of the worker, because revocations reach it only within a session. This
+//!   holds from the feature level that limits prefetching.
 //! - Under one leader, no worker without attempts stays idle for 10 s while tasks that it could run have waited for 1
 //!   s. Time during which plans are as large as they may be does not count: tasks then wait for the next plan.
 //!
@@ -49,6 +49,8 @@ pub struct Starts {
     is_plan_full: bool,
     /// Time at which the worker received each attempt, or of the last change of the leader.
     given: BTreeMap<AttemptId, u64>,
+    /// Time of each worker's last registration.
+    registered: BTreeMap<Digest, u64>,
     /// Start and resources of each running attempt.
     running: BTreeMap<(Digest, AttemptId), (u64, Resources)>,
     /// Start, end and resources of the long attempts of each worker, in the order in which they ended.
@@ -90,6 +92,7 @@ impl Starts {
         capacity: &Resources,
     ) -> Result<(), String> {
         let Some(given_us) = self.given.remove(&attempt) else { return Ok(()) };
+        let given_us = given_us.max(self.registered.get(&worker).copied().unwrap_or(0));
         let ended = self.ended.get(&worker).into_iter().flatten().rev();
         let since = ended.take_while(|(_, ended_us, _)| *ended_us >= given_us);
         let passing = since.filter(|(started_us, ..)| *started_us >= given_us);
@@ -160,6 +163,9 @@ impl Checker for Starts {
             Fact::Applied { first: true, term, index, state, applied, .. } => {
                 if let Ok(Answer::Planned { placed, stale }) = applied.answer {
                     self.is_plan_full = placed + stale >= self.planned_tasks;
+                }
+                if let Ok(Answer::Registered { worker, .. }) = &applied.answer {
+                    self.registered.extend(state.workers().get(worker).map(|row| (row.node, at_us)));
                 }
                 if state.feature_level() >= SERVICE_LEVEL {
                     self.bounded_since_us.get_or_insert(at_us);
