@@ -27,6 +27,8 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(600);
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A leader whose backfill takes longer than this transfers its leadership to the server that has all history.
 const MAX_LEADING_TIME: Duration = Duration::from_secs(5);
+/// The longest pause between 2 such transfers.
+const MAX_HAND_OVER_PAUSE: Duration = Duration::from_secs(20);
 
 /// Fetches the history that this server lacks.
 pub(crate) struct Backfiller {
@@ -123,6 +125,26 @@ fn size_bytes(part: &SnapshotPart) -> usize {
     }
 }
 
+/// The times at which a leader without history tries to transfer its leadership. A transfer can fail, and delays
+/// proposals meanwhile, so the pause doubles.
+#[derive(Default)]
+struct HandOver {
+    /// The time of the last try since the begin of the backfill, and the pause after it.
+    last: Option<(Duration, Duration)>,
+}
+
+impl HandOver {
+    fn is_due(&mut self, elapsed: Duration) -> bool {
+        let (tried, pause) = self.last.unwrap_or((Duration::ZERO, MAX_LEADING_TIME));
+        let is_due = elapsed > tried + pause;
+        if is_due {
+            let next = if self.last.is_some() { (pause * 2).min(MAX_HAND_OVER_PAUSE) } else { pause };
+            self.last = Some((elapsed, next));
+        }
+        is_due
+    }
+}
+
 /// The transfer of one server's history.
 struct Transfer {
     side: SyncSender<HistoryRequest>,
@@ -137,7 +159,7 @@ impl Transfer {
     /// was checked.
     fn take_in(self, mut reader: SnapshotReader<Pieces>) -> Result<u64, NodeError> {
         let (mut parts, mut bytes, begun) = (Vec::new(), 0usize, Instant::now());
-        let (mut index, mut may_lead) = (0, false);
+        let (mut index, mut may_lead, mut hand_over) = (0, false, HandOver::default());
         while let Some(part) = reader.next_part()? {
             match part {
                 SnapshotPart::Facts(facts) => {
@@ -153,8 +175,7 @@ impl Transfer {
             if parts.len() >= MAX_PARTS || bytes >= MAX_BYTES {
                 ask(&self.side, FillStep::Parts(core::mem::take(&mut parts)))?;
                 bytes = 0;
-                if may_lead && self.role.borrow().leads && begun.elapsed() > MAX_LEADING_TIME {
-                    may_lead = false;
+                if may_lead && self.role.borrow().leads && hand_over.is_due(begun.elapsed()) {
                     self.transfer_leadership();
                 }
             }
@@ -167,8 +188,21 @@ impl Transfer {
     /// Only the leader answers clients, and this server cannot answer questions about ended jobs yet.
     fn transfer_leadership(&self) {
         tracing::info!(server = self.source, "transferring leadership to a server that has all history");
-        // If the transfer fails, this server continues to lead, and reads of history wait.
+        // If the transfer fails, this server continues to lead, and reads of history wait for the next one.
         let (reply, _) = oneshot::channel();
         let _ = self.control.send(Message::TransferLeadership(Some(self.source), reply));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_without_history_repeats_the_transfer_with_growing_pauses() {
+        let mut hand_over = HandOver::default();
+        let tries: Vec<u64> =
+            (0..70).filter(|second| hand_over.is_due(Duration::from_secs(*second))).collect();
+        assert_eq!(tries, [6, 12, 23, 44, 65]);
     }
 }
