@@ -41,9 +41,14 @@ impl Replica {
         }
     }
 
-    /// Takes a checkpoint now; `None` if one is in flight or nothing was applied. The log stays as it is.
-    pub fn checkpoint_now(&mut self) -> Option<TakenCheckpoint> {
-        self.checkpoint(0)
+    /// Takes a checkpoint now, and returns false if one is in flight or nothing was applied. The log stays as it is.
+    ///
+    /// The checkpoint is an output, so that it follows the effects of every entry that it covers. Otherwise a snapshot
+    /// or a restart from it would lack their history.
+    pub fn request_checkpoint(&mut self) -> bool {
+        let Some(checkpoint) = self.checkpoint(0) else { return false };
+        self.outputs.push_back(Output::Checkpoint(checkpoint));
+        true
     }
 
     /// Takes a checkpoint because the log has grown. The log can then be truncated up to the last such checkpoint. So a

@@ -375,9 +375,7 @@ impl Server {
                     Some(pieces) => pieces.into_iter().for_each(|piece| self.send(from, piece)),
                     // The other server requests it again.
                     None => {
-                        if let Some(checkpoint) = self.server.replica_mut().checkpoint_now() {
-                            self.tell_side(HistoryRequest::Checkpoint(Box::new(checkpoint)));
-                        }
+                        self.server.replica_mut().request_checkpoint();
                     }
                 }
             }

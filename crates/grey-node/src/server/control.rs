@@ -150,17 +150,13 @@ impl Control {
         if self.checkpoint_requested {
             return Ok(());
         }
-        match self.server.replica_mut().checkpoint_now() {
-            Some(checkpoint) => {
-                self.checkpoint_requested = true;
-                self.to_side(HistoryRequest::Checkpoint(Box::new(checkpoint)))
-            }
-            None => {
-                // Either no entry was ever applied, or a checkpoint is in flight and this is retried after it.
-                self.ended = self.server.state().applied_index() == 0;
-                Ok(())
-            }
+        self.checkpoint_requested = self.server.replica_mut().request_checkpoint();
+        if self.checkpoint_requested {
+            return self.act();
         }
+        // Either no entry was ever applied, or a checkpoint is in flight and this is retried after it.
+        self.ended = self.server.state().applied_index() == 0;
+        Ok(())
     }
 
     fn handle(&mut self, message: Message) -> Result<(), NodeError> {
@@ -231,9 +227,7 @@ impl Control {
             }
             Message::Checkpoint => {
                 // A checkpoint in flight serves as well.
-                if let Some(checkpoint) = self.server.replica_mut().checkpoint_now() {
-                    self.to_side(HistoryRequest::Checkpoint(Box::new(checkpoint)))?;
-                }
+                self.server.replica_mut().request_checkpoint();
             }
             Message::Fetched(snapshot) => self.server.replica_mut().fetched(snapshot)?,
             Message::Failed(thread) => return Err(NodeError::ThreadEnded(thread)),

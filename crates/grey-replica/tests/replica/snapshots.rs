@@ -1,8 +1,8 @@
 //! Servers that lack dropped entries of the log catch up by snapshots.
 
-use grey_replica::SnapshotLoader;
+use grey_replica::{Output, SnapshotLoader, Ticket};
 
-use crate::replicas::{Cluster, forgetful, submit};
+use crate::replicas::{Cluster, bootstrap, forgetful, submit};
 
 #[test]
 fn follower_behind_truncated_log_installs_snapshot_and_continues() {
@@ -31,24 +31,24 @@ fn follower_behind_truncated_log_installs_snapshot_and_continues() {
 }
 
 /// [`forgetful`], with servers that fetch snapshots.
-fn fetching() -> Cluster {
+fn fetching() -> (Cluster, u64) {
     let mut cluster = forgetful();
     cluster.fetching = true;
     for id in 1..=3 {
         cluster.kill(id);
         cluster.start(id);
     }
-    cluster
-}
-
-#[test]
-fn follower_fetches_announced_snapshot_once_and_continues_from_it() {
-    let mut cluster = fetching();
     let behind = 1 + cluster.leader() % 3;
     cluster.kill(behind);
     cluster.outrun();
     cluster.start(behind);
     cluster.elapse(500);
+    (cluster, behind)
+}
+
+#[test]
+fn follower_fetches_announced_snapshot_once_and_continues_from_it() {
+    let (mut cluster, behind) = fetching();
     assert_eq!(cluster.wanted.len(), 1, "asked once, however often it is named");
     assert_eq!(cluster.servers[&behind].installed, 0);
     // When: the snapshot arrives.
@@ -67,12 +67,7 @@ fn follower_fetches_announced_snapshot_once_and_continues_from_it() {
 
 #[test]
 fn log_after_snapshot_is_kept_until_follower_has_caught_up() {
-    let mut cluster = fetching();
-    let behind = 1 + cluster.leader() % 3;
-    cluster.kill(behind);
-    cluster.outrun();
-    cluster.start(behind);
-    cluster.elapse(500);
+    let (mut cluster, behind) = fetching();
     // Given: a snapshot of now, whose transfer takes so long that the log grows by many checkpoints.
     let (to, from) = cluster.wanted.pop_front().unwrap();
     let (rows, membership) = {
@@ -102,13 +97,8 @@ fn log_after_snapshot_is_kept_until_follower_has_caught_up() {
 
 #[test]
 fn fetched_snapshot_is_installed_after_leader_change() {
-    let mut cluster = fetching();
+    let (mut cluster, behind) = fetching();
     let old = cluster.leader();
-    let behind = 1 + old % 3;
-    cluster.kill(behind);
-    cluster.outrun();
-    cluster.start(behind);
-    cluster.elapse(500);
     let heir = (1..=3).find(|id| ![old, behind].contains(id)).unwrap();
     cluster.replica(old).transfer_leadership(heir).unwrap();
     cluster.elapse(500);
@@ -121,13 +111,8 @@ fn fetched_snapshot_is_installed_after_leader_change() {
 
 #[test]
 fn fetched_snapshot_of_a_term_that_the_follower_does_not_know_waits_for_its_leader() {
-    let mut cluster = fetching();
+    let (mut cluster, behind) = fetching();
     let old = cluster.leader();
-    let behind = 1 + old % 3;
-    cluster.kill(behind);
-    cluster.outrun();
-    cluster.start(behind);
-    cluster.elapse(500);
     // The follower hears nothing of the next term, whose entries are in the snapshot of the earlier leader.
     let paused = cluster.servers.get_mut(&behind).unwrap().replica.take();
     let heir = (1..=3).find(|id| ![old, behind].contains(id)).unwrap();
@@ -143,12 +128,7 @@ fn fetched_snapshot_of_a_term_that_the_follower_does_not_know_waits_for_its_lead
 
 #[test]
 fn failed_snapshot_fetch_is_retried() {
-    let mut cluster = fetching();
-    let behind = 1 + cluster.leader() % 3;
-    cluster.kill(behind);
-    cluster.outrun();
-    cluster.start(behind);
-    cluster.elapse(500);
+    let (mut cluster, behind) = fetching();
     assert!(cluster.wanted.pop_front().is_some());
     cluster.replica(behind).fetched(None).unwrap();
     cluster.elapse(7_000);
@@ -168,16 +148,32 @@ fn slightly_lagging_follower_gets_entries_despite_new_checkpoint() {
     cluster.propose(leader, submit(1));
     cluster.elapse(200);
     for id in [leader, 1 + (behind % 3)] {
-        let replica = cluster.replica(id);
-        if let Some(checkpoint) = replica.checkpoint_now() {
-            assert_eq!(checkpoint.encode().truncate_through, 0);
-            replica.checkpointed(0);
-        }
+        assert!(cluster.replica(id).request_checkpoint());
     }
+    cluster.settle();
     cluster.start(behind);
     cluster.elapse(2_000);
     assert_eq!(cluster.servers[&behind].installed, 0);
     assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());
+}
+
+#[test]
+fn requested_checkpoint_follows_the_effects_of_the_entries_that_it_covers() {
+    let mut cluster = Cluster::new(1);
+    let leader = cluster.leader();
+    let replica = cluster.replica(leader);
+    replica.propose(Ticket(1_000), bootstrap()).unwrap();
+    let Some(Output::Persist(batch)) = replica.outputs().next() else { panic!("the entry is not written") };
+    // When: the entry is applied, and a snapshot is asked for before anything has taken its effects.
+    replica.persisted(batch.number).unwrap();
+    assert!(replica.request_checkpoint());
+    let index = replica.state().applied_index();
+    let order = replica.outputs().filter_map(|output| match output {
+        Output::Applied { index, .. } => Some(("effects", index)),
+        Output::Checkpoint(checkpoint) => Some(("checkpoint", checkpoint.encode().index)),
+        _ => None,
+    });
+    assert_eq!(order.collect::<Vec<_>>(), [("effects", index), ("checkpoint", index)]);
 }
 
 #[test]
