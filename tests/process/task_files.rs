@@ -86,6 +86,23 @@ fn job_without_items_succeeds_where_its_file_allows_it() {
 }
 
 #[test]
+fn task_after_one_without_items_waits_for_earlier_tasks_and_gets_an_empty_directory() {
+    let home = Home::new();
+    for (build, expected) in [("true", "completed"), ("false", "cancelled")] {
+        let job = serde_json::json!({ "version": 1, "task": [
+            { "name": "build", "command": [build] },
+            { "name": "test", "after": "build", "each": { "items": [], "allow_empty": true }, "command": ["true"] },
+            { "inputs": [{ "from": "test", "to": "in" }], "command": ["rmdir", "in"] },
+        ]});
+        std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+        let id = home.json(&["submit", "job.json", "--json"])["job"].as_str().unwrap().to_owned();
+        home.grey(&["job", "wait", &id]);
+        let tasks: grey_api::TaskList = home.get(&format!("/v1/jobs/{id}/tasks")).unwrap();
+        assert_eq!(tasks.tasks[1].state, expected, "{:?}", tasks.tasks[1]);
+    }
+}
+
+#[test]
 fn files_of_one_name_for_one_directory_are_refused_before_any_task_runs() {
     let home = Home::new();
     let text = "version = 1\n[[task]]\nname = \"part\"\ncount = 3\noutputs = [\"result.txt\"]\ncommand = [\"true\"]\n\

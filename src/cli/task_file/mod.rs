@@ -9,6 +9,7 @@ mod agreement;
 mod amounts;
 mod conversion;
 mod document;
+mod empty;
 mod gather;
 mod items;
 mod keys;
@@ -31,6 +32,7 @@ use grey_request::{Calendar, check_job, text};
 use serde::Deserialize;
 
 pub use self::document::Format;
+use self::empty::EmptyTasks;
 use self::items::{Each, Items};
 pub use self::line::{check_line, translated};
 use self::problems::{Problems, Step, shown};
@@ -291,6 +293,7 @@ struct Builder<'a> {
     positions: Vec<usize>,
     /// Archives that were read, because many tasks may name the same one.
     archives: BTreeMap<(bool, String), BlobRequest>,
+    empty: EmptyTasks,
 }
 
 /// The path of a key of a task.
@@ -301,7 +304,8 @@ fn at(position: usize, inner: &[Step]) -> Vec<Step> {
 impl<'a> Builder<'a> {
     fn new(format: Format, directory: &'a Path, problems: Problems<'a>, inputs: Inputs) -> Builder<'a> {
         let prepared = Prepared { request: JobRequest::default(), inputs, notes: Vec::new(), schedule: None };
-        Builder { format, directory, problems, prepared, positions: Vec::new(), archives: BTreeMap::new() }
+        let (positions, archives, empty) = Default::default();
+        Builder { format, directory, problems, prepared, positions, archives, empty }
     }
 
     fn add(&mut self, job: Job) {
@@ -319,7 +323,9 @@ impl<'a> Builder<'a> {
             self.check_names(position, &entry, &names);
             self.add_task(position, entry, &job.defaults);
         }
-        self.leave_out_empty(&names);
+        if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
+            self.problems.note(&["task".into()], message);
+        }
         if self.problems.are_none() {
             self.check_request();
         }
@@ -408,6 +414,7 @@ impl<'a> Builder<'a> {
                     (task.first_item, task.count) = (Some(first), Some(count));
                 }
                 Ok(Items::List { count: 0, .. }) if allow_empty => {
+                    self.empty.add(&task);
                     let name = task.name.map(|name| format!(" `{}`", shown(&name))).unwrap_or_default();
                     notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
                     return;
@@ -475,17 +482,6 @@ impl<'a> Builder<'a> {
             let hint = if is_pattern { "; patterns are not expanded here: name the directory" } else { "" };
             said(error) + hint
         })
-    }
-
-    /// Removes dependencies on tasks that do not run because they have no items.
-    fn leave_out_empty(&mut self, names: &BTreeSet<String>) {
-        let tasks = &mut self.prepared.request.tasks;
-        let present: BTreeSet<String> = tasks.iter().filter_map(|task| task.name.clone()).collect();
-        let is_empty = |name: &String| names.contains(name) && !present.contains(name);
-        for task in tasks {
-            task.after.retain(|name| !is_empty(name));
-            task.inputs_from.retain(|input| !is_empty(&input.task));
-        }
     }
 
     /// Finds the problems that every server would find, and those of gathered files.

@@ -474,6 +474,25 @@ fn task_without_items_is_left_out_where_the_file_allows_it() {
 }
 
 #[test]
+fn task_inherits_the_dependencies_of_tasks_without_items() {
+    let directory = tempfile::tempdir().unwrap();
+    let empty = "command: [x], each: { items: [], allow_empty: true }";
+    let text = format!(
+        "version: 1\ntask:\n- {{ name: build, command: [x] }}\n- {{ name: fetch, command: [x] }}\n\
+         - {{ name: lint, command: [x] }}\n- {{ name: lint, after: fetch, {empty} }}\n\
+         - {{ name: unit, inputs: [{{ from: build }}], {empty} }}\n- {{ name: test, after: [unit, test], {empty} }}\n\
+         - {{ after: lint, inputs: [{{ from: test, to: in }}, {{ from: unit, to: in }}], command: [x] }}\n"
+    );
+    let mut task = prepared(directory.path(), "job.yaml", &text).unwrap().request.tasks.pop().unwrap();
+    task.after.sort();
+    assert_eq!(task.after, ["build", "fetch", "lint"]);
+    assert_eq!(
+        task.inputs.iter().map(|input| input.path.as_str()).collect::<Vec<_>>(),
+        ["in/.grey-directory"]
+    );
+}
+
+#[test]
 fn name_in_another_unicode_form_is_pointed_out() {
     let directory = tempfile::tempdir().unwrap();
     let text = "version: 1\ntask:\n- { name: z\u{e4}hlen, command: [x] }\n- { after: za\u{308}hlen, command: [y] }\n";

@@ -29,7 +29,7 @@ pub(super) fn again(flow: &Flow, again: &[TaskId]) -> FlowSubmission {
     };
     let stages = numbers.keys().filter_map(|number| flow.stages.get(*number)).map(|stage| StageSubmission {
         groups: u32::try_from(rerun_of(stage).len()).unwrap_or(u32::MAX),
-        after: stage.after.iter().filter_map(|other| numbers.get(&(*other as usize)).copied()).collect(),
+        after: waits_for(flow, &stage.after, &numbers),
         inputs: stage
             .inputs
             .iter()
@@ -42,6 +42,22 @@ pub(super) fn again(flow: &Flow, again: &[TaskId]) -> FlowSubmission {
     });
     let stages = stages.collect();
     FlowSubmission { parallel: flow.parallel, max_failures: flow.max_failures, stages }
+}
+
+/// The stages of a rerun that come before a stage, also through stages that do not run again. `numbers` maps the stages
+/// that run again to their new numbers.
+fn waits_for(flow: &Flow, after: &[u32], numbers: &BTreeMap<usize, u32>) -> Vec<u32> {
+    let (mut open, mut seen, mut found) = (after.to_vec(), vec![false; flow.stages.len()], BTreeSet::new());
+    while let Some(number) = open.pop().map(|number| number as usize) {
+        if seen.get_mut(number).is_none_or(|seen| core::mem::replace(seen, true)) {
+            continue;
+        }
+        match numbers.get(&number) {
+            Some(new) => drop(found.insert(*new)),
+            None => open.extend(flow.stages.get(number).into_iter().flat_map(|stage| &stage.after)),
+        }
+    }
+    found.into_iter().collect()
 }
 
 /// The flow of a job as it was submitted. `groups` has the tasks of each group.
@@ -104,6 +120,15 @@ mod tests {
         assert_eq!(again.stages[1].after, [0]);
         let expected = [Source::Tasks(range(1, 2)), Source::Tasks(range(4, 7)), Source::Stage(0)];
         assert_eq!(again.stages[1].inputs[0].sources, expected);
+    }
+
+    #[test]
+    fn rerun_keeps_a_dependency_through_stages_that_do_not_run_again() {
+        let stage =
+            |task, after| Arc::new(Stage { tasks: range(task, 1), after, inputs: vec![], items: None });
+        let stages = vec![stage(1, vec![]), stage(2, vec![0]), stage(3, vec![0, 1]), stage(4, vec![1, 2])];
+        let again = again(&Flow { parallel: None, max_failures: None, stages }, &[TaskId(1), TaskId(4)]);
+        assert_eq!(again.stages.iter().map(|stage| &stage.after[..]).collect::<Vec<_>>(), [&[][..], &[0]]);
     }
 
     #[test]
