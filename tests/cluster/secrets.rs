@@ -175,6 +175,10 @@ fn operators_next_key_replaces_the_present_one_whoever_leads() {
         cluster.node("s2").is_some_and(|node| node["leads"] == true)
     });
     uses();
+    // Then: this leader makes no key of its own.
+    let refused = cluster.grey(&["secret", "rekey"]);
+    assert!(refused.status != 0 && refused.errors.contains("grey cluster transfer"), "{}", refused.errors);
+    assert!(!cluster.path("s2").join("secrets.key.next").exists());
     // When: the next key is in the place of the earlier one. Then: a restart finds it.
     std::fs::rename(cluster.path("secrets-key.next"), cluster.path("secrets-key")).unwrap();
     cluster.terminate("s1");

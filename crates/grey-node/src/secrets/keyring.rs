@@ -34,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The instruction for an operator whose servers lack the key.
-const MISSING_KEY_HINT: &str =
+pub(super) const MISSING_KEY_HINT: &str =
     "an operator has to start a server with the key's file; docs/operations.md describes it";
 
 #[derive(Default)]
@@ -192,6 +192,13 @@ impl Keyring {
     /// How many other servers have the key with this id.
     pub(super) async fn others_with(&self, id: Digest) -> usize {
         self.answers(Some(id)).await.len()
+    }
+
+    /// Whether any server has the key with this id from an operator's file; `None` if no server has the key.
+    pub(super) async fn is_operators(&self, id: Digest) -> Option<bool> {
+        let own = self.held().keys.get(&id).cloned();
+        let all = own.into_iter().chain(self.answers(Some(id)).await);
+        all.map(|(_, may_be_stored)| !may_be_stored).max()
     }
 
     /// The number of servers.

@@ -10,7 +10,7 @@ use grey_core::{
 use grey_proof::Digest;
 
 use super::key::{SecretPlace, SecretsKey};
-use super::keyring::{Keyring, is_stored};
+use super::keyring::{Keyring, MISSING_KEY_HINT, is_stored};
 use crate::control_client::ControlClient;
 use crate::random::random;
 
@@ -52,6 +52,21 @@ impl Keyring {
         if let Some(file) = self.operators_next() {
             let key = read_next(&file, present)?;
             return Ok(self.keep((Arc::new(key), false)).id);
+        }
+        // A key of the servers must never replace the operator's, who could then not open later backups.
+        match self.is_operators(present).await {
+            Some(false) => {}
+            Some(true) => {
+                let detail =
+                    "the key comes from an operator's file, and the leader has no `--secrets-key-file`";
+                let hint = "write the next key on a server with the file, let it lead by `grey cluster transfer NAME`, \
+                            and repeat the command";
+                return Err(refused(detail.to_owned()).hint(hint));
+            }
+            None => {
+                let detail = "no server has the key of the stored secrets";
+                return Err(Problem::new(ErrorCode::SecretsLocked, detail).hint(MISSING_KEY_HINT));
+            }
         }
         // The file may still have the present key, which must not be lost.
         self.settle(present).await;
