@@ -613,6 +613,13 @@ impl<'a> Running<'a> {
                 return (Outcome::Infrastructure, message.to_owned());
             }
         };
+        // A shell may ignore a write that the cap has refused, and exit with 0.
+        let directory = self.directory.descriptor();
+        if let Some(message) =
+            self.enclosed.as_ref().and_then(|enclosed| enclosed.check_disk_at_end(directory))
+        {
+            return (Outcome::OutputLimit, message);
+        }
         let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
         match (status.code(), status.signal()) {
             (Some(status), _) => (Outcome::Exited(number(status)), String::new()),

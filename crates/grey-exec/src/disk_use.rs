@@ -13,7 +13,7 @@ use crate::directory::OPEN_DIRECTORY;
 /// The most files of an attempt at the level `limits`. Measuring them takes about a second.
 const FILES: usize = 1_000_000;
 /// The deepest nesting of an attempt's directories. Each level needs a descriptor during the measurement.
-const DEPTH: usize = 256;
+pub(crate) const DEPTH: usize = 256;
 /// The most descriptors of an attempt's processes that are checked for deleted files.
 const DESCRIPTORS: usize = 16 * 1024;
 /// The unit of a file's blocks, whatever the file system.
@@ -23,6 +23,8 @@ const BLOCK_BYTES: u64 = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DiskUse {
     Bytes(u64),
+    /// A file has the size at which the kernel refuses writes, so it may be truncated.
+    FileAtCap,
     TooManyFiles,
     TooDeep,
 }
@@ -33,6 +35,7 @@ impl DiskUse {
         match self {
             DiskUse::Bytes(bytes) if bytes <= cap_bytes => None,
             DiskUse::Bytes(bytes) => Some(format!("its files take {bytes} bytes of disk")),
+            DiskUse::FileAtCap => Some("a file reached it".to_owned()),
             DiskUse::TooManyFiles => Some(format!("it has more than {FILES} files")),
             DiskUse::TooDeep => Some(format!("it nests directories more than {DEPTH} deep")),
         }
@@ -56,8 +59,13 @@ impl Count {
 }
 
 /// Measures a directory with all files below it, and the deleted files that `processes` still have open. Stops at
-/// `cap_bytes`.
-pub(crate) fn measure(directory: BorrowedFd<'_>, processes: &[i32], cap_bytes: u64) -> io::Result<DiskUse> {
+/// `cap_bytes` and at `max_depth`.
+pub(crate) fn measure(
+    directory: BorrowedFd<'_>,
+    processes: &[i32],
+    cap_bytes: u64,
+    max_depth: usize,
+) -> io::Result<DiskUse> {
     let mut count = Count::default();
     let mut open = vec![Dir::read_from(directory)?];
     loop {
@@ -87,8 +95,11 @@ pub(crate) fn measure(directory: BorrowedFd<'_>, processes: &[i32], cap_bytes: u
         if count.bytes > cap_bytes {
             return Ok(DiskUse::Bytes(count.bytes));
         }
+        if !is_directory && u64::try_from(facts.st_size) == Ok(cap_bytes) {
+            return Ok(DiskUse::FileAtCap);
+        }
         if is_directory {
-            if depth >= DEPTH {
+            if depth >= max_depth {
                 return Ok(DiskUse::TooDeep);
             }
             match rustix::fs::openat(parent, name, OPEN_DIRECTORY, Mode::empty()) {
@@ -132,10 +143,11 @@ mod tests {
     fn disk_use_counts_blocks_once_and_includes_deleted_open_files() {
         let root = tempfile::tempdir().unwrap();
         let directory = || OwnedFd::from(File::open(root.path()).unwrap());
-        let bytes = |processes: &[i32]| match measure(directory().as_fd(), processes, u64::MAX).unwrap() {
-            DiskUse::Bytes(bytes) => bytes,
-            other => panic!("{other:?}"),
-        };
+        let bytes =
+            |processes: &[i32]| match measure(directory().as_fd(), processes, u64::MAX, DEPTH).unwrap() {
+                DiskUse::Bytes(bytes) => bytes,
+                other => panic!("{other:?}"),
+            };
         let empty = bytes(&[]);
         let below = root.path().join("a");
         std::fs::create_dir(&below).unwrap();
@@ -160,11 +172,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let directory = || OwnedFd::from(File::open(root.path()).unwrap());
         std::fs::write(root.path().join("data"), vec![1; 1 << 20]).unwrap();
-        let found = measure(directory().as_fd(), &[], 1 << 19).unwrap();
+        let found = measure(directory().as_fd(), &[], 1 << 19, DEPTH).unwrap();
         assert!(found.objection(1 << 19).unwrap().contains("bytes of disk"), "{found:?}");
-        assert_eq!(measure(directory().as_fd(), &[], 2 << 20).unwrap().objection(2 << 20), None);
+        assert_eq!(measure(directory().as_fd(), &[], 2 << 20, DEPTH).unwrap().objection(2 << 20), None);
         let deep: std::path::PathBuf = std::iter::repeat_n("d", DEPTH).collect();
         std::fs::create_dir_all(root.path().join(deep)).unwrap();
-        assert_eq!(measure(directory().as_fd(), &[], u64::MAX).unwrap(), DiskUse::TooDeep);
+        assert_eq!(measure(directory().as_fd(), &[], u64::MAX, DEPTH).unwrap(), DiskUse::TooDeep);
     }
 }

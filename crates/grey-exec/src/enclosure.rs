@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use grey_core::{Outcome, Resources, TaskLimits, TaskSpec};
 
 use crate::cgroup::{Caps, Counters, Group, GroupUsage, Groups};
-use crate::disk_use::measure;
+use crate::disk_use::{DEPTH, DiskUse, measure};
 use crate::plan::Enclosure;
 
 /// The default maximum of processes and threads of a task.
@@ -19,6 +19,8 @@ const MIN_DISK_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DISK_INTERVAL: Duration = Duration::from_secs(10);
 /// Measurements take at most this part of a processor, as long as they take less than a second.
 const DISK_PART: u32 = 10;
+/// The nesting of directories that attempts measure at the same time.
+const SHALLOW_DEPTH: usize = 8;
 
 /// The control groups of a worker, and the caps of tasks that name none.
 pub(crate) struct Limits {
@@ -124,7 +126,7 @@ impl<'a> Enclosed<'a> {
         let begun = Instant::now();
         let processes = self.limits.groups.processes(&self.enclosure.group).unwrap_or_default();
         let cap_bytes = self.enclosure.disk_bytes;
-        let found = measure(directory, &processes, cap_bytes);
+        let found = measure(directory, &processes, cap_bytes, DEPTH);
         let pause = begun.elapsed().saturating_mul(DISK_PART).clamp(MIN_DISK_INTERVAL, MAX_DISK_INTERVAL);
         self.measure_at = Instant::now() + pause;
         match found {
@@ -134,6 +136,18 @@ impl<'a> Enclosed<'a> {
                 None
             }
         }
+    }
+
+    /// Measures the files of an attempt that has ended, which may be sooner than the next measurement.
+    pub(crate) fn check_disk_at_end(&self, directory: BorrowedFd<'_>) -> Option<String> {
+        let cap_bytes = self.enclosure.disk_bytes;
+        // Few descriptors need no lock, so that a short task does not wait for the measurement of a large one.
+        let mut found = measure(directory, &[], cap_bytes, SHALLOW_DEPTH).ok()?;
+        if found == DiskUse::TooDeep {
+            let _measuring = self.limits.measuring.lock();
+            found = measure(directory, &[], cap_bytes, DEPTH).ok()?;
+        }
+        found.objection(cap_bytes).map(|what| self.explain_disk(&what))
     }
 
     /// The message for a task that is over its disk cap.

@@ -205,7 +205,10 @@ fn disk_cap_ends_task() {
     };
     // 40 MB at most, in files of 1 MB, then a single file.
     let many = "i=0; while [ $i -lt 40 ]; do head -c 1000000 /dev/zero > f$i; i=$((i+1)); done; sleep 60";
-    for wanted in [many, "exec head -c 20000000 /dev/zero > large"] {
+    // These end before the first measurement, and hide the failure.
+    let quick = "for i in 1 2 3; do head -c 3000000 /dev/zero > f$i; done";
+    let sparse = "truncate -s 8000000 large; head -c 1000000 /dev/zero >> large; true";
+    for wanted in [many, "exec head -c 20000000 /dev/zero > large", quick, sparse] {
         let executed = writing(wanted);
         assert_eq!(executed.outcome, Outcome::OutputLimit, "{executed:?}");
         for part in ["disk cap of 8MiB", "disk = \"16MiB\""] {
