@@ -162,6 +162,11 @@ struct TenantAdmission {
 }
 
 impl TenantAdmission {
+    /// The used part of `limit`. The time at which a limit changed is unknown here, so the new one starts unused.
+    fn used(&self, limit: RateLimit) -> Gcra {
+        if self.limit == Some(limit) { self.rate } else { Gcra::default() }
+    }
+
     fn is_idle(&self, now_ms: u64) -> bool {
         self.tasks_under_way == 0 && self.limit.is_none_or(|limit| self.rate.is_drained(limit, now_ms))
     }
@@ -172,8 +177,8 @@ impl TenantAdmission {
 /// refused request uses no quota. Heartbeats, completions and cancels only need capacity, of which some is reserved for
 /// them.
 ///
-/// Rates are local to this node, so a new leader starts with full bursts. Limits that must hold across leaders belong
-/// in the replicated state.
+/// Rates are local to this node, so a new leader and a changed rate start with full bursts. Limits that must hold
+/// across such changes belong in the replicated state.
 ///
 /// ```
 /// use grey_core::{RateLimit, TenantId};
@@ -220,7 +225,7 @@ impl AdmissionPolicy {
     pub fn ask(&self, work: &Work, now_ms: u64) -> Result<(), LimitRefusal> {
         let known = self.tenants.get(&work.tenant);
         if let Some(limit) = work.rate {
-            charge(known.map_or(&Gcra::default(), |known| &known.rate), limit, work.tasks, now_ms)?;
+            charge(&known.map(|known| known.used(limit)).unwrap_or_default(), limit, work.tasks, now_ms)?;
         }
         self.ask_queue(work, known.map_or(0, |known| known.tasks_under_way))?;
         self.ask_room(Class::Other, 0)?;
@@ -234,7 +239,7 @@ impl AdmissionPolicy {
     pub fn admit(&mut self, work: &Work, now_ms: u64) -> Result<Admission, LimitRefusal> {
         let known = self.tenants.get(&work.tenant).cloned().unwrap_or_default();
         let rate = match work.rate {
-            Some(limit) => charge(&known.rate, limit, work.tasks, now_ms)?,
+            Some(limit) => charge(&known.used(limit), limit, work.tasks, now_ms)?,
             None => Gcra::default(),
         };
         self.ask_queue(work, known.tasks_under_way)?;

@@ -92,6 +92,22 @@ fn a_refusal_charges_nothing() {
 }
 
 #[test]
+fn lowered_rate_does_not_drain_tasks_of_the_earlier_rate() {
+    let mut gate = gate();
+    let at = |tasks_per_second: u64, tasks: u64| Work {
+        rate: Some(RateLimit { tasks_per_second, burst: tasks_per_second }),
+        queue_limit: 10_000,
+        ..work(1, tasks)
+    };
+    let admission = gate.admit(&at(2_000, 2_000), 0).unwrap();
+    gate.settle(admission);
+    assert_eq!(gate.ask(&at(1, 1), 12_000), Ok(()));
+    let admission = gate.admit(&at(1, 1), 12_000).unwrap();
+    gate.settle(admission);
+    assert_eq!(gate.ask(&at(1, 1), 12_000), Err(refusal(RefusalCode::Rate, 1, 1, Some(1_000))));
+}
+
+#[test]
 fn tenant_count_is_bounded_and_idle_tenants_are_forgotten() {
     let mut gate = gate();
     let first = gate.admit(&work(1, 10), 0).unwrap();
