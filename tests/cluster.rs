@@ -14,6 +14,8 @@ mod browser;
 mod client_certificate;
 #[path = "cluster/cosign.rs"]
 mod cosign;
+#[path = "cluster/damaged_blobs.rs"]
+mod damaged_blobs;
 #[path = "cluster/deletion.rs"]
 mod deletion;
 #[path = "cluster/exec.rs"]
@@ -587,4 +589,17 @@ fn only_leader_exposes_cluster_metrics_and_top_shows_every_node() {
         nodes.map(|node| (node["state"].as_str().unwrap(), node["load"]["held"].as_u64())).collect();
     seen.sort_unstable();
     assert_eq!(seen, [("follows", None), ("leads", None), ("present", Some(0))]);
+}
+
+#[test]
+fn client_refuses_data_directory_of_a_server_as_local_cluster() {
+    let cluster = TestCluster::founded(1);
+    let directory = cluster.data_seen("s1");
+    std::fs::remove_file(directory.join("root.key")).unwrap();
+    let home = support::Home::new();
+    for command in [&["cluster", "status"][..], &["dev"]] {
+        let ran = home.grey(&[command, &["--data-dir", directory.to_str().unwrap()]].concat());
+        assert!(ran.status != 0 && ran.errors.contains("of a server or worker"), "{}", ran.errors);
+    }
+    assert!(!directory.join("root.key").exists() && !directory.join("grey.log").exists());
 }

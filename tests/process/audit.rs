@@ -57,6 +57,15 @@ fn changes_and_refusals_are_recorded_with_actor_and_origin() {
 }
 
 #[test]
+fn refusals_just_before_a_shutdown_are_recorded() {
+    let site = Site::new();
+    assert_eq!(site.as_bearer("wrong", &["job", "list"]).status, 3);
+    assert_eq!(site.home.grey(&["down"]).status, 0);
+    let refused = records(&site.home, &["--outcome", "refused"]);
+    assert_eq!(refused.iter().map(|record| &record["change"]).collect::<Vec<_>>(), ["unauthorized"]);
+}
+
+#[test]
 fn export_verifies_offline_until_it_is_changed() {
     let home = Home::new();
     for name in ["a", "b", "c"] {

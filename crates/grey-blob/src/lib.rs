@@ -1,5 +1,6 @@
 //! Content-addressed blobs: durable when written, verified when read.
 
+mod damage;
 mod error;
 mod store;
 mod sweep;

@@ -233,8 +233,16 @@ impl BlobStore {
         Ok((digest, length))
     }
 
-    /// A blob's length; `None` if the blob is absent.
+    /// The error of a blob that a read has found damaged, until the blob is stored again.
+    pub fn damage(&self, digest: &Digest) -> Option<BlobError> {
+        self.watch.damage.found(digest).map(|found| BlobError::Damaged { digest: *digest, found })
+    }
+
+    /// A blob's length; `None` if the blob is absent or known to be damaged.
     pub async fn size_bytes(&self, digest: &Digest) -> Result<Option<u64>, BlobError> {
+        if self.damage(digest).is_some() {
+            return Ok(None);
+        }
         match self.store.head(&Location::from(relative(digest))).await {
             Ok(found) => Ok(Some(found.size)),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -317,6 +325,7 @@ impl BlobStore {
         let size_bytes = opened.meta.size;
         let reading = Reading {
             digest,
+            watch: self.watch.clone(),
             pieces: opened.into_stream(),
             hash: Some(StreamDigest::new()),
             skip: offset,
@@ -340,6 +349,7 @@ impl BlobStore {
 /// A verified read in progress.
 struct Reading {
     digest: Digest,
+    watch: Arc<Watch>,
     pieces: BoxStream<'static, object_store::Result<Bytes>>,
     /// Taken when the stream has ended.
     hash: Option<StreamDigest>,
@@ -372,7 +382,9 @@ impl Reading {
                 }
                 None => {
                     let (digest, (_, found)) = (self.digest, hash.finish());
+                    self.watch.damage.note(digest, found);
                     if found != digest {
+                        tracing::warn!(blob = %digest, "a blob on this node's disk is damaged; its next use asks for another copy");
                         return Some((Err(BlobError::Damaged { digest, found }), self));
                     }
                     return self.held.take().map(|held| (Ok(held), self));

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use grey_proof::Digest;
 
+use crate::damage::Damage;
 use crate::error::BlobError;
 use crate::store::BlobStore;
 
@@ -42,6 +43,7 @@ pub(crate) struct Watch {
     /// same disk access.
     places: [Mutex<()>; 16],
     held: Mutex<Held>,
+    pub(crate) damage: Damage,
 }
 
 impl Watch {
@@ -70,7 +72,9 @@ impl Watch {
         if let Some(until) = before.filter(|until| Some(*until) > counted_on_until) {
             File::options().write(true).open(incoming)?.set_modified(until)?;
         }
-        std::fs::rename(incoming, path)
+        std::fs::rename(incoming, path)?;
+        self.damage.note(*digest, *digest);
+        Ok(())
     }
 
     pub(crate) fn count_on(
@@ -80,6 +84,9 @@ impl Watch {
         until: SystemTime,
     ) -> std::io::Result<Option<u64>> {
         let _place = self.place(digest);
+        if self.damage.found(digest).is_some() {
+            return Ok(None);
+        }
         let facts = match std::fs::metadata(path) {
             Ok(facts) => facts,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

@@ -97,6 +97,15 @@ pub enum NodeError {
          Nothing was changed. Run `grey cluster rekey` again"
     )]
     NotAsked,
+    /// A local cluster was asked for in the directory of a server or worker.
+    #[error(
+        "{directory} is the data directory of a server or worker, not of a local cluster. To reach its cluster, set \
+         GREY_ADDR or use `grey context add`; for a local cluster, name another directory in GREY_DATA"
+    )]
+    NotLocal {
+        /// The data directory.
+        directory: String,
+    },
     /// A file of the node is damaged.
     #[error("{file} is damaged: {reason}")]
     Damaged {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
+use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
 
 /// The file with the format's number.
@@ -12,6 +13,18 @@ const FORMAT_FILE: &str = "format";
 const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.
 const FORMAT: &str = "5";
+
+/// Refuses the data directory of a server or worker, in which a local cluster would create another root key.
+///
+/// # Errors
+/// [`NodeError::NotLocal`].
+pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
+    // Only a local cluster has `FIRST_FILE`.
+    if data_dir.join(NODE_FILE).exists() && !data_dir.join(FIRST_FILE).exists() {
+        return Err(NodeError::NotLocal { directory: data_dir.display().to_string() });
+    }
+    Ok(())
+}
 
 /// Refuses a directory whose records this version cannot read, and marks a new one.
 pub(crate) fn check_format(data_dir: &Path) -> Result<(), NodeError> {

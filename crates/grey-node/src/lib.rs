@@ -60,6 +60,7 @@ pub use cluster::{
 pub use config::{Intake, Retention};
 pub use credentials::certify;
 pub use error::NodeError;
+pub use format::check_local_directory;
 pub use grey_store::StoreError;
 pub use inspection::Inspection;
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};

@@ -28,12 +28,13 @@ use crate::config::{
 };
 use crate::credentials::Identity;
 use crate::error::NodeError;
-use crate::format::check_format;
+use crate::format::{check_format, check_local_directory};
 use crate::messages::{Message, ProposalOutcome, WorkerMessage};
 use crate::metrics_listener::MetricsListener;
 use crate::node::{Node, NodeParts};
 use crate::oidc::Providers;
 use crate::random::random;
+use crate::refusal_recorder::record_last_refusals;
 use crate::retention::RetentionState;
 use crate::schedules::run_schedules;
 use crate::secrets::{Keyring, Vault};
@@ -123,6 +124,7 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
     let (labels, devices) = offered(options);
     validate::worker(&Mounts::all_labels(&options.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
+    check_local_directory(&options.data_dir)?;
     let _lock = DirectoryLock::take(&options.data_dir)?;
     check_format(&options.data_dir)?;
     let admission = options.intake.admission()?;
@@ -244,6 +246,7 @@ async fn serve(
     let metrics_at = metrics.as_ref().map(|listener| listener.address);
     on_ready(&Ready { socket: socket.clone(), address, metrics: metrics_at, token, cluster, sandbox });
     wait_for_end(&node, &threads.ended, options.idle_exit).await?;
+    record_last_refusals(&node).await;
     stopping.notify_waiters();
     // Streams that never end by themselves are cut after the grace period.
     drop(tokio::time::timeout(SHUTDOWN_GRACE, async { while servers.join_next().await.is_some() {} }).await);

@@ -3,31 +3,39 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use grey_core::{Command, RecordRefusals};
+use grey_core::{Command, RecordRefusals, Refusals};
 
 use crate::audit::RefusalTally;
 use crate::control_client::ControlClient;
+use crate::node::Node;
 
 /// Refusals of one tenant with the same code share a record within this time.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest time for which the last record delays the end of a leadership.
+const LAST_RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Records the counts at intervals, until the node ends.
 pub(crate) async fn record_refusals(tally: Weak<RefusalTally>, control: ControlClient) {
     loop {
         tokio::time::sleep(RECORD_INTERVAL).await;
         let Some(refusals) = tally.upgrade().map(|tally| tally.take()) else { return };
-        if refusals.is_empty() {
-            continue;
-        }
-        let count: u64 = refusals.iter().map(|group| group.count).sum();
-        let recorded = control.propose(Command::RecordRefusals(RecordRefusals { refusals })).await;
-        if let Err(problem) = recorded {
-            // The cluster has an earlier feature level, or this server has just lost the leadership.
-            tracing::info!(
-                count,
-                reason = problem.detail,
-                "refused requests were not recorded in the audit log"
-            );
-        }
+        record(refusals, &control).await;
+    }
+}
+
+/// Records the counts before the node stops or transfers its leadership. Only a leader can record them.
+pub(crate) async fn record_last_refusals(node: &Node) {
+    // After the timeout, the proposal can still be committed.
+    drop(tokio::time::timeout(LAST_RECORD_TIMEOUT, record(node.refusals.take(), &node.control)).await);
+}
+
+async fn record(refusals: Vec<Refusals>, control: &ControlClient) {
+    if refusals.is_empty() {
+        return;
+    }
+    let count: u64 = refusals.iter().map(|group| group.count).sum();
+    if let Err(problem) = control.propose(Command::RecordRefusals(RecordRefusals { refusals })).await {
+        // The cluster has an earlier feature level, or this server has just lost the leadership.
+        tracing::info!(count, reason = problem.detail, "refused requests were not recorded in the audit log");
     }
 }

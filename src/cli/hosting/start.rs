@@ -41,6 +41,7 @@ fn logged_error(log: &Path, begin: u64) -> Option<String> {
 /// Starts the background process, and returns whether it runs now. If another process holds the directory, it does
 /// not: another command is starting the cluster, or the cluster is about to end.
 pub fn start(directory: &Path) -> Result<bool, CliError> {
+    grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
     match report(directory)? {
         StartReport::Ready => Ok(true),
         StartReport::Locked => Ok(false),

@@ -107,9 +107,13 @@ impl Blobs {
         if self.local.size_bytes(digest).await?.is_some() {
             return Ok(());
         }
-        let elsewhere = |reason: String| BlobsError::Elsewhere { digest: *digest, reason };
+        let elsewhere = |reason: String| {
+            self.local
+                .damage(digest)
+                .map_or(BlobsError::Elsewhere { digest: *digest, reason }, BlobsError::Local)
+        };
         let Some(Others { servers, own }) = &self.others else {
-            return Err(BlobError::NotFound { digest: *digest }.into());
+            return Err(self.local.damage(digest).unwrap_or(BlobError::NotFound { digest: *digest }).into());
         };
         // A server asks each other server for its own copy. A worker asks one server, which asks the others.
         let content = match own {

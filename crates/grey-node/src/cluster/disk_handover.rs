@@ -4,6 +4,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use crate::node::Node;
+use crate::refusal_recorder::record_last_refusals;
 
 /// The interval at which the leader checks its disk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,6 +26,7 @@ pub(super) async fn hand_over_when_full(node: Weak<Node>) {
             continue;
         }
         full_checks = 0;
+        record_last_refusals(&node).await;
         for number in node.ready_successors().await {
             if node.control.transfer_leadership(Some(number)).await.is_ok() {
                 tracing::warn!(server = number, "the disk is full; another server takes over leadership");

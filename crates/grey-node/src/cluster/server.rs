@@ -47,6 +47,7 @@ use crate::node_rpc::{
 };
 use crate::oidc::Providers;
 use crate::proofs::{Cosigner, Cosigners};
+use crate::refusal_recorder::record_last_refusals;
 use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::schedules::run_schedules;
@@ -470,6 +471,7 @@ async fn serve(
         }
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
     };
+    record_last_refusals(&node).await;
     hand_over(threads).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);

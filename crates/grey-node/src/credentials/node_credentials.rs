@@ -17,7 +17,7 @@ use crate::error::NodeError;
 use crate::files::{secret, sync_directory, write_new};
 use crate::membership::ServerPlace;
 
-const NODE_FILE: &str = "node.json";
+pub(crate) const NODE_FILE: &str = "node.json";
 const TLS_FILE: &str = "tls.chain";
 const AUTHORITY_FILE: &str = "authority.key";
 /// The next issuing key, before it is current.

@@ -14,6 +14,7 @@ use super::nodes::{all, find};
 use super::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
 use crate::problems::not_leading;
+use crate::refusal_recorder::record_last_refusals;
 
 /// Time limit for the whole transfer.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,6 +71,7 @@ async fn ask(node: &Node, to: Option<u64>) -> Result<u64, ReplicaError> {
 
 /// Transfers leadership and returns the new leader.
 async fn transfer(node: &Node, to: Option<u64>) -> Result<u64, Problem> {
+    record_last_refusals(node).await;
     let (begun, mut role) = (Instant::now(), node.role.clone());
     while begun.elapsed() < ELECTION_TIMEOUT {
         let asked = match ask(node, to).await {

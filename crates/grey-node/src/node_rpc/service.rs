@@ -548,6 +548,10 @@ impl NodePlane for Served {
             let found = self.0.blobs.ensure(&digest).await;
             found.map_err(|error| Status::not_found(error.to_string()))?;
         }
+        if let Some(damage) = self.0.blobs.local.damage(&digest) {
+            // The caller then asks the next server.
+            return Err(Status::not_found(damage.to_string()));
+        }
         let read = self.0.blobs.local.reader(&digest, 0).await;
         let (_, pieces) = read.map_err(|error| Status::not_found(error.to_string()))?;
         let pieces = pieces.flat_map(|piece| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use grey_agent::SecretValues;
-use grey_blob::{BlobStore, Hold};
+use grey_blob::{BlobError, BlobStore, Hold};
 use grey_core::{AttemptId, BlobReference, Content, InputFile, OutputFile, Stage, TaskId, limits};
 use grey_proof::{DIRECTORY_MARK, Digest};
 use tokio::sync::watch;
@@ -97,7 +97,12 @@ impl Inputs {
     /// The path of a blob. The blob is fetched if it is missing, and its content is verified. It stays as long as `hold`.
     pub(crate) async fn path(&self, blob: &BlobReference, hold: &mut Hold) -> Result<PathBuf, GatherError> {
         self.fetch(blob, hold).await?;
-        let path = self.blobs.local.verified_path(&blob.digest).await;
+        let mut path = self.blobs.local.verified_path(&blob.digest).await;
+        if matches!(path, Err(BlobError::Damaged { .. })) {
+            // The store now reports the blob as absent, so this gets another copy.
+            self.fetch(blob, hold).await?;
+            path = self.blobs.local.verified_path(&blob.digest).await;
+        }
         path.map_err(|error| GatherError::Failed(error.to_string()))
     }
 

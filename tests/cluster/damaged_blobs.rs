@@ -1,0 +1,35 @@
+//! A node replaces a blob that its disk has damaged.
+
+use std::path::PathBuf;
+
+use crate::support::wait_until;
+use crate::test_cluster::TestCluster;
+
+fn blob(cluster: &TestCluster, node: &str, content: &str) -> PathBuf {
+    let digest = grey_proof::Digest::of(content.as_bytes()).to_string();
+    cluster.data_seen(node).join("blobs").join(&digest[..2]).join(&digest)
+}
+
+#[test]
+fn worker_and_server_replace_damaged_copies() {
+    let cluster = TestCluster::founded(2);
+    let token = cluster.token("server");
+    cluster.start_new_server(2, &token);
+    wait_until("two servers vote", || cluster.voters() == 2);
+    cluster.start_worker("w1");
+    let (input, content) = (cluster.path("input"), "x".repeat(100_000));
+    std::fs::write(&input, &content).unwrap();
+    // The output equals the input, so both are one blob.
+    let run = || {
+        let ran = cluster.grey(&["run", "-q", "--stdin", input.to_str().unwrap(), "--", "cat"]);
+        assert!(ran.status == 0 && ran.text == content, "{}", ran.errors);
+    };
+    run();
+    std::fs::write(blob(&cluster, "w1", &content), "y".repeat(100_000)).unwrap();
+    run();
+    assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
+    let leader = crate::leader(&cluster).unwrap();
+    std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
+    assert_ne!(cluster.grey(&["task", "logs", "t1"]).status, 0, "the read that finds the damage fails");
+    assert!(cluster.grey(&["task", "logs", "t1"]).text == content);
+}
