@@ -501,7 +501,13 @@ pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<
                     Ok(found) => found,
                     // The next leader, or the restarted local cluster, knows the job.
                     Err(error) => {
-                        again(client, &mut tries, error, output).await.inspect_err(|_| output.note(&continues()))?;
+                        // A refusal, such as `not_found`, does not tell that the job continues.
+                        let is_outage = error.problem().is_none_or(|problem| problem.status >= 429);
+                        let retried = again(client, &mut tries, error, output).await;
+                        if retried.is_err() && is_outage {
+                            output.note(&continues());
+                        }
+                        retried?;
                         continue;
                     }
                 };

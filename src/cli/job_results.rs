@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, TaskList, TaskStatus};
+use grey_api::{Client, ErrorCode, TaskList, TaskStatus};
 
 use super::destination::Destination;
 use super::error::CliError;
 use super::output::Output;
-use super::task::{proof, save_outputs, save_stream};
+use super::task::{proof, save_outputs};
 
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
@@ -34,7 +34,10 @@ pub async fn save_proofs(
     output: &Output,
 ) -> Result<u64, CliError> {
     let save = async |task: &TaskStatus| {
-        to.write(&format!("{}.json", task.id), proof(client, &task.id, None).await?.into()).await
+        if task.result.is_some() {
+            to.write(&format!("{}.json", task.id), proof(client, &task.id, None).await?.into()).await?;
+        }
+        Ok(task.result.is_some())
     };
     let saved = with_results(client, job, "", output, save).await?;
     output
@@ -48,23 +51,21 @@ struct Saved {
     without: u64,
 }
 
-/// Saves each task of a job that has a result, several at the same time.
+/// Saves the tasks of a job, several at the same time. `save` returns whether a task had a result.
 async fn with_results(
     client: &Client,
     job: &str,
     filter: &str,
     output: &Output,
-    save: impl AsyncFn(&TaskStatus) -> Result<(), CliError>,
+    save: impl AsyncFn(&TaskStatus) -> Result<bool, CliError>,
 ) -> Result<Saved, CliError> {
     let (mut saved, mut from) = (Saved::default(), String::new());
     loop {
         let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
-        let (with, without): (Vec<_>, Vec<_>) =
-            list.tasks.into_iter().partition(|task| task.result.is_some());
-        let saving = stream::iter(&with).map(|task| Ok(save(task)));
-        saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<()>().await?;
-        saved.with_result += with.len() as u64;
-        saved.without += without.len() as u64;
+        let saving = stream::iter(&list.tasks).map(|task| Ok::<_, CliError>(save(task)));
+        for has_result in saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<Vec<bool>>().await? {
+            *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;
+        }
         output.progress(&format!("{} result(s) saved", saved.with_result));
         match list.next {
             Some(next) => from = format!("&from={next}"),
@@ -75,18 +76,44 @@ async fn with_results(
     Ok(saved)
 }
 
-/// Saves what a task left: its streams, files, result and proof.
-async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<(), CliError> {
-    let Some(result) = &task.result else { return Ok(()) };
+/// Saves what a task left: the streams, files, result and proof of one attempt. Returns whether it left anything.
+async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bool, CliError> {
     let place = to.below(&task.id);
+    let Some(result) = &task.result else { return save_cancelled(client, task, &place).await };
     place.create(Path::new(""))?;
     for (stream, content) in [("stdout", &result.stdout), ("stderr", &result.stderr)] {
-        save_stream(client, &task.id, stream, content.size_bytes, &place).await?;
+        if content.size_bytes == 0 {
+            place.write(stream, Default::default()).await?;
+            continue;
+        }
+        let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
+        place.receive(Path::new(stream), content.size_bytes, false, client.stream(&source).await?).await?;
     }
     if !result.files.is_empty() {
         save_outputs(client, result, &place.below("out")).await?;
     }
     let text = serde_json::to_vec_pretty(result).unwrap_or_default();
     place.write("result.json", text.into()).await?;
-    place.write("proof.json", proof(client, &task.id, None).await?.into()).await
+    place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
+    Ok(true)
+}
+
+/// Saves the streams of a task that was cancelled while it ran. Returns whether it has any.
+async fn save_cancelled(client: &Client, task: &TaskStatus, place: &Destination) -> Result<bool, CliError> {
+    if task.state != "cancelled" || task.attempt == 0 {
+        return Ok(false);
+    }
+    for stream in ["stdout", "stderr"] {
+        match client.stream(&format!("/v1/tasks/{}/logs?stream={stream}", task.id)).await {
+            Ok(body) => place.receive(Path::new(stream), 0, false, body).await?,
+            Err(error) => {
+                let code = error.problem().map(|problem| problem.code);
+                // The attempt did not start, its worker is lost, or its output has expired.
+                let is_absent =
+                    matches!(code, Some(ErrorCode::NotFound | ErrorCode::NotEnded | ErrorCode::NotRetained));
+                return if is_absent { Ok(false) } else { Err(error.into()) };
+            }
+        }
+    }
+    Ok(true)
 }

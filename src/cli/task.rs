@@ -165,21 +165,6 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
     Ok(())
 }
 
-/// Fetches a stream of a task's latest attempt, of about this size.
-pub async fn save_stream(
-    client: &Client,
-    task: &str,
-    stream: &str,
-    size_bytes: u64,
-    to: &Destination,
-) -> Result<(), CliError> {
-    if size_bytes == 0 {
-        return to.write(stream, Default::default()).await;
-    }
-    let body = client.stream(&format!("/v1/tasks/{task}/logs?stream={stream}")).await?;
-    to.receive(Path::new(stream), size_bytes, false, body).await
-}
-
 pub fn tasks_header(wide: bool) -> Vec<&'static str> {
     let mut header = vec!["TASK", "JOB", "STATE", "ATTEMPT", "EXIT", "TIME", "COMMAND"];
     if wide {

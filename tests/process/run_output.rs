@@ -145,4 +145,30 @@ fn output_of_cancelled_task_is_printed_and_can_be_read_afterwards() {
         assert_eq!((ran.status, ran.text.as_str()), (0, "begun\nstopped\n"), "{arguments:?}: {}", ran.errors);
         assert!(ran.errors.contains("why\n"), "{arguments:?}: {}", ran.errors);
     }
+    let results = home.path("results");
+    assert_eq!(home.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]).status, 0);
+    assert_eq!(std::fs::read_to_string(results.join("t1/stdout")).unwrap(), "begun\nstopped\n");
+    assert!(std::fs::read_to_string(results.join("t1/stderr")).unwrap().ends_with("2000\nwhy\n"));
+}
+
+#[test]
+fn task_cancelled_in_its_retry_tells_its_attempts_apart() {
+    let home = Home::new();
+    let script = r#"echo try $GREY_ATTEMPT; [ $GREY_ATTEMPT = 1 ] && exit 1; exec sleep 600"#;
+    let job = serde_json::json!({ "version": 1, "task": { "command": ["sh", "-c", script], "retries": 1 } });
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    home.json(&["submit", "job.json", "--json"]);
+    wait_until("the retry runs", || home.grey(&["task", "logs", "t1"]).text == "try 2\n");
+    let refusal = || home.grey(&["task", "result", "t1", "--attempt", "2"]).errors;
+    assert!(refusal().contains("attempt 2 has not ended"), "{}", refusal());
+    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
+    assert!(refusal().contains("attempt 2 of task t1 ended without an accepted result"), "{}", refusal());
+    let status = home.json(&["task", "status", "t1", "--json"]);
+    assert_eq!(status["reason"], "it was cancelled; attempt 1 had failed: exit code 1");
+    // The saved output is the one that the saved proof covers.
+    assert_eq!(home.grey(&["job", "result", "j1", "--results", "results"]).status, 0);
+    assert_eq!(std::fs::read_to_string(home.path("results/t1/stdout")).unwrap(), "try 1\n");
+    let unknown = home.grey(&["job", "wait", "j9"]).errors;
+    assert!(unknown.contains("no job j9") && !unknown.contains("continues"), "{unknown}");
 }

@@ -56,6 +56,26 @@ fn local_cluster_serves_page_after_ui_and_keeps_its_address() {
 }
 
 #[test]
+fn job_page_lists_files_without_directory_marks_and_the_command_for_all_of_them() {
+    let home = Home::new();
+    let script = r#"mkdir -p "$GREY_OUT/kept/empty"; date > "$GREY_OUT/kept/now.txt""#;
+    assert_eq!(home.grey(&["run", "--out", "kept", "--", "sh", "-c", script]).status, 0);
+    let result = home.json(&["task", "result", "t1", "--json"]).to_string();
+    assert!(result.contains(grey_proof::DIRECTORY_MARK), "{result}");
+    let page = home.json(&["ui", "--json"]);
+    let address = page["address"].as_str().unwrap();
+    let token = page["link"].as_str().unwrap().split_once('#').unwrap().1;
+    let entered = answered(address, "POST /ui/login", FORM, &format!("token={token}"));
+    let cookie = entered.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+    let cookie = format!("Cookie: {}\r\n", cookie.split(';').next().unwrap());
+    let [job, task] = ["GET /ui/jobs/j1", "GET /ui/tasks/t1"].map(|get| answered(address, get, &cookie, ""));
+    for page in [&job, &task] {
+        assert!(page.contains(">kept/now.txt<") && !page.contains(grey_proof::DIRECTORY_MARK), "{page}");
+    }
+    assert!(job.contains("grey job result j1 --results results"), "{job}");
+}
+
+#[test]
 fn api_has_stages_resources_identity_and_search() {
     let home = Home::new();
     let job = json!({ "version": 1, "name": "Nightly", "labels": { "team": "film" }, "task": [

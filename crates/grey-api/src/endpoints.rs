@@ -124,7 +124,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             ("name", "only jobs with this name"),
             ("label", "only jobs with this label, such as team=a, or team for any value; all given labels must match"),
             ("state", "only jobs in this state"),
-            ("search", "only jobs whose id, name, submitter or labels contain this text, in any letter case"),
+            ("search", "only the job with this id, and jobs whose name, submitter or labels contain this text, in any letter case"),
         ])
         .gives("JobList").named("list_jobs"),
     get("/v1/jobs/{id}", Right::ReadWork, "Get a job").query(&[WAIT]).gives("JobStatus").named("get_job"),

@@ -40,6 +40,8 @@ pub(crate) struct FailureGroup {
     pub(crate) line: String,
     /// The end of the first task's standard error.
     pub(crate) excerpt: String,
+    /// Whether any of the tasks wrote output, which may be deleted or not read.
+    pub(crate) has_written: bool,
     /// The first tasks.
     pub(crate) tasks: Vec<String>,
     pub(crate) count: usize,
@@ -109,7 +111,12 @@ fn grouped(tasks: &[(EndedTask, String)]) -> Vec<FailureGroup> {
         let text = if text.trim().is_empty() { message } else { text };
         let (line, general) = cause(text);
         let key = format!("{outcome}\n{general}");
+        let has_written = task
+            .result
+            .as_ref()
+            .is_some_and(|result| result.stdout.size_bytes > 0 || result.stderr.size_bytes > 0);
         if let Some((_, group)) = groups.iter_mut().find(|(known, _)| *known == key) {
+            group.has_written |= has_written;
             group.count += 1;
             if group.tasks.len() < TASKS_NAMED {
                 group.tasks.push(task.id.clone());
@@ -117,7 +124,8 @@ fn grouped(tasks: &[(EndedTask, String)]) -> Vec<FailureGroup> {
             continue;
         }
         let excerpt = last_lines(text, EXCERPT_LINES, EXCERPT_BYTES);
-        groups.push((key, FailureGroup { outcome, line, excerpt, tasks: vec![task.id.clone()], count: 1 }));
+        let tasks = vec![task.id.clone()];
+        groups.push((key, FailureGroup { outcome, line, excerpt, has_written, tasks, count: 1 }));
     }
     let mut groups: Vec<FailureGroup> = groups.into_iter().map(|(_, group)| group).collect();
     groups.sort_by_key(|group| core::cmp::Reverse(group.count));
@@ -205,6 +213,16 @@ mod tests {
             content: None,
         };
         (task, text.to_owned())
+    }
+
+    #[test]
+    fn failure_with_deleted_output_has_written() {
+        let (mut deleted, silent) = (failed("t1", 1, ""), failed("t2", 2, ""));
+        deleted.0.result.as_mut().unwrap().stderr.size_bytes = 5;
+        assert_eq!(
+            grouped(&[deleted, silent]).iter().map(|group| group.has_written).collect::<Vec<_>>(),
+            [true, false]
+        );
     }
 
     #[test]

@@ -579,17 +579,28 @@ pub(crate) async fn ended_attempt(
         let attempt = LastReport::default().attempt(&node.records, found)?;
         return Ok((facts, attempt));
     }
-    match (&facts.live, epoch) {
-        (Some(live), _) => Err(Problem::new(
-            ErrorCode::NotEnded,
-            format!("task {task} is {}: none of its attempts has ended", live.state),
-        )
-        .hint(format!("`grey task wait {task}` waits for it"))),
-        (None, Some(epoch)) => Err(no_such("attempt", format!("{epoch} of task {task}"))),
-        (None, None) => {
-            Err(Problem::new(ErrorCode::NotFound, format!("task {task} ended without an accepted result")))
-        }
+    if let Some(live) = facts.live.as_ref().filter(|live| epoch.is_none_or(|epoch| epoch >= live.attempt)) {
+        let open = epoch.map_or_else(
+            || "none of its attempts has".to_owned(),
+            |epoch| format!("attempt {epoch} has not"),
+        );
+        let problem =
+            Problem::new(ErrorCode::NotEnded, format!("task {task} is {}: {open} ended", live.state));
+        return Err(problem.hint(format!("`grey task wait {task}` waits for it")));
     }
+    let Some(epoch) = epoch else {
+        return Err(Problem::new(
+            ErrorCode::NotFound,
+            format!("task {task} ended without an accepted result"),
+        ));
+    };
+    if facts.live.is_none() && stopped_attempt(node, task, Some(epoch))?.is_none() {
+        return Err(no_such("attempt", format!("{epoch} of task {task}")));
+    }
+    Err(Problem::new(
+        ErrorCode::NotFound,
+        format!("attempt {epoch} of task {task} ended without an accepted result"),
+    ))
 }
 
 /// An attempt that was stopped, so that it has output and no accepted result; without an epoch, the latest.
@@ -655,6 +666,12 @@ pub(super) fn status_and_attempt(
             });
             let message = message.filter(|message| !message.is_empty());
             let because = facts.cancelled_because.clone().filter(|_| state == "cancelled");
+            // The result of a cancelled task belongs to an earlier attempt, which did not end the task.
+            let message = match result.as_ref().filter(|_| state == "cancelled") {
+                Some(result) => message
+                    .map(|text| format!("it was cancelled; attempt {} had failed: {text}", result.attempt)),
+                None => message,
+            };
             (state, because.or(message), reached)
         }
     };
