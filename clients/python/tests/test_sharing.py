@@ -68,6 +68,15 @@ def test_slow_call_delays_no_other_and_can_be_cancelled_alone(client):
         assert client.wait_task(slow.task, 60)["state"] == "cancelled"
 
 
+def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
+    with grey.Executor(client) as executor:
+        first, slow, *rest = executor.map_futures(nap, [0, 600, 0, 0], chunksize=4)
+        first.result(60)
+        assert slow.cancel()
+        assert not futures.wait(rest, 60).not_done
+        assert client.wait_task(slow.task, 60)["state"] == "cancelled"
+
+
 def test_timeout_holds_for_each_call_of_a_task(client):
     with grey.Executor(client, options=grey.Options(timeout=2)) as executor:
         learn(executor, nap, 0)

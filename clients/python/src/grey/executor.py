@@ -626,7 +626,9 @@ class Executor(futures.Executor):
 
     def _split(self, number: int, task: Task) -> None:
         """Get the results so far of a slow task. If one of its calls takes long, the others leave the task."""
-        argument = PEEK if task.function.packing.fixed else SPLIT
+        # A chunk of the caller's size stays whole, unless one of its calls has to be ended.
+        is_whole = task.function.packing.fixed and not any(call.future.cancelled() for call in task.calls)
+        argument = PEEK if is_whole else SPLIT
         python = task.function.surroundings.python if task.function.surroundings else ""
         try:
             ended = self.client.exec(f"t{number}", [python, LAUNCHER, argument])
