@@ -1,6 +1,6 @@
 //! JUnit report of a job's results, for build servers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::path::Path;
 
@@ -64,22 +64,34 @@ struct Case {
     stderr: String,
 }
 
-/// A name for each task that is the same in every run: its own, with its position if several have it.
+/// The tasks of one name.
+#[derive(Default)]
+struct Alike {
+    tasks: usize,
+    indexes: HashSet<u32>,
+    named: usize,
+}
+
+/// A name for each task that is the same in every run: its own, with its index in its array. Tasks that their indexes
+/// do not tell apart get their position.
 fn names(cases: &[Case]) -> Vec<String> {
     let plain = |case: &Case| match case.task.name.as_str() {
         "" => case.task.command.join(" ").chars().take(MAX_COMMAND).collect(),
         name => name.to_owned(),
     };
-    let mut counts: HashMap<String, (usize, usize)> = HashMap::new();
+    let mut alike: HashMap<String, Alike> = HashMap::new();
     for case in cases {
-        counts.entry(plain(case)).or_default().0 += 1;
+        let alike = alike.entry(plain(case)).or_default();
+        alike.tasks += 1;
+        alike.indexes.extend(case.task.index);
     }
     let named = cases.iter().map(|case| {
         let name = plain(case);
-        match counts.get_mut(&name) {
-            Some((2.., before)) => {
-                *before += 1;
-                format!("{name} [{}]", *before - 1)
+        match (alike.get_mut(&name), case.task.index) {
+            (Some(alike), Some(index)) if alike.indexes.len() == alike.tasks => format!("{name} [{index}]"),
+            (Some(Alike { tasks: 2.., named, .. }), _) => {
+                *named += 1;
+                format!("{name} [{}]", *named - 1)
             }
             _ => name,
         }
@@ -175,6 +187,7 @@ mod tests {
                 id: id.to_owned(),
                 job: "j1".to_owned(),
                 name: if id == "t4" { String::new() } else { "a<b".to_owned() },
+                index: None,
                 tenant: "default".to_owned(),
                 state: state.to_owned(),
                 reason: reason.map(str::to_owned),

@@ -103,6 +103,22 @@ fn task_after_one_without_items_waits_for_earlier_tasks_and_gets_an_empty_direct
 }
 
 #[test]
+fn junit_report_of_a_rerun_keeps_the_indexes_of_an_array() {
+    let home = Home::new();
+    let text = "version: 1\ntask: { name: shard, count: 3, command: [sh, -c, 'test $GREY_INDEX != 2'] }\n";
+    std::fs::write(home.path("job.yaml"), text).unwrap();
+    assert_eq!(home.grey(&["submit", "job.yaml", "--wait"]).status, 1);
+    home.json(&["job", "rerun", "j1", "--json"]);
+    home.grey(&["job", "wait", "j2"]);
+    for job in ["j1", "j2"] {
+        home.grey(&["job", "result", job, "--junit", "report.xml"]);
+        let report = std::fs::read_to_string(home.path("report.xml")).unwrap();
+        let failed = report.lines().find(|line| line.contains("<failure")).unwrap();
+        assert!(failed.contains("name=\"shard [2]\""), "{report}");
+    }
+}
+
+#[test]
 fn files_of_one_name_for_one_directory_are_refused_before_any_task_runs() {
     let home = Home::new();
     let text = "version = 1\n[[task]]\nname = \"part\"\ncount = 3\noutputs = [\"result.txt\"]\ncommand = [\"true\"]\n\

@@ -407,6 +407,9 @@ pub struct TaskStatus {
     pub job: String,
     /// Its name within the job; may be empty.
     pub name: String,
+    /// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u32>,
     /// The tenant that owns the task.
     pub tenant: String,
     /// `pending`, `assigned`, `running`, `completed`, `failed` or `cancelled`.

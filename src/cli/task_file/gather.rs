@@ -63,6 +63,20 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
     found
 }
 
+/// A remark for each name whose tasks keep no output files, although others take them.
+pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
+    let mut without: BTreeSet<&str> =
+        tasks.iter().flat_map(|task| &task.inputs_from).map(|input| input.task.as_str()).collect();
+    for task in tasks.iter().filter(|task| !task.outputs.is_empty()) {
+        without.remove(task.name.as_deref().unwrap_or_default());
+    }
+    let outputs = written(format, "outputs", &json!(["*"]));
+    let remark = |name| {
+        format!("`{}` keeps no files for the tasks that take its output; add {outputs} to it", shown(name))
+    };
+    without.into_iter().map(remark).collect()
+}
+
 /// The message for a file that several tasks leave under one name.
 fn same_name(format: Format, from: &str, file: &str, count: u64) -> String {
     let (stem, end) = match file.rsplit_once('.') {

@@ -328,6 +328,7 @@ impl<'a> Builder<'a> {
         }
         if self.problems.are_none() {
             self.check_request();
+            self.prepared.notes.extend(gather::remarks(self.format, &self.prepared.request.tasks));
         }
     }
 

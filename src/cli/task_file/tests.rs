@@ -493,6 +493,19 @@ fn task_inherits_the_dependencies_of_tasks_without_items() {
 }
 
 #[test]
+fn input_from_a_task_without_outputs_gets_a_remark() {
+    let directory = tempfile::tempdir().unwrap();
+    let notes = |outputs: &str| {
+        let text = format!(
+            "version: 1\ntask:\n- {{ name: a, command: [x]{outputs} }}\n- {{ inputs: [{{ from: a }}], command: [y] }}\n"
+        );
+        prepared(directory.path(), "job.yaml", &text).unwrap().notes
+    };
+    assert!(notes("")[0].starts_with("`a` keeps no files"), "{:?}", notes(""));
+    assert_eq!(notes(", outputs: f"), [] as [String; 0]);
+}
+
+#[test]
 fn name_in_another_unicode_form_is_pointed_out() {
     let directory = tempfile::tempdir().unwrap();
     let text = "version: 1\ntask:\n- { name: z\u{e4}hlen, command: [x] }\n- { after: za\u{308}hlen, command: [y] }\n";

@@ -1425,6 +1425,8 @@ class _TaskStatus(TypedDict):
 class TaskStatus(_TaskStatus, total=False):
     """A task."""
 
+    # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
+    index: int | None
     # The name of the node that holds the attempt.
     node: str | None
     # The reason for the state, where the state alone does not explain it.

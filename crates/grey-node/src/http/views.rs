@@ -675,9 +675,12 @@ pub(super) fn status_and_attempt(
             (state, because.or(message), reached)
         }
     };
+    // A task of a rerun is no part of an array, and has its index as a variable.
+    let kept_index = || facts.spec.environment.iter().find(|(name, _)| name == "GREY_INDEX")?.1.parse().ok();
     let status = TaskStatus {
         id: facts.task.to_string(),
         job: facts.job.to_string(),
+        index: facts.index.or_else(kept_index),
         name: facts.spec.name.clone(),
         tenant: node.tenant_name(facts.info.tenant),
         state: state.to_owned(),
