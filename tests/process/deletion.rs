@@ -127,3 +127,22 @@ fn retention_times_are_cluster_state_and_configuration_applies_at_start_of_local
     assert!(shown.starts_with("logs      5 d\n"), "{shown}");
     kill(home.process_id(), "INT");
 }
+
+#[test]
+fn deleted_output_file_is_no_input_of_a_later_job() {
+    let site = crate::tenants::Site::new();
+    let red = site.token("red-ci", "submitter", Some("red"));
+    let made = site.as_bearer(&red, &["run", "--out", "*", "--", "sh", "-c", "seq 4000 > $GREY_OUT/numbers"]);
+    assert_eq!(made.status, 0, "{}", made.errors);
+    let result: serde_json::Value =
+        serde_json::from_str(&site.as_bearer(&red, &["task", "result", "t3", "--json"]).text).unwrap();
+    let file = &result["files"][0];
+    let input =
+        serde_json::json!({ "path": "x", "digest": file["digest"], "size_bytes": file["size_bytes"] });
+    let line = serde_json::json!({ "command": ["cat", "x"], "inputs": [input] });
+    std::fs::write(site.home.path("tasks.ndjson"), format!("{line}\n")).unwrap();
+    assert_eq!(site.as_bearer(&red, &["job", "delete", "j3"]).status, 0);
+    let refused = site.as_bearer(&red, &["submit", "tasks.ndjson"]);
+    assert!(refused.status != 0 && refused.errors.contains("j3 is deleted"), "{}", refused.errors);
+    site.end();
+}

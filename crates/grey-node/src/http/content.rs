@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use grey_api::{ContentDeleted, Problem};
+use futures_util::{StreamExt, stream};
+use grey_api::{ContentDeleted, ErrorCode, Problem};
 use grey_core::{
-    BlobReference, Command, DeleteContent, Flow, Items, JobId, JobRecord, Rejection, StoredBytes,
+    BlobReference, Command, DeleteContent, Flow, Items, JobId, JobRecord, Rejection, StoredBytes, TaskId,
+    TaskRange,
 };
 use grey_request::rejected;
 
@@ -16,28 +18,66 @@ use crate::node::Node;
 use crate::problems::unreadable;
 use crate::records::Records;
 
+/// Tasks whose verifications are read in one turn of the control thread.
+const TASKS_READ: usize = 10_000;
+/// Re-executions whose content is deleted at the same time.
+const CONCURRENT_DELETIONS: usize = 16;
+
 /// `DELETE /v1/jobs/{id}/content`.
 pub(crate) async fn delete(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
+    let (tasks, mut deleted_bytes) = delete_of_job(&node, job).await?;
+    // A re-execution has written the same output. A repeated request finds those that have ended since.
+    let deleting =
+        stream::iter(ended_reexecutions(&node, job, tasks).await?).map(|job| delete_of_job(&node, job));
+    let mut deleting = deleting.buffer_unordered(CONCURRENT_DELETIONS);
+    while let Some(deleted) = deleting.next().await {
+        match deleted {
+            Ok((_, bytes)) => deleted_bytes = deleted_bytes.saturating_add(bytes),
+            Err(Refusal(problem)) if problem.code == ErrorCode::NotRetained => {}
+            Err(refusal) => return Err(refusal),
+        }
+    }
+    json(&ContentDeleted { job: job.to_string(), deleted_bytes })
+}
+
+/// Deletes the content of an ended job. Returns its tasks, and the bytes for which its tenant was charged.
+async fn delete_of_job(node: &Node, job: JobId) -> Result<(TaskRange, u64), Refusal> {
     let is_live = node.control.find_live(move |state| state.jobs().contains_key(&job).then_some(())).await?;
     if is_live.is_some() {
         return Err(Refusal(rejected(&Rejection::ContentInUse { job, by: job })));
     }
-    let record = views::ended_job(&node, job).await?;
-    if node.keeping.applied.is_deleted(job) {
-        return json(&ContentDeleted { job: job.to_string(), deleted_bytes: 0 });
-    }
-    let flow = views::flow(&node, job).await?;
+    let record = views::ended_job(node, job).await?;
     let (tenant, tasks, ended_at_ms) = (record.info.tenant, record.info.tasks, record.ended_at_ms);
+    if node.keeping.applied.is_deleted(job) {
+        return Ok((tasks, 0));
+    }
+    let flow = views::flow(node, job).await?;
     let records = node.records.clone();
     let stored = blocking(move || stored_by(&records, job, &record, flow.as_ref())).await?;
     let deleted_bytes = stored.total();
     let command = DeleteContent { tenant, job, tasks, ended_at_ms, stored };
     node.control.propose(Command::DeleteContent(command)).await?;
-    json(&ContentDeleted { job: job.to_string(), deleted_bytes })
+    Ok((tasks, deleted_bytes))
+}
+
+/// The ended jobs of the latest verification of each task of a job.
+async fn ended_reexecutions(node: &Node, job: JobId, tasks: TaskRange) -> Result<Vec<JobId>, Problem> {
+    let mut found = Vec::new();
+    for first in (tasks.first.0..tasks.end().0).step_by(TASKS_READ) {
+        let read = node.control.read_with_history(move |state| {
+            state.verdicts_of(job)?;
+            let part = (first..tasks.end().0).take(TASKS_READ).map(TaskId);
+            let started = part.filter_map(|task| state.verification(task)?.started);
+            Some(started.filter(|job| !state.jobs().contains_key(job)).collect::<Vec<JobId>>())
+        });
+        let Some(ended) = read.await? else { break };
+        found.extend(ended);
+    }
+    Ok(found)
 }
 
 /// The content for which a job's tenant was charged, from the job's records.

@@ -26,7 +26,9 @@ pub(super) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
     else {
         return Ok(false);
     };
-    let (_, attempt) = views::ended_attempt(node, task, Some(epoch.0)).await?;
+    let (facts, attempt) = views::ended_attempt(node, task, Some(epoch.0)).await?;
+    // The file is on the disk until the next sweep.
+    node.keeping.must_not_be_deleted(facts.job, format_args!("the output file of task {task}"))?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     match file.map(|file| &file.content) {
         Some(Content::Inline(bytes)) => {
