@@ -151,7 +151,34 @@ pub(crate) async fn block(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
+    let all = all(&node).await?;
+    must_keep_majority(&all, &find(&all, &id)?.1)?;
     set_standing(&node, &id, NodeStanding::Blocked).await
+}
+
+/// Refuses to block a voter without which no majority is left: the cluster could not even commit its readmission.
+fn must_keep_majority(all: &[(Digest, NodeStatus)], blocked: &NodeStatus) -> Result<(), Problem> {
+    let votes =
+        |status: &NodeStatus| status.replication.as_ref().is_some_and(|replication| replication.votes);
+    let takes_part = |status: &NodeStatus| {
+        let is_lost = status.replication.as_ref().is_some_and(|replication| replication.state == "lost");
+        !is_lost && status.standing != NodeStanding::Blocked.name()
+    };
+    let voters: Vec<&NodeStatus> =
+        all.iter().map(|(_, status)| status).filter(|status| votes(status)).collect();
+    let left = voters.iter().filter(|status| status.id != blocked.id && takes_part(status)).count();
+    // The state refuses to block the last voter.
+    if !votes(blocked) || voters.len() == 1 || left > voters.len() / 2 {
+        return Ok(());
+    }
+    let detail = format!(
+        "without `{}`, {left} of {} voters answer, which is no majority; the cluster would stop",
+        blocked.name,
+        voters.len()
+    );
+    let hint = "first bring lost servers back or remove them (`grey node list` shows them); `grey node remove` takes a \
+                running server out safely";
+    Err(Problem::new(ErrorCode::Conflict, detail).field("id").hint(hint))
 }
 
 /// `POST /v1/nodes/{id}/unblock`.
