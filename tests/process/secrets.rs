@@ -74,6 +74,8 @@ fn key_of_all_secrets_is_replaced_while_tasks_run_and_after_crashes() {
     assert_eq!(after["key"], ran.text.trim());
     assert_ne!(after["key"], before);
     assert_ne!(std::fs::read(&file).unwrap(), stored);
+    let earlier = home.data().join(format!("secrets.key.{}", before.as_str().unwrap()));
+    assert_eq!(std::fs::read(earlier).unwrap(), stored, "earlier backups need it");
     let used = ["run", "--secret", "S19", "--", "sh", "-c", "echo $S19"];
     assert_eq!(home.grey(&used).text, "value 19\n");
     assert_eq!(home.json(&["secret", "list", "--json"])[0]["version"], 1);

@@ -347,6 +347,11 @@ impl Keyring {
             if !is_stored(&next, Some(present)) {
                 return Ok(false);
             }
+            if let Some(earlier) = SecretsKey::read(&file).ok().filter(|earlier| earlier.id != present) {
+                // Earlier backups need it.
+                let content = format!("{}\n", Digest(*earlier.bytes()));
+                write_new(&data_dir, &format!("{KEY_FILE}.{}", earlier.id), content.as_bytes())?;
+            }
             std::fs::rename(&next, &file).map_err(NodeError::io("replace", file.display()))?;
             sync_directory(&data_dir).map(|()| true)
         });
@@ -354,7 +359,7 @@ impl Keyring {
             Ok(Ok(true)) => tracing::info!("the next secrets key has replaced the earlier one"),
             Ok(Ok(false)) | Err(_) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the earlier secrets key is still in the data directory")
+                tracing::warn!(%error, "the next secrets key has not replaced the earlier one in its file")
             }
         }
     }
