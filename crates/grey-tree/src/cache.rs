@@ -127,8 +127,15 @@ impl TreeCache {
         state.uses += 1;
         let uses = state.uses;
         let kept = state.trees.get_mut(digest)?;
-        (kept.used, kept.users) = (uses, kept.users + 1);
         let directory = self.directory.join(digest.to_string());
+        if kept.users == 0 && [ROOT, FACTS].iter().any(|name| !directory.join(name).exists()) {
+            // An operator has freed disk space. What is left would stand in the way of the next unpacking.
+            state.trees.remove(digest);
+            drop(state);
+            drop(std::fs::remove_dir_all(&directory));
+            return None;
+        }
+        (kept.used, kept.users) = (uses, kept.users + 1);
         // The next process evicts trees in the order of these times.
         let touched = File::options().append(true).open(directory.join(FACTS));
         drop(touched.and_then(|facts| facts.set_modified(SystemTime::now())));

@@ -319,3 +319,17 @@ fn cache_shares_trees_and_evicts_unused_ones_first() {
     assert_eq!(std::fs::read_dir(&trees).unwrap().count(), 1);
     assert_eq!(trees.metadata().unwrap().permissions().mode() & 0o777, 0o700);
 }
+
+#[test]
+fn cache_unpacks_a_tree_again_after_its_files_were_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (bytes, archive) = (tar(&[("a", Regular, "text")]), directory.path().join("archive"));
+    std::fs::write(&archive, &bytes).unwrap();
+    let cache = TreeCache::open(&directory.path().join("trees"), 8 << 20).unwrap();
+    let root = || cache.unpack(&Digest::of(&bytes), &archive).unwrap().root.clone();
+    for removed in [root(), root().parent().unwrap().to_owned()] {
+        std::fs::remove_dir_all(removed).unwrap();
+        assert_eq!(std::fs::read_to_string(root().join("a")).unwrap(), "text");
+    }
+    assert_eq!(cache.size().0, 1);
+}
