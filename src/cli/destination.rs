@@ -114,9 +114,14 @@ impl Destination {
                 let path = directory.join(path);
                 make_parent(&path)?;
                 let mut file = std::fs::File::create(&path).map_err(|error| unwritable(&path, &error))?;
-                while let Some(piece) = body.next().await? {
-                    file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
-                }
+                let copied = async {
+                    while let Some(piece) = body.next().await? {
+                        file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
+                    }
+                    Ok::<(), CliError>(())
+                };
+                // A part must not look like the whole file.
+                copied.await.inspect_err(|_| drop(std::fs::remove_file(&path)))?;
                 if executable {
                     make_executable(&path).map_err(|error| unwritable(&path, &error))?;
                 }

@@ -79,7 +79,10 @@ impl From<ClientError> for CliError {
                 let of_local = address.starts_with("unix:").then_some(
                     "if the local cluster was stopped, the next command starts it again, and its tasks continue",
                 );
-                let hint = certificate_hint(&message).or(of_local);
+                let of_body = message.contains("error reading a body").then_some(
+                    "repeat the command; a server also ends a response at damaged content, and its log names that",
+                );
+                let hint = certificate_hint(&message).or(of_local).or(of_body);
                 CliError { hint: hint.map(str::to_owned), ..CliError::unreachable(message) }
             }
             ClientError::Unreadable { .. } => {

@@ -30,6 +30,9 @@ fn worker_and_server_replace_damaged_copies() {
     assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
     let leader = crate::leader(&cluster).unwrap();
     std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
-    assert_ne!(cluster.grey(&["task", "logs", "t1"]).status, 0, "the read that finds the damage fails");
+    // The read that finds the damage fails, and leaves no part of the file.
+    let results = cluster.path("results");
+    let broken = cluster.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
+    assert!(broken.status != 0 && !results.join("t1/stdout").exists(), "{}", broken.errors);
     assert!(cluster.grey(&["task", "logs", "t1"]).text == content);
 }

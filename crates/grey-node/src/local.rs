@@ -246,7 +246,7 @@ async fn serve(
     let metrics_at = metrics.as_ref().map(|listener| listener.address);
     on_ready(&Ready { socket: socket.clone(), address, metrics: metrics_at, token, cluster, sandbox });
     wait_for_end(&node, &threads.ended, options.idle_exit).await?;
-    record_last_refusals(&node).await;
+    record_last_refusals(&node.refusals, &node.control).await;
     stopping.notify_waiters();
     // Streams that never end by themselves are cut after the grace period.
     drop(tokio::time::timeout(SHUTDOWN_GRACE, async { while servers.join_next().await.is_some() {} }).await);

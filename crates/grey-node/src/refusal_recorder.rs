@@ -7,7 +7,6 @@ use grey_core::{Command, RecordRefusals, Refusals};
 
 use crate::audit::RefusalTally;
 use crate::control_client::ControlClient;
-use crate::node::Node;
 
 /// Refusals of one tenant with the same code share a record within this time.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10);
@@ -24,9 +23,9 @@ pub(crate) async fn record_refusals(tally: Weak<RefusalTally>, control: ControlC
 }
 
 /// Records the counts before the node stops or transfers its leadership. Only a leader can record them.
-pub(crate) async fn record_last_refusals(node: &Node) {
+pub(crate) async fn record_last_refusals(tally: &RefusalTally, control: &ControlClient) {
     // After the timeout, the proposal can still be committed.
-    drop(tokio::time::timeout(LAST_RECORD_TIMEOUT, record(node.refusals.take(), &node.control)).await);
+    drop(tokio::time::timeout(LAST_RECORD_TIMEOUT, record(tally.take(), control)).await);
 }
 
 async fn record(refusals: Vec<Refusals>, control: &ControlClient) {

@@ -63,7 +63,10 @@ fn write(
         }
     }
     if missing > 0 {
-        tracing::info!(missing, "no reachable server has a blob that the snapshot names");
+        tracing::warn!(
+            missing,
+            "the backup lacks blobs that its records name: they have expired, or no reachable server has an intact copy"
+        );
     }
     writer.end().map(drop).map_err(text)
 }

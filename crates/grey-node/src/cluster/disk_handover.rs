@@ -26,7 +26,7 @@ pub(super) async fn hand_over_when_full(node: Weak<Node>) {
             continue;
         }
         full_checks = 0;
-        record_last_refusals(&node).await;
+        record_last_refusals(&node.refusals, &node.control).await;
         for number in node.ready_successors().await {
             if node.control.transfer_leadership(Some(number)).await.is_ok() {
                 tracing::warn!(server = number, "the disk is full; another server takes over leadership");

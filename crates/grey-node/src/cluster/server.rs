@@ -471,7 +471,7 @@ async fn serve(
         }
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
     };
-    record_last_refusals(&node).await;
+    record_last_refusals(&node.refusals, &node.control).await;
     hand_over(threads).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);

@@ -71,7 +71,7 @@ async fn ask(node: &Node, to: Option<u64>) -> Result<u64, ReplicaError> {
 
 /// Transfers leadership and returns the new leader.
 async fn transfer(node: &Node, to: Option<u64>) -> Result<u64, Problem> {
-    record_last_refusals(node).await;
+    record_last_refusals(&node.refusals, &node.control).await;
     let (begun, mut role) = (Instant::now(), node.role.clone());
     while begun.elapsed() < ELECTION_TIMEOUT {
         let asked = match ask(node, to).await {
