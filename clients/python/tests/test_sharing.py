@@ -77,6 +77,17 @@ def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
         assert client.wait_task(slow.task, 60)["state"] == "cancelled"
 
 
+def test_call_over_the_memory_cap_fails_alone(client):
+    if client.request("GET", "/v1/nodes")["nodes"][-1].get("limits_missing"):
+        pytest.skip("this machine enforces no caps")
+    with grey.Executor(client, options=grey.Options(sandbox="limits", memory="64MiB")) as executor:
+        calls = executor.map_futures(lambda size: len(b"x" * size), [1, 200_000_000, 3], chunksize=3)
+        waiting = futures.wait(calls, 40).not_done
+        executor.cancel(waiting)
+    assert not waiting
+    assert [call.exception() and call.exception().outcome for call in calls] == [None, "out_of_memory", None]
+
+
 def test_timeout_holds_for_each_call_of_a_task(client):
     with grey.Executor(client, options=grey.Options(timeout=2)) as executor:
         learn(executor, nap, 0)

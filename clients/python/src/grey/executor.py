@@ -28,7 +28,7 @@ from .packing import Packing
 from .running import RunningTasks
 from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
 from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size
-from .worker import CANNOT_START, CONTINUES, CRASHED, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, read_index
+from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, read_index
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -708,8 +708,8 @@ class Executor(futures.Executor):
         outcomes, view = read_index(content), memoryview(content)
         rest = task.calls[len(outcomes) :]
         self._left(task, [outcome.seconds for outcome in outcomes], is_cut=bool(rest))
-        if rest and exit_code == CRASHED:
-            # By itself, the call that ended the process gets the reason.
+        if rest and exit_code != 0:
+            # By itself, the call that ended the process gets the reason. A cap such as memory sets its own exit code.
             self._run_alone(rest.pop(0))
         self._give_back(task, rest)
         digest, size = file["digest"], file["size_bytes"]
