@@ -133,8 +133,11 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
     assert_eq!(home.grey(&["tenant", "create", "red", "--weight", "2000"]).status, 0);
     let status = home.json(&["cluster", "status", "--json"]);
     let cpu = format!("{}m", status["workers"][0]["cpu_millicores"]);
-    for tenant in ["default", "red"] {
-        let task = serde_json::json!({ "command": ["sleep", "600"], "count": 3, "cpu": cpu });
+    // The tasks that wait have items, and no dependencies.
+    for (tenant, key, array) in
+        [("default", "count", 3.into()), ("red", "each", serde_json::json!([1, 2, 3]))]
+    {
+        let task = serde_json::json!({ "command": ["sleep", "600"], key: array, "cpu": cpu });
         let path = home.path("long.json");
         fs::write(&path, serde_json::json!({ "version": 1, "tenant": tenant, "task": [task] }).to_string())
             .unwrap();

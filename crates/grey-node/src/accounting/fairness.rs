@@ -7,7 +7,7 @@ use grey_core::{Phase, Presence, Resources, State, TaskId, TenantId};
 use tokio::runtime::Handle;
 
 use super::attempts::ended_attempts;
-use super::jobs::JobFinder;
+use super::jobs::{JobFinder, Waits};
 use super::timeline::{Steps, Timeline, divided};
 use super::{Period, narrow};
 use crate::control_client::ControlClient;
@@ -79,8 +79,8 @@ fn waiting(state: &State, from: TaskId) -> (Vec<LiveTasks>, Option<TaskId>) {
             next = Some(*first);
             break;
         }
-        // A task with dependencies asks for resources only once they are met, and that time is not recorded.
-        let job = state.jobs().get(&group.job).filter(|_| state.flow(group.job).is_none());
+        let job =
+            state.jobs().get(&group.job).filter(|_| !Waits::of_live(state, group.job).for_others(*first));
         let (Some(job), Some(spec)) = (job, state.spec(*first)) else { continue };
         found.push(LiveTasks {
             tenant: job.info.tenant,
@@ -107,10 +107,10 @@ fn assigned(state: &State, from: TaskId) -> (Vec<LiveTasks>, Option<TaskId>) {
         let (Some(group), Some(job), Some(spec)) = (group, job, state.spec(live.group)) else { continue };
         let started_ms =
             live.clock.filter(|_| matches!(live.phase, Phase::Running { .. })).map(|clock| clock.started_ms);
-        let has_flow = state.flow(group.job).is_some();
+        let waits_for_others = Waits::of_live(state, group.job).for_others(*task);
         let queued_at_ms = match started_ms {
-            Some(started_ms) if has_flow => started_ms,
-            None if has_flow => continue,
+            Some(started_ms) if waits_for_others => started_ms,
+            None if waits_for_others => continue,
             _ => group.queued_at_ms,
         };
         found.push(LiveTasks {
@@ -228,7 +228,7 @@ pub(crate) fn fairness(
         let Some(job) = jobs.job(attempt.context.job)? else { return Ok(()) };
         let started_ms = attempt.usage.started_at_ms;
         // A repeated attempt, and one with dependencies, waited for something else before.
-        let waited_for_room = attempt.finished.epoch.0 == 1 && !job.has_flow;
+        let waited_for_room = attempt.finished.epoch.0 == 1 && !job.waits.for_others(attempt.task);
         let queued_ms = if waited_for_room { job.info.created_at_ms.min(started_ms) } else { started_ms };
         let (resources, until_ms) = (job.resources(attempt.task), attempt.usage.completed_at_ms());
         accounts.add(job.info.tenant, &resources, 1, queued_ms, Some(started_ms), until_ms);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use grey_api::Problem;
-use grey_core::{JobId, JobInfo, Resources, State, TaskId, TaskRange};
+use grey_core::{Flow, JobId, JobInfo, Resources, State, TaskId, TaskRange};
 use tokio::runtime::Handle;
 
 use super::damaged;
@@ -14,12 +14,35 @@ use crate::records::Records;
 /// Jobs that are remembered during a scan. Attempts of one job are mostly near each other.
 const MAX_JOBS: usize = 1_024;
 
+/// The reasons of a job's own for which its tasks may wait.
+#[derive(Debug)]
+pub(super) struct Waits {
+    flow: Option<Arc<Flow>>,
+    /// Whether the job starts after others.
+    for_jobs: bool,
+}
+
+impl Waits {
+    pub(super) fn of_live(state: &State, id: JobId) -> Waits {
+        let first = state.jobs().get(&id).and_then(|job| state.spec(job.info.tasks.first));
+        let for_jobs = first.is_some_and(|spec| spec.options.after_jobs.is_some());
+        Waits { flow: state.flow(id).cloned(), for_jobs }
+    }
+
+    /// Whether a task waits for other tasks or jobs. It asks for resources only afterwards, and that time is not recorded.
+    pub(super) fn for_others(&self, task: TaskId) -> bool {
+        let in_flow = |flow: &Flow| {
+            flow.parallel.is_some() || flow.stage_of(task).is_some_and(|(_, stage)| !stage.after.is_empty())
+        };
+        self.for_jobs || self.flow.as_deref().is_some_and(in_flow)
+    }
+}
+
 /// A live or ended job.
 #[derive(Debug)]
 pub(super) struct JobFacts {
     pub(super) info: JobInfo,
-    /// Whether some of its tasks wait for others.
-    pub(super) has_flow: bool,
+    pub(super) waits: Waits,
     /// The reservation of each group of tasks, in order.
     groups: Vec<(TaskRange, Resources)>,
 }
@@ -30,7 +53,7 @@ impl JobFacts {
         let groups = state.groups().range(info.tasks.first..info.tasks.end());
         let groups = groups.filter_map(|(first, group)| Some((group.tasks, state.spec(*first)?.resources)));
         let groups = groups.collect();
-        Some(JobFacts { info, has_flow: state.flow(id).is_some(), groups })
+        Some(JobFacts { info, waits: Waits::of_live(state, id), groups })
     }
 
     /// The reservation of a task.
@@ -56,9 +79,10 @@ impl JobFinder {
 
     fn ended(&self, id: JobId) -> Result<Option<JobFacts>, Problem> {
         let Some(record) = self.records.job(id).map_err(damaged)? else { return Ok(None) };
-        let has_flow = self.records.flow(id).map_err(damaged)?.is_some();
+        let flow = self.records.flow(id).map_err(damaged)?.map(|kept| Arc::new(kept.flow));
+        let for_jobs = record.groups.first().is_some_and(|(_, spec)| spec.options.after_jobs.is_some());
         let groups = record.groups.iter().map(|(tasks, spec)| (*tasks, spec.resources)).collect();
-        Ok(Some(JobFacts { info: record.info, has_flow, groups }))
+        Ok(Some(JobFacts { info: record.info, waits: Waits { flow, for_jobs }, groups }))
     }
 
     fn search(&self, id: JobId) -> Result<Option<JobFacts>, Problem> {
