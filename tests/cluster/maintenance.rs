@@ -279,18 +279,36 @@ fn event_stream_continues_after_its_server_is_lost() {
     assert_eq!(listener.wait().unwrap().code(), Some(0));
 }
 
+/// Kills a server, and waits until the leader has noticed it.
+fn lose(cluster: &TestCluster, server: &str) {
+    cluster.kill_9(server);
+    wait_until("the server is lost", || {
+        cluster.node(server).is_some_and(|node| node["replication"]["state"] == "lost")
+    });
+}
+
 #[test]
 fn server_is_blocked_only_while_a_majority_is_left() {
     let cluster = TestCluster::of_three();
     let first = leader(&cluster).unwrap();
     let others: Vec<&str> = ["s1", "s2", "s3"].into_iter().filter(|name| *name != first).collect();
-    cluster.kill_9(others[0]);
-    wait_until("the server is lost", || {
-        cluster.node(others[0]).is_some_and(|node| node["replication"]["state"] == "lost")
-    });
+    lose(&cluster, others[0]);
     let refused = cluster.grey(&["node", "block", others[1]]);
     assert!(refused.status != 0 && refused.errors.contains("1 of 3 voters"), "{}", refused.errors);
     let blocked = cluster.grey(&["node", "block", others[0]]);
     assert_eq!(blocked.status, 0, "{}", blocked.errors);
     assert_eq!(cluster.grey(&["tenant", "create", "later"]).status, 0);
+}
+
+#[test]
+fn last_server_that_answers_is_not_removed() {
+    let cluster = TestCluster::of_three();
+    let first = leader(&cluster).unwrap();
+    let others: Vec<&str> = ["s1", "s2", "s3"].into_iter().filter(|name| *name != first).collect();
+    lose(&cluster, others[0]);
+    assert_eq!(cluster.grey(&["node", "remove", others[1]]).status, 0);
+    let refused = cluster.grey(&["node", "remove", &first]);
+    assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
+    assert_eq!(cluster.grey(&["node", "remove", others[0]]).status, 0);
+    wait_until("one server is left", || cluster.voters() == 1);
 }

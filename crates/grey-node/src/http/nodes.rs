@@ -160,10 +160,8 @@ pub(crate) async fn block(
 fn must_keep_majority(all: &[(Digest, NodeStatus)], blocked: &NodeStatus) -> Result<(), Problem> {
     let votes =
         |status: &NodeStatus| status.replication.as_ref().is_some_and(|replication| replication.votes);
-    let takes_part = |status: &NodeStatus| {
-        let is_lost = status.replication.as_ref().is_some_and(|replication| replication.state == "lost");
-        !is_lost && status.standing != NodeStanding::Blocked.name()
-    };
+    let takes_part =
+        |status: &NodeStatus| !is_lost_server(status) && status.standing != NodeStanding::Blocked.name();
     let voters: Vec<&NodeStatus> =
         all.iter().map(|(_, status)| status).filter(|status| votes(status)).collect();
     let left = voters.iter().filter(|status| status.id != blocked.id && takes_part(status)).count();
@@ -194,7 +192,30 @@ pub(crate) async fn remove(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
+    let all = all(&node).await?;
+    must_keep_a_server(&all, &find(&all, &id)?.1)?;
     set_standing(&node, &id, NodeStanding::Leaving).await
+}
+
+fn is_lost_server(server: &NodeStatus) -> bool {
+    server.replication.as_ref().is_some_and(|replication| replication.state == "lost")
+}
+
+/// Refuses to remove the last voter that answers. Servers that leave would pass the leadership back and forth.
+fn must_keep_a_server(all: &[(Digest, NodeStatus)], removed: &NodeStatus) -> Result<(), Problem> {
+    let stays = |status: &&NodeStatus| {
+        let is_spare = status.replication.as_ref().is_some_and(|replication| replication.spare);
+        status.server.is_some() && status.standing == NodeStanding::Admitted.name() && !is_spare
+    };
+    let (itself, others): (Vec<_>, Vec<_>) =
+        all.iter().map(|(_, status)| status).filter(stays).partition(|status| status.id == removed.id);
+    // The state refuses to remove the last voter.
+    let Some(lost) = others.first() else { return Ok(()) };
+    if itself.is_empty() || is_lost_server(removed) || !others.iter().all(|status| is_lost_server(status)) {
+        return Ok(());
+    }
+    let detail = format!("without `{}`, only lost servers would stay, such as `{}`", removed.name, lost.name);
+    Err(Problem::new(ErrorCode::Conflict, detail).field("id").hint("first bring them back, or remove them"))
 }
 
 /// `POST /v1/nodes/{id}/promote`.

@@ -248,7 +248,13 @@ impl Keyring {
     pub(super) async fn store(&self, key: &Arc<SecretsKey>, is_next: bool) -> bool {
         let (data_dir, key) = (self.data_dir.clone(), key.clone());
         let name = if is_next { format!("{KEY_FILE}{NEXT}") } else { KEY_FILE.to_owned() };
-        let write = move || write_new(&data_dir, &name, format!("{}\n", Digest(*key.bytes())).as_bytes());
+        let write = move || {
+            // This server may have missed a whole replacement.
+            if !is_next {
+                keep_earlier(&data_dir, key.id)?;
+            }
+            write_key(&data_dir, &name, &key)
+        };
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => true,
             Ok(Err(error)) => {
@@ -347,11 +353,7 @@ impl Keyring {
             if !is_stored(&next, Some(present)) {
                 return Ok(false);
             }
-            if let Some(earlier) = SecretsKey::read(&file).ok().filter(|earlier| earlier.id != present) {
-                // Earlier backups need it.
-                let content = format!("{}\n", Digest(*earlier.bytes()));
-                write_new(&data_dir, &format!("{KEY_FILE}.{}", earlier.id), content.as_bytes())?;
-            }
+            keep_earlier(&data_dir, present)?;
             std::fs::rename(&next, &file).map_err(NodeError::io("replace", file.display()))?;
             sync_directory(&data_dir).map(|()| true)
         });
@@ -395,6 +397,20 @@ impl Keyring {
     }
 }
 
+fn write_key(data_dir: &Path, name: &str, key: &SecretsKey) -> Result<(), NodeError> {
+    write_new(data_dir, name, format!("{}\n", Digest(*key.bytes())).as_bytes())
+}
+
+/// Copies the stored key to a file with its id, before `present` replaces it. Earlier backups need it.
+fn keep_earlier(data_dir: &Path, present: Digest) -> Result<(), NodeError> {
+    match SecretsKey::read(&data_dir.join(KEY_FILE)) {
+        Ok(earlier) if earlier.id != present => {
+            write_key(data_dir, &format!("{KEY_FILE}.{}", earlier.id), &earlier)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether a file has the key with this id.
 pub(super) fn is_stored(file: &Path, id: Option<Digest>) -> bool {
     SecretsKey::read(file).is_ok_and(|key| Some(key.id) == id)
@@ -418,6 +434,15 @@ mod tests {
         let again = keyring(directory.path(), None, Some(created.id));
         assert_eq!(again.key_to_seal().await.unwrap().id, created.id);
         assert!(again.offered().await.unwrap().1 && again.status().unwrap().problem.is_none());
+    }
+
+    #[tokio::test]
+    async fn stored_key_is_kept_when_a_fetched_one_replaces_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let keyring = keyring(directory.path(), None, None);
+        let earlier = keyring.key_to_seal().await.unwrap();
+        assert!(keyring.store(&Arc::new(SecretsKey::new([8; 32]).unwrap()), false).await);
+        assert!(is_stored(&directory.path().join(format!("{KEY_FILE}.{}", earlier.id)), Some(earlier.id)));
     }
 
     #[tokio::test]
