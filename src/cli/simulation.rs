@@ -83,7 +83,7 @@ pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Outpu
             );
         }
         if result.tenants.is_empty() {
-            output.note("no tenant has waiting or running tasks");
+            output.note("no task waits, so the change would affect no start");
         }
         output.result(&result, || shown(&result))?;
         Ok(0)

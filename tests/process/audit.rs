@@ -33,6 +33,7 @@ fn changes_and_refusals_are_recorded_with_actor_and_origin() {
     assert_eq!(shown, expected);
     assert_eq!(records(&site.home, &["--action", "tenant", "--actor", "alice"]).len(), 1);
     assert!(records(&site.home, &["--until", "2020-01-01"]).is_empty());
+    assert!(site.home.get::<Value>("/v1/audit?limit=1001").is_err());
     assert!(records(&site.home, &["--action", "ten"]).is_empty(), "half a word names no action");
     assert_eq!(site.as_bearer(&red, &["job", "delete", "j1"]).status, 0);
     let deleted = &records(&site.home, &["--action", "job.delete"])[0];

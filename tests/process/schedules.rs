@@ -90,7 +90,10 @@ fn schedule_is_shown_run_paused_and_removed() {
     assert_eq!(home.grey(&["schedule", "remove", "nightly"]).status, 0);
     let gone = home.grey(&["schedule", "show", "nightly"]);
     assert!(gone.status != 0 && gone.errors.contains("grey schedule list"), "{}", gone.errors);
-    assert!(home.grey(&["audit", "list", "--action", "schedule"]).text.contains("schedule.remove"));
+    let audited = home.json(&["audit", "list", "--action", "schedule", "--json"]);
+    let records = audited["records"].as_array().unwrap();
+    assert_eq!(records[0]["action"], "schedule.remove");
+    assert!(records.iter().all(|record| record["actor"] == "owner"), "{audited}");
     for (arguments, told) in [
         (&["--cron", "61 * * * *"][..], "5 fields"),
         (&["--cron", "* * * * * *"], "5 fields"),

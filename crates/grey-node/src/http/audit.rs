@@ -55,7 +55,12 @@ impl ListQuery {
 
     /// Records that match, newest first, and the number before which the next page begins.
     fn page(&self, records: &AuditRecords) -> Result<AuditList, Problem> {
-        let limit = self.limit.unwrap_or(100).clamp(1, MAX_RECORDS);
+        let limit = self.limit.unwrap_or(100);
+        if !(1..=MAX_RECORDS).contains(&limit) {
+            let problem =
+                Problem::new(ErrorCode::OutOfBounds, format!("`limit` must be from 1 to {MAX_RECORDS}"));
+            return Err(problem.field("limit").limit(MAX_RECORDS as u64));
+        }
         let (mut found, mut before, mut scanned) = (Vec::new(), self.before.unwrap_or(u64::MAX), 0);
         let oldest_ms = self.since_ms.unwrap_or(0).saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
         // Most lists have no filter, and need one record more than they show.

@@ -228,8 +228,11 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
                     response = next.run(request) => response,
                     problem = session.over() => Refusal(problem).into_response(),
                 }
-            } else {
+            } else if request.method().is_safe() {
                 next.run(request).await
+            } else {
+                // Any change may leave an audit record, also one that the log does not tell.
+                on_behalf_of(facts.requester(&principal), next.run(request)).await
             };
             if let Some(code) = response.extensions().get::<ErrorCode>() {
                 refusals.count(facts.requester(&principal), &facts.action(), *code);
