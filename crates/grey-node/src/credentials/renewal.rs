@@ -19,6 +19,26 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// lag behind, and each renewal costs a log entry.
 const AGAIN: Duration = Duration::from_secs(60);
 
+/// An answered request for a renewal.
+struct Asked {
+    reasons: RenewalCall,
+    at: Instant,
+    at_wall_ms: u64,
+    was_refused: bool,
+}
+
+impl Asked {
+    fn now(reasons: RenewalCall, was_refused: bool) -> Asked {
+        Asked { reasons, at: Instant::now(), at_wall_ms: wall_ms(), was_refused }
+    }
+
+    /// Whether it covers these reasons. After other reasons, the same ones are new again, such as the next change of the
+    /// trust policy. After the clock was set back, the certificate may not be valid yet, and clients would refuse it.
+    fn covers(&self, reasons: RenewalCall, wall_ms: u64) -> bool {
+        self.reasons == reasons && self.at.elapsed() < AGAIN && wall_ms >= self.at_wall_ms
+    }
+}
+
 /// Renews a node's certificate whenever that is due, until the node ends.
 pub(crate) async fn renew(
     papers: Arc<Mutex<NodeCredentials>>,
@@ -29,8 +49,7 @@ pub(crate) async fn renew(
     renewed: impl Fn(&NodeCredentials) + Send + Sync + 'static,
 ) {
     let mut look = tokio::time::interval(CHECK_INTERVAL);
-    // The last answered request: its reasons, its time, and whether it was refused.
-    let mut asked: Option<(RenewalCall, Instant, bool)> = None;
+    let mut asked: Option<Asked> = None;
     let mut is_kept = true;
     loop {
         // Without a sender of reasons, only the interval triggers a check.
@@ -61,12 +80,11 @@ pub(crate) async fn renew(
         });
         let Some((now_kept, cluster, wanted)) = looked.await else { return };
         is_kept = now_kept;
-        // After other reasons, the same ones are new again, such as the next change of the trust policy.
-        asked = asked.filter(|(of, at, _)| *of == current && at.elapsed() < AGAIN);
-        let due = match asked {
+        asked = asked.filter(|asked| asked.covers(current, wall_ms()));
+        let due = match &asked {
             None => wanted || current.appraisal_outdated,
             // The server has appraised refused evidence under the new policy, too.
-            Some((.., was_refused)) => wanted && was_refused,
+            Some(asked) => wanted && asked.was_refused,
         };
         if !due {
             continue;
@@ -78,7 +96,7 @@ pub(crate) async fn renew(
             };
             match answered {
                 Ok(Answered::Accepted(accept)) => {
-                    asked = Some((current, Instant::now(), false));
+                    asked = Some(Asked::now(current, false));
                     let taken = on_disk(&papers, move |papers| {
                         let renewed = papers.renewed(&accept);
                         renewed.map(|()| keep(papers))
@@ -102,7 +120,7 @@ pub(crate) async fn renew(
                 }
                 Ok(Answered::Rejected(Reject { code: RejectCode::NotLeader, .. })) => {}
                 Ok(Answered::Rejected(reject)) => {
-                    asked = Some((current, Instant::now(), true));
+                    asked = Some(Asked::now(current, true));
                     tracing::error!(code = ?reject.code, detail = reject.detail, "certificate renewal failed");
                     break;
                 }
@@ -138,6 +156,14 @@ fn keep(papers: &NodeCredentials) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn renewal_is_repeated_at_once_after_the_clock_was_set_back() {
+        let reasons = RenewalCall::default();
+        let asked = Asked::now(reasons, false);
+        assert!(asked.covers(reasons, asked.at_wall_ms + 5_000));
+        assert!(!asked.covers(reasons, asked.at_wall_ms - 30 * 24 * 3_600_000));
+    }
 
     #[tokio::test]
     async fn disk_write_does_not_block_async_runtime() {
