@@ -8,6 +8,7 @@ from concurrent import futures
 from itertools import pairwise
 
 import pytest
+from conftest import run
 from helper_module import die_at_two, nap, square
 
 import grey
@@ -78,8 +79,8 @@ def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
 
 
 def test_call_over_the_memory_cap_fails_alone(client):
-    if client.request("GET", "/v1/nodes")["nodes"][-1].get("limits_missing"):
-        pytest.skip("this machine enforces no caps")
+    if "sandbox   full" not in run("doctor").stdout:
+        pytest.skip("this machine has no isolation level `full`")
     with grey.Executor(client, options=grey.Options(sandbox="limits", memory="64MiB")) as executor:
         calls = executor.map_futures(lambda size: len(b"x" * size), [1, 200_000_000, 3], chunksize=3)
         waiting = futures.wait(calls, 40).not_done
