@@ -129,7 +129,7 @@ impl TreeCache {
         let kept = state.trees.get_mut(digest)?;
         let directory = self.directory.join(digest.to_string());
         if kept.users == 0 && [ROOT, FACTS].iter().any(|name| !directory.join(name).exists()) {
-            // An operator has freed disk space. What is left would stand in the way of the next unpacking.
+            // An operator has freed disk space. Remaining files would block the next unpacking.
             state.trees.remove(digest);
             drop(state);
             drop(std::fs::remove_dir_all(&directory));
