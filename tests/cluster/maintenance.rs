@@ -279,36 +279,34 @@ fn event_stream_continues_after_its_server_is_lost() {
     assert_eq!(listener.wait().unwrap().code(), Some(0));
 }
 
-/// Kills a server, and waits until the leader has noticed it.
-fn lose(cluster: &TestCluster, server: &str) {
-    cluster.kill_9(server);
+/// 3 servers, and the names of the leader, of a follower, and of a follower that the leader has lost.
+fn with_a_lost_server() -> (TestCluster, [&'static str; 3]) {
+    let cluster = TestCluster::of_three();
+    let (leading, mut names) = (leader(&cluster).unwrap(), ["s1", "s2", "s3"]);
+    names.sort_by_key(|name| *name != leading);
+    cluster.kill_9(names[2]);
     wait_until("the server is lost", || {
-        cluster.node(server).is_some_and(|node| node["replication"]["state"] == "lost")
+        cluster.node(names[2]).is_some_and(|node| node["replication"]["state"] == "lost")
     });
+    (cluster, names)
 }
 
 #[test]
 fn server_is_blocked_only_while_a_majority_is_left() {
-    let cluster = TestCluster::of_three();
-    let first = leader(&cluster).unwrap();
-    let others: Vec<&str> = ["s1", "s2", "s3"].into_iter().filter(|name| *name != first).collect();
-    lose(&cluster, others[0]);
-    let refused = cluster.grey(&["node", "block", others[1]]);
+    let (cluster, [_, follower, lost]) = with_a_lost_server();
+    let refused = cluster.grey(&["node", "block", follower]);
     assert!(refused.status != 0 && refused.errors.contains("1 of 3 voters"), "{}", refused.errors);
-    let blocked = cluster.grey(&["node", "block", others[0]]);
+    let blocked = cluster.grey(&["node", "block", lost]);
     assert_eq!(blocked.status, 0, "{}", blocked.errors);
     assert_eq!(cluster.grey(&["tenant", "create", "later"]).status, 0);
 }
 
 #[test]
 fn last_server_that_answers_is_not_removed() {
-    let cluster = TestCluster::of_three();
-    let first = leader(&cluster).unwrap();
-    let others: Vec<&str> = ["s1", "s2", "s3"].into_iter().filter(|name| *name != first).collect();
-    lose(&cluster, others[0]);
-    assert_eq!(cluster.grey(&["node", "remove", others[1]]).status, 0);
-    let refused = cluster.grey(&["node", "remove", &first]);
+    let (cluster, [leading, follower, lost]) = with_a_lost_server();
+    assert_eq!(cluster.grey(&["node", "remove", follower]).status, 0);
+    let refused = cluster.grey(&["node", "remove", leading]);
     assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
-    assert_eq!(cluster.grey(&["node", "remove", others[0]]).status, 0);
+    assert_eq!(cluster.grey(&["node", "remove", lost]).status, 0);
     wait_until("one server is left", || cluster.voters() == 1);
 }

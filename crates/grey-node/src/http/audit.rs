@@ -10,12 +10,13 @@ use grey_proof::{AUDIT_EXPORT_TYPE, AuditCheckpoint, AuditLine, AuditRecord, log
 use grey_request::rejected;
 use serde::Deserialize;
 
+use super::jobs::page_size;
 use super::reply::{Refusal, blocking, json, typed, with_next};
 use crate::audit::AuditRecords;
 use crate::node::Node;
 use crate::problems::unreadable;
 
-/// Records in a response.
+/// Records that are read at once.
 const MAX_RECORDS: usize = 1_000;
 /// Records in one part of an export.
 const MAX_EXPORTED: usize = 10_000;
@@ -55,12 +56,7 @@ impl ListQuery {
 
     /// Records that match, newest first, and the number before which the next page begins.
     fn page(&self, records: &AuditRecords) -> Result<AuditList, Problem> {
-        let limit = self.limit.unwrap_or(100);
-        if !(1..=MAX_RECORDS).contains(&limit) {
-            let problem =
-                Problem::new(ErrorCode::OutOfBounds, format!("`limit` must be from 1 to {MAX_RECORDS}"));
-            return Err(problem.field("limit").limit(MAX_RECORDS as u64));
-        }
+        let limit = page_size(self.limit)?;
         let (mut found, mut before, mut scanned) = (Vec::new(), self.before.unwrap_or(u64::MAX), 0);
         let oldest_ms = self.since_ms.unwrap_or(0).saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
         // Most lists have no filter, and need one record more than they show.

@@ -13,13 +13,11 @@ use grey_core::{
 use grey_request::rejected;
 
 use super::reply::{Refusal, blocking, json, value};
-use super::views;
+use super::views::{self, TASKS_READ};
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::records::Records;
 
-/// Tasks whose verifications are read in one turn of the control thread.
-const TASKS_READ: usize = 10_000;
 /// Re-executions whose content is deleted at the same time.
 const CONCURRENT_DELETIONS: usize = 16;
 

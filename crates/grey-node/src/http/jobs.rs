@@ -40,13 +40,17 @@ pub(crate) fn wait(query: &Parameters) -> Result<Option<Duration>, Refusal> {
 
 /// The request's `limit`, or `DEFAULT_PAGE`.
 pub(crate) fn page(query: &Parameters) -> Result<usize, Refusal> {
-    let limit = query.get("limit").map(|text| value::<usize>("limit", text)).transpose()?;
+    Ok(page_size(query.get("limit").map(|text| value::<usize>("limit", text)).transpose()?)?)
+}
+
+/// Checks the size of a page.
+pub(super) fn page_size(limit: Option<usize>) -> Result<usize, Problem> {
     let limit = limit.unwrap_or(DEFAULT_PAGE);
     if (1..=MAX_PAGE).contains(&limit) {
         return Ok(limit);
     }
     let problem = Problem::new(ErrorCode::OutOfBounds, format!("`limit` must be from 1 to {MAX_PAGE}"));
-    Err(Refusal(problem.field("limit").limit(MAX_PAGE as u64)))
+    Err(problem.field("limit").limit(MAX_PAGE as u64))
 }
 
 /// `GET /v1/jobs`.

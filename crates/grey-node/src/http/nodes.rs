@@ -11,6 +11,7 @@ use grey_core::{
     Presence, SetNodeStanding, SetQuarantine, SetSpare, WorkerId,
 };
 use grey_proof::Digest;
+use grey_replica::FollowerState;
 
 use super::isolation::full_obstacle;
 use super::reply::{Refusal, json};
@@ -138,7 +139,13 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
 }
 
 async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<Response, Refusal> {
-    let (digest, before) = find(&all(node).await?, id)?.clone();
+    let nodes = all(node).await?;
+    let (digest, before) = find(&nodes, id)?.clone();
+    match standing {
+        NodeStanding::Blocked => must_keep_majority(&nodes, &before)?,
+        NodeStanding::Leaving => must_keep_a_server(&nodes, &before)?,
+        NodeStanding::Admitted => {}
+    }
     node.control.propose(Command::SetNodeStanding(SetNodeStanding { node: digest, standing })).await?;
     // The removal can already have deleted the node's row. A leader that removes itself loses the leadership, and then
     // cannot read the state.
@@ -151,8 +158,6 @@ pub(crate) async fn block(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let all = all(&node).await?;
-    must_keep_majority(&all, &find(&all, &id)?.1)?;
     set_standing(&node, &id, NodeStanding::Blocked).await
 }
 
@@ -192,13 +197,11 @@ pub(crate) async fn remove(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let all = all(&node).await?;
-    must_keep_a_server(&all, &find(&all, &id)?.1)?;
     set_standing(&node, &id, NodeStanding::Leaving).await
 }
 
 fn is_lost_server(server: &NodeStatus) -> bool {
-    server.replication.as_ref().is_some_and(|replication| replication.state == "lost")
+    server.replication.as_ref().is_some_and(|replication| replication.state == FollowerState::Lost.name())
 }
 
 /// Refuses to remove the last voter that answers. Servers that leave would pass the leadership back and forth.

@@ -31,7 +31,7 @@ const MAX_ATTEMPTS_CHECKED: usize = 64;
 const MAX_TASKS_CHECKED: usize = 20_000;
 
 /// Tasks that are looked up at once. The control thread does nothing else meanwhile.
-const TASKS_READ: usize = 2_500;
+pub(super) const TASKS_READ: usize = 2_500;
 
 /// A task without its results.
 #[derive(Debug, Clone)]
