@@ -16,6 +16,7 @@ from helper_module import seen
 
 import grey
 from grey import environment
+from grey.worker import CompletePackages
 
 PROGRAM = """
 import grey
@@ -75,6 +76,46 @@ def test_local_environment_reaches_workers_whose_python_lacks_it(client, python,
     assert second.startswith("the worker has no module `greeting`.")
 
 
+EDITABLE = """
+import importlib, pathlib, grey, reader
+
+def use():
+    import reader._opcode
+    return reader.read(), reader.VERSION, reader._opcode.__name__
+
+with grey.Executor(options=grey.Options(environment=ENVIRONMENT)) as executor:
+    print(*executor.submit(use).result())
+    source = pathlib.Path(reader.__file__)
+    source.write_text(source.read_text().replace("VERSION = 1", "VERSION = 22"))
+    print(*executor.submit(use).result())
+"""
+
+
+@pytest.mark.parametrize(("kind", "directory"), [(None, "own"), ("local", "own"), ("local", "project")])
+def test_imported_editable_package_has_its_data_and_compiled_modules(client, python, tmp_path, kind, directory):
+    if kind and not isolates():
+        pytest.skip("this machine has no isolation level `full`")
+    client.cluster()
+    source = (
+        "from importlib.resources import files\nVERSION = 1\nread = lambda: (files(__name__) / 'text').read_text()\n"
+    )
+    write(tmp_path / "project/reader", {"__init__.py": source, "text": "data"})
+    compiled = Path(importlib.util.find_spec("_opcode").origin)
+    (tmp_path / "project/reader" / compiled.name).write_bytes(compiled.read_bytes())
+    write(tmp_path / directory, {"program.py": EDITABLE.replace("ENVIRONMENT", repr(kind))})
+    program = tmp_path / directory / "program.py"
+    ran = subprocess.run([python, program], capture_output=True, text=True, timeout=100, check=False)
+    assert ran.stdout.splitlines() == ["data 1 reader._opcode", "data 22 reader._opcode"], ran.stderr
+
+
+def test_installed_package_with_other_sources_is_not_preferred(monkeypatch, tmp_path):
+    write(tmp_path, {"versioned/__init__.py": "VERSION = 1"})
+    monkeypatch.syspath_prepend(tmp_path)
+    for source, is_found in ((b"VERSION = 1", True), (b"VERSION = 2", False)):
+        finder = CompletePackages({"versioned": {"__init__.py": importlib.util.source_hash(source)}}, "/calls.zip")
+        assert (finder.find_spec("versioned") is not None) == is_found
+
+
 def test_packages_that_setuptools_has_connected_are_found(monkeypatch, tmp_path):
     write(tmp_path, {"source/linked/__init__.py": "", "joint/part.py": ""})
     finder = types.ModuleType("finder")
@@ -104,7 +145,7 @@ def test_project_directory_gives_only_what_can_be_imported(tmp_path):
 def test_calls_see_archives_and_secrets(client, tmp_path):
     if not isolates():
         pytest.skip("this machine has no isolation level `full`")
-    (tmp_path / "set").mkdir()
+    (tmp_path / "set/empty").mkdir(parents=True)
     (tmp_path / "set/one.txt").write_text("1")
     subprocess.run(["tar", "-C", tmp_path / "set", "-czf", tmp_path / "packed.tar.gz", "."], check=True)
     assert run("secret", "set", "WORD", input="open sesame").returncode == 0
@@ -116,6 +157,7 @@ def test_calls_see_archives_and_secrets(client, tmp_path):
     )
     with grey.Executor(client, options=options) as executor:
         found = executor.submit(seen, ["/opt/set/one.txt", "/opt/packed/one.txt", str(tmp_path)], "WORD").result(60)
+        assert executor.submit(os.listdir, "/opt/set/empty").result(60) == []
     assert found == (["1", "1", None], "open sesame")
 
 

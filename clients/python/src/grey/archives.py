@@ -69,6 +69,10 @@ def pack(entries: Mapping[str, Path], file: IO[bytes]) -> Reference:
                     member.type, member.linkname = tarfile.SYMTYPE, target
                     writer.addfile(member)
                     continue
+            if path.is_dir():
+                member.type, member.mode = tarfile.DIRTYPE, 0o755
+                writer.addfile(member)
+                continue
             with path.open("rb") as source:
                 status = os.fstat(source.fileno())
                 member.size, member.mtime = status.st_size, int(status.st_mtime)
@@ -94,6 +98,13 @@ def files_below(root: Path, is_wanted: Callable[[str], bool] = lambda _: True) -
         for name in sorted(linked):
             if is_wanted(prefix + name):
                 yield from ((f"{prefix}{name}/{below}", path) for below, path in files_below(Path(directory, name)))
+
+
+def empty_directories(root: Path) -> Iterator[tuple[str, Path]]:
+    """The empty directories below a directory, with their relative names."""
+    for directory, names, files in os.walk(root):
+        if not names and not files and (place := os.path.relpath(directory, root)) != ".":
+            yield place, Path(directory)
 
 
 def fingerprint(entries: Mapping[str, Path]) -> str:
@@ -122,7 +133,7 @@ class Archives:
     def upload_path(self, source: Path) -> Reference:
         """Upload an archive, or a directory as an archive."""
         if source.is_dir():
-            return self.upload(dict(files_below(source)), str(source))
+            return self.upload(dict(files_below(source)) | dict(empty_directories(source)), str(source))
         status = source.stat()
         key = f"{source.absolute()}\0{status.st_size}\0{status.st_mtime_ns}"
         with self._lock:

@@ -34,6 +34,8 @@ PACKAGES = "CALLS_PACKAGES"
 NEVER_SENT = {"__main__", "__mp_main__", "grey", "cloudpickle"}
 # Bytecode that is never compared with its source (PEP 552).
 UNCHECKED_HASH = 1
+# A package needs no other files than these to run from the archive.
+CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".typed"}
 
 # Other versions of Python must be able to read all of it.
 LAUNCHER_SOURCE = """\
@@ -64,9 +66,13 @@ def start():
         os.environ["PYTHONPATH"] = packages
     # Modules of Python itself are found sooner if the archive comes after them.
     is_last = installed and not {is_first} and (packages or "PYTHONPATH" not in os.environ)
-    path.insert(path.index(installed[0]) if is_last else 0, os.path.join(os.getcwd(), "{modules}"))
+    archive = os.path.join(os.getcwd(), "{modules}")
+    path.insert(path.index(installed[0]) if is_last else 0, archive)
     worker = {{"__name__": "grey_worker"}}
     exec(marshal.loads({code!r}), worker)
+    partial = {partial!r}
+    if partial:
+        sys.meta_path.insert(0, worker["CompletePackages"](partial, archive))
     return worker["main"]
 
 
@@ -93,6 +99,8 @@ class Bundle:
         self._found: dict[str, Path] = {}
         self._state: dict[str, int] | None = None
         self._files: list[BundleFile] = []
+        self.partial: dict[str, dict[str, bytes]] = {}
+        """The result of `partial_packages` for the present files."""
 
     def files(self) -> list[BundleFile]:
         """The launcher and the archive."""
@@ -109,7 +117,8 @@ class Bundle:
             state = {name: path.stat().st_mtime_ns for name, path in self._found.items() if path.exists()}
             if state != self._state:
                 self._found = {name: self._found[name] for name in state}
-                contents = {LAUNCHER: launcher(self._found), MODULES: archive(self._found)}
+                self.partial = partial_packages(self._found)
+                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(self._found)}
                 self._files = [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
                 self._state = state
             return self._files
@@ -136,7 +145,20 @@ def installation() -> tuple[str, ...]:
     return tuple(os.path.join(directory, "") for directory in found)  # noqa: PTH118 - a path loses its last separator
 
 
-def launcher(modules: dict[str, Path]) -> bytes:
+def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
+    """Outermost packages with files that the archive lacks, such as data, and the hashes of their sources."""
+    packages = {name: path.parent for name, path in modules.items() if path.name == "__init__.py"}
+    found = {}
+    for name, directory in packages.items():
+        if name.rpartition(".")[0] in packages:
+            continue
+        if any(file.suffix not in CODE_SUFFIXES and file.is_file() for file in directory.rglob("*")):
+            sources = sorted(directory.rglob("*.py"))
+            found[name] = {file.relative_to(directory).as_posix(): source_hash(file.read_bytes()) for file in sources}
+    return found
+
+
+def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
     """The program that a task runs."""
     path = Path(__file__).with_name("worker.py")
     tree = ast.parse(path.read_text(encoding="utf-8"))
@@ -153,6 +175,7 @@ def launcher(modules: dict[str, Path]) -> bytes:
         modules=MODULES,
         packages=PACKAGES,
         is_first=is_first,
+        partial=partial,
         code=marshal.dumps(code),
     ).encode()
 

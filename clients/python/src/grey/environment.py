@@ -74,8 +74,13 @@ def packages() -> dict[str, Path]:
     # The program's own directory. Its modules are sent when they are imported.
     script = getattr(sys.modules["__main__"], "__file__", None)
     own = os.path.dirname(os.path.realpath(script)) if script else os.getcwd()  # noqa: PTH109, PTH120
-    for entry in sys.path:
-        place = os.path.realpath(entry or ".")
+    places = [os.path.realpath(entry or ".") for entry in sys.path]
+    if places.count(own) > 1:
+        # The directory is also that of an editable installation.
+        for name in sorted(sys.modules):
+            if name.isidentifier() and Path(own, name, "__init__.py").is_file():
+                found |= {f"{name}/{below}": file for below, file in files_below(Path(own, name), is_installed_file)}
+    for place in places:
         if place in standard or place == own or not os.path.isdir(place):  # noqa: PTH112
             continue
         is_installed = place.endswith(("/site-packages", "/dist-packages"))

@@ -69,6 +69,8 @@ class Surroundings(NamedTuple):
     python: str
     members: dict[str, Any]
     variables: dict[str, str]
+    partial: dict[str, dict[str, bytes]]
+    """`Bundle.partial` at their creation. Calls use the uploaded copy of such a package only while it is current."""
 
 
 @dataclass
@@ -120,7 +122,7 @@ class TaskBuilder:
         elif self.is_here and not options.is_isolated and "PYTHONPATH" in os.environ:
             # Packages that this process finds there are on the same machine.
             variables = {"PYTHONPATH": os.environ["PYTHONPATH"]}
-        return Surroundings(python, members | ({"trees": trees} if trees else {}), variables)
+        return Surroundings(python, members | ({"trees": trees} if trees else {}), variables, self.bundle.partial)
 
     def _default_python(self, options: Options) -> str:
         """The workers' interpreter: this one if the task sees it, else one of the same version."""
@@ -133,15 +135,20 @@ class TaskBuilder:
 
         Returns None if no worker can show them.
         """
-        if self._environment is None and self._has_isolation():
+        if not self._is_current(self._environment) and self._has_isolation():
             packages = self._archives.upload(environment.packages(), "the search path of Python")
             trees = [{"path": environment.PACKAGES, **packages._asdict()}]
             python = self.python or VERSION
             if own := None if self.python else environment.interpreter():
                 python = own.program
                 trees.append({"path": own.prefix, **self._archives.upload(own.files, own.prefix)._asdict()})
-            self._environment = Surroundings(python, {"trees": trees}, {bundle.PACKAGES: environment.PACKAGES})
+            variables = {bundle.PACKAGES: environment.PACKAGES}
+            self._environment = Surroundings(python, {"trees": trees}, variables, self.bundle.partial)
         return self._environment
+
+    def _is_current(self, surroundings: Surroundings | None) -> bool:
+        partial = self.bundle.partial
+        return surroundings is not None and (surroundings.partial is partial or surroundings.partial == partial)
 
     def _has_isolation(self) -> bool:
         """Whether a worker can show archives to tasks."""
@@ -163,9 +170,9 @@ class TaskBuilder:
         requests = []
         for task in tasks:
             function, calls = task.function, packed(task)
-            if function.surroundings is None:
+            if function.surroundings is None or not self._is_current(function.surroundings):
                 function.surroundings = self.surroundings(function.options)
-            python, members, variables = function.surroundings
+            python, members, variables, _ = function.surroundings
             variables = variables | function.request.get("env", {})
             inputs = [entry(file.path, file.digest, len(file.content)) for file in files]
             for path, content, may_be_inline in (
