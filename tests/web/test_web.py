@@ -171,6 +171,25 @@ def test_page_follows_running_job(local: Cluster, page: Page) -> None:
     expect(page.locator(".state")).to_have_text("Cancelled")
 
 
+def test_live_output_keeps_its_end_after_a_burst(local: Cluster, page: Page) -> None:
+    """A burst of many lines, and one of a single line, leave the end of the output."""
+    for name, burst in (("lines", "seq 400000"), ("line", "seq -s , 400000")):
+        gate = local.folder / f"gate-{name}"
+        script = (
+            f"echo begun; until [ -e {gate} ]; do sleep 0.1; done; {burst}; echo done"
+        )
+        job = local.submit({"task": [{"command": ["sh", "-c", script]}]})
+        page.goto(local.link(job))
+        expect(page.locator(".log")).to_contain_text("begun")
+        gate.touch()
+        page.wait_for_function(
+            "() => document.querySelector('.log').textContent.endsWith('400000\\ndone\\n')"
+        )
+        shown = page.evaluate("document.querySelector('.log').textContent.length")
+        assert shown == 1_000_000
+        expect(page.locator(".log-state")).to_contain_text("The download has all of it")
+
+
 def test_list_of_jobs_grows_without_reload(local: Cluster, page: Page) -> None:
     """A new job appears, and the keyboard's focus stays where it is."""
     page.goto(local.link())

@@ -105,11 +105,14 @@ function listen() {
 const MOST_LETTERS = 1_000_000;
 const MOST_IN_LINE = 10_000;
 const LAST_BYTES = 256 * 1024;
+const ONLY_THE_END = "This is the end of the output. The download has all of it.";
 
 /** Text without escape sequences of terminals, and without lines that the program has written over. */
 function plain(text) {
   const sequences = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\^_]|\x1b[^a-zA-Z]*$/g;
-  return text.replace(sequences, "").replace(/[^\n]*\r(?!\n|$)/g, "").replace(/\r/g, "");
+  // A match begins only at the start of a line. Otherwise the time would grow with the square of a line's length.
+  const overwritten = /(?<![^\n])[^\n]*\r(?!\n|$)/g;
+  return text.replace(sequences, "").replace(overwritten, "").replace(/\r/g, "");
 }
 
 class Output {
@@ -141,6 +144,7 @@ class Output {
     this.log.replaceChildren(this.tail);
     this.line = "";
     this.letters = 0;
+    this.isCut = false;
     // Number of the last attempt that was read to its end, and of the one on the screen.
     this.after = 0;
     this.attempt = 0;
@@ -187,7 +191,7 @@ class Output {
     if (response.ok) await this.take(response);
     this.hasEnded = true;
     if (response.status === 410) this.say("This output is no longer kept.");
-    else if (hidden > 0) this.say("This is the end of the output. The download has all of it.");
+    else if (hidden > 0) this.say(ONLY_THE_END);
     else if (!this.letters) this.say("Nothing was written.");
   }
 
@@ -199,7 +203,7 @@ class Output {
     if (response.status === 204 || !response.ok) {
       // No further attempt comes.
       this.hasEnded = true;
-      this.say(this.letters ? "" : "Nothing was written.");
+      if (!this.letters) this.say("Nothing was written.");
       return;
     }
     const attempt = Number(response.headers.get("grey-attempt") ?? 1);
@@ -233,7 +237,6 @@ class Output {
 
   write(text) {
     if (!text) return;
-    this.say("");
     const { log } = this;
     const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 40;
     this.line += text;
@@ -243,11 +246,17 @@ class Output {
     if (whole) this.tail.before(whole);
     this.tail.data = plain(this.line);
     this.letters += text.length;
-    let shown = log.textContent.length;
-    while (shown > MOST_LETTERS && log.firstChild !== this.tail) {
-      shown -= log.firstChild.length;
-      log.firstChild.remove();
+    let excess = log.textContent.length - MOST_LETTERS;
+    this.isCut ||= excess > 0;
+    while (excess > 0 && log.firstChild !== this.tail) {
+      // One piece of a response can be longer than `MOST_LETTERS`.
+      const first = log.firstChild;
+      const removed = Math.min(excess, first.length);
+      if (removed < first.length) first.deleteData(0, removed);
+      else first.remove();
+      excess -= removed;
     }
+    this.say(this.isCut ? ONLY_THE_END : "");
     if (isAtEnd) log.scrollTop = log.scrollHeight;
   }
 }
