@@ -10,7 +10,6 @@ use grey_api::Body;
 use super::atomic_file::write_one_of_many;
 use super::error::CliError;
 use super::object_storage::{Bucket, Location};
-use super::output::harmless;
 use super::system::make_executable;
 
 /// A directory, or a prefix.
@@ -82,9 +81,12 @@ impl Destination {
     }
 
     fn object(prefix: &Location, path: &Path) -> Result<Location, CliError> {
-        let name = path.to_str().ok_or_else(|| {
-            let shown = harmless(&path.to_string_lossy());
-            CliError::failed(format!("the name of `{shown}` is not UTF-8 text, which object storage demands"))
+        let name = path.to_str().filter(|name| !name.contains(|letter: char| letter.is_ascii_control()));
+        let name = name.ok_or_else(|| {
+            let reason = "a key must be UTF-8 text without control characters";
+            CliError::failed(format!("cannot write {path:?} below {prefix}: {reason}")).hint(
+                "the cluster keeps the results; `grey job result JOB --results DIRECTORY` saves all of them",
+            )
         })?;
         Ok(prefix.below(name))
     }

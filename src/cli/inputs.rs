@@ -167,6 +167,13 @@ impl Inputs {
     }
 
     fn add_object(&mut self, location: &Location) -> Result<BlobRequest, CliError> {
+        if location.is_prefix() {
+            let error =
+                CliError::usage(format!("{location} is a prefix, and this place takes a single object"));
+            return Err(
+                error.hint("name an object; a tree or an image must be an archive, such as set.tar.gz")
+            );
+        }
         if self.is_without_content {
             self.objects.borrow_mut().find(location)?;
             return Ok(BlobRequest { digest: Digest::of(&[]).to_string(), size_bytes: 0 });

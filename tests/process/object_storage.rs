@@ -26,6 +26,8 @@ for path, content in [
     ("/in/large", b"0123456789abcdef" * 1_100_000),
     ("/set/", b""),
     ("/set/b", b"b\n"),
+    ("/set/empty/", b""),
+    ("/set/nothing", b""),
     ("/set/sub/", b""),
     ("/set/sub/c d", b"c\n"),
 ]:
@@ -116,7 +118,7 @@ fn run_reads_objects_and_writes_results_to_prefix() {
         script,
     ]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(ran.text, "1,2\nset/b\nset/sub/c d\n17600000\n");
+    assert_eq!(ran.text, "1,2\nset/b\nset/nothing\nset/sub/c d\n17600000\n");
     let verified = storage.grey(&["verify", "proof.json"]);
     assert_eq!(verified.status, 0, "{}", verified.errors);
     let read = storage.grey(&[
@@ -183,8 +185,19 @@ fn unusable_location_is_refused_with_its_cause() {
         assert!(ran.status == 2 || ran.status == 125, "{location}: {}", ran.errors);
         assert!(ran.errors.contains(cause), "{location}: `{cause}` is missing in {}", ran.errors);
     }
+    let ran = storage.grey(&["run", "--stdin", "s3://data/set/", "--", "true"]);
+    assert!(ran.errors.contains("is a prefix, and this place takes a single object"), "{}", ran.errors);
     // A missing bucket is found before the task runs.
     let ran = storage.grey(&["run", "--out", "*", "--results", "s3://absent/out", "--", "true"]);
     assert!(ran.errors.contains("there is no bucket `absent`"), "{}", ran.errors);
     assert!(!ran.errors.contains("task t1"), "{}", ran.errors);
+}
+
+#[test]
+fn output_name_that_is_no_key_fails_with_a_way_to_the_results() {
+    let Some(storage) = Storage::start() else { return };
+    let script = "echo 1 >\"$GREY_OUT/a\tb\"";
+    let ran = storage.grey(&["run", "--out", "*", "--results", "s3://data/out", "--", "sh", "-c", script]);
+    assert_eq!(ran.status, 125, "{}", ran.errors);
+    assert!(ran.errors.contains("--results DIRECTORY"), "{}", ran.errors);
 }

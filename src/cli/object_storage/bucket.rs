@@ -1,5 +1,6 @@
 //! A bucket: reads, lists and writes its objects.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -171,17 +172,31 @@ impl Bucket {
     /// The keys of at most `limit` objects below a prefix, in their order, without those that stand for directories.
     pub async fn list(&self, prefix: &Location, limit: usize) -> Result<Vec<String>, CliError> {
         let path = parsed(prefix)?;
-        // A bucket may have an object for each directory.
-        let found = self.store.list(Some(&path)).take(2 * limit).map_ok(|facts| (facts.location, facts.size));
-        let found: Vec<(Path, u64)> =
-            found.try_collect().await.map_err(|error| refused(prefix, "list", &error))?;
-        let is_directory = |(path, size): &(Path, u64)| {
-            *size == 0 && found.iter().any(|(other, _)| other != path && other.prefix_matches(path))
-        };
-        let objects = found.iter().filter(|object| object.0 != path && !is_directory(object));
-        let mut keys: Vec<String> = objects.map(|(path, _)| path.to_string()).take(limit).collect();
-        keys.sort();
-        Ok(keys)
+        let failed = |error: Error| refused(prefix, "list", &error);
+        let mut listed = std::pin::pin!(self.store.list(Some(&path)).peekable());
+        let mut keys = BTreeSet::new();
+        while keys.len() < limit
+            && let Some(object) = listed.try_next().await.map_err(failed)?
+        {
+            let next = listed.as_mut().peek().await.and_then(|next| next.as_ref().ok());
+            let has_content = next.is_some_and(|next| next.location.prefix_matches(&object.location));
+            let is_directory = object.location == path
+                || (object.size == 0
+                    && (has_content || self.is_marker(&object.location).await.map_err(failed)?));
+            if !is_directory {
+                keys.insert(object.location.to_string());
+            }
+        }
+        Ok(keys.into_iter().collect())
+    }
+
+    /// Whether an empty object of a listing stands for a directory. The library drops the `/` at the end of its key.
+    async fn is_marker(&self, path: &Path) -> Result<bool, Error> {
+        match self.store.get_opts(path, GetOptions { head: true, ..GetOptions::default() }).await {
+            Ok(_) => Ok(false),
+            Err(Error::NotFound { .. }) => Ok(true),
+            Err(error) => Err(error),
+        }
     }
 
     /// Refuses a missing bucket. Another error may concern only this request, and not those that write.
