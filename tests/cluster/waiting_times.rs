@@ -1,4 +1,6 @@
-//! The time from a submission to a task's first start, in usage reports and metrics.
+//! The time from a submission to a task's first start, in reports and metrics.
+
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -28,8 +30,17 @@ fn wait_counts_once_for_a_task_that_was_returned_or_retried() {
     assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
     wait_until("it has returned to the queue", || second()["state"] == "pending");
     std::fs::write(cluster.path("go"), "").unwrap();
+    let unserved_ms = || {
+        let tenant = &cluster.json(&["tenant", "fairness", "--over", "2m"]).unwrap()["tenants"][0];
+        let [owed_ms, got_ms] =
+            ["owed_cpu_ms", "got_cpu_ms"].map(|field| tenant[field].as_u64().unwrap_or(0));
+        owed_ms.saturating_sub(got_ms) / cores as u64
+    };
+    let begun = Instant::now();
+    wait_until("the task has waited for 3 s", || begun.elapsed() > Duration::from_secs(3));
     assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0);
+    assert!(unserved_ms() > 2_000, "the fairness report has a wait of {} ms", unserved_ms());
     assert!(second()["result"]["attempt"].as_u64().unwrap() > 1, "{}", second());
     assert_eq!(cluster.grey(&["run", "--retries", "1", "--", "false"]).status, 1);
     let usage = &cluster.json(&["tenant", "usage"]).unwrap()["rows"][0];

@@ -165,6 +165,26 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
 }
 
 #[test]
+fn fairness_owes_nothing_to_a_job_that_waits_for_another_job() {
+    let home = Home::new();
+    let submit = |job: Value| {
+        fs::write(home.path("job.json"), job.to_string()).unwrap();
+        let submitted = home.grey(&["submit", "-q", home.path("job.json").to_str().unwrap()]);
+        assert_eq!(submitted.status, 0, "{}", submitted.errors);
+    };
+    let task = serde_json::json!({ "command": ["sleep", "600"], "cpu": "100m" });
+    submit(serde_json::json!({ "version": 1, "task": [task] }));
+    submit(serde_json::json!({ "version": 1, "after": ["j1"], "task": [task] }));
+    let times_ms = || {
+        let report = home.json(&["tenant", "fairness", "--over", "1m", "--json"]);
+        ["owed_cpu_ms", "got_cpu_ms"].map(|field| report["tenants"][0][field].as_u64().unwrap_or(0))
+    };
+    wait_until("the first job has run for 3 s", || times_ms()[1] > 300);
+    let [owed_ms, got_ms] = times_ms();
+    assert!(owed_ms < got_ms * 2, "owed {owed_ms} ms, got {got_ms} ms");
+}
+
+#[test]
 fn whatif_shows_what_another_weight_and_more_workers_change() {
     let home = Home::new();
     assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
@@ -172,6 +192,8 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     let (cpu, worker) =
         (status["workers"][0]["cpu_millicores"].clone(), status["workers"][0]["name"].clone());
     let worker = worker.as_str().unwrap();
+    let idle = home.grey(&["whatif", "--weight", "red=3000"]);
+    assert!(idle.errors.contains("no task waits"), "{}", idle.errors);
     for tenant in ["default", "red"] {
         let task = serde_json::json!({ "command": ["sleep", "600"], "count": 400, "cpu": format!("{cpu}m") });
         let path = home.path("long.json");

@@ -9,9 +9,9 @@ use tokio::runtime::Handle;
 use super::attempts::ended_attempts;
 use super::jobs::{JobFinder, Waits};
 use super::timeline::{Steps, Timeline, divided};
-use super::{Period, narrow};
+use super::{Period, damaged, narrow};
 use crate::control_client::ControlClient;
-use crate::records::Records;
+use crate::records::{LastBlock, Records};
 
 /// Rows that are read at once. The control thread does nothing else meanwhile.
 const ROWS_READ: usize = 2_500;
@@ -221,6 +221,7 @@ pub(crate) fn fairness(
     let present = runtime
         .block_on(control.read_linearizable(|replica| Present::of(replica.state(), replica.cluster_ms())))?;
     let mut accounts = Accounts { steps: Steps::of(period), tenants: BTreeMap::new() };
+    let mut block = LastBlock::default();
     ended_attempts(records, period, |attempt| {
         if attempt.is_cancelled {
             return Ok(());
@@ -228,7 +229,8 @@ pub(crate) fn fairness(
         let Some(job) = jobs.job(attempt.context.job)? else { return Ok(()) };
         let started_ms = attempt.usage.started_at_ms;
         // A repeated attempt, and one with dependencies, waited for something else before.
-        let waited_for_room = attempt.finished.epoch.0 == 1 && !job.waits.for_others(attempt.task);
+        let waited_for_room = !job.waits.for_others(attempt.task)
+            && records.is_first_attempt(attempt.task, attempt.finished.epoch, &mut block).map_err(damaged)?;
         let queued_ms = if waited_for_room { job.info.created_at_ms.min(started_ms) } else { started_ms };
         let (resources, until_ms) = (job.resources(attempt.task), attempt.usage.completed_at_ms());
         accounts.add(job.info.tenant, &resources, 1, queued_ms, Some(started_ms), until_ms);
