@@ -135,7 +135,7 @@ impl LimitsObstacle {
                 "the control groups lack a controller for memory, processes or processor time; enable it in the group above Grey's"
             }
             LimitsObstacle::NotDelegated => {
-                "Grey may not create control groups; start it as a systemd service with Delegate=yes"
+                "Grey may not create control groups; with version 2 of them, start it as a systemd service with Delegate=yes; version 1 needs root"
             }
             LimitsObstacle::SharedGroup => {
                 "other programs run in Grey's control group; start Grey as a systemd service, or with `systemd-run --user --scope -p Delegate=yes`"

@@ -1,7 +1,7 @@
 //! Errors at the start of an executor.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Why an executor cannot start. The failure of an attempt is a `Finished` event instead.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +23,11 @@ pub enum ExecError {
         path: PathBuf,
         reason: String,
     },
+    /// The socket of the shim belongs to another user.
+    #[error(
+        "this user may not open {path}; if the worker ran as another user before, give the data directory back with `chown -R`"
+    )]
+    ForeignSocket { path: PathBuf },
     #[error("no thread can be started for tasks")]
     Thread {
         #[source]
@@ -38,4 +43,34 @@ pub enum ExecError {
         #[source]
         source: io::Error,
     },
+}
+
+impl ExecError {
+    /// The reason why no shim answers.
+    pub(crate) fn of_launch(launcher: &Path, socket: Option<&Path>, error: &io::Error) -> ExecError {
+        match socket.filter(|socket| error.kind() == io::ErrorKind::PermissionDenied && socket.exists()) {
+            Some(socket) => ExecError::ForeignSocket { path: socket.to_owned() },
+            None => ExecError::Launcher {
+                path: launcher.to_owned(),
+                reason: format!(
+                    "it does not start, or does not call `run_if_requested` before everything else: {error}"
+                ),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denied_launch_names_the_socket_only_if_one_was_left() {
+        let directory = tempfile::tempdir().unwrap();
+        let (socket, denied) = (directory.path().join("shim.sock"), io::ErrorKind::PermissionDenied.into());
+        let message = || ExecError::of_launch(Path::new("grey"), Some(&socket), &denied).to_string();
+        assert!(message().starts_with("grey cannot launch tasks"), "{}", message());
+        std::fs::write(&socket, "").unwrap();
+        assert!(message().contains("shim.sock; if the worker ran as another user"), "{}", message());
+    }
 }

@@ -154,11 +154,8 @@ impl ProcessExecutor {
         let groups = control_groups(&work, options.resources.cpu_millicores);
         let opened =
             ShimClient::open(options.launcher.clone(), options.shim_socket.clone(), options.descriptors);
-        let (shim_client, held) = opened.map_err(|error| ExecError::Launcher {
-            path: options.launcher.clone(),
-            reason: format!(
-                "it does not start, or does not call `run_if_requested` before everything else: {error}"
-            ),
+        let (shim_client, held) = opened.map_err(|error| {
+            ExecError::of_launch(&options.launcher, options.shim_socket.as_deref(), &error)
         })?;
         let going_on: Vec<AttemptId> = held.iter().map(|found| found.attempt).collect();
         work.sweep(&going_on)?;

@@ -40,7 +40,8 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::QueueFull { limit, .. } => Problem::new(ErrorCode::QueueFull, detail).limit(*limit),
         Rejection::NotStarted { job, .. } => Problem::new(ErrorCode::InvalidRequest, detail)
             .hint(format!("`grey job timeout {job} TIME` changes all of its tasks")),
-        Rejection::TenantSuspended(_) => Problem::new(ErrorCode::TenantSuspended, detail)
+        // The rejection has only the tenant's number, which users do not know.
+        Rejection::TenantSuspended(_) => Problem::new(ErrorCode::TenantSuspended, "the tenant is suspended")
             .field("tenant")
             .hint("an operator can resume the tenant: `grey tenant resume NAME`"),
         Rejection::UnknownNode(_) => Problem::new(ErrorCode::NotFound, detail),
@@ -159,6 +160,14 @@ mod tests {
         };
         assert!(hint(4).contains("again once tasks of the tenant have ended"));
         assert!(hint(5).contains("never fit at once"));
+    }
+
+    #[test]
+    fn suspended_tenant_is_not_named_by_its_number() {
+        assert_eq!(
+            rejected(&Rejection::TenantSuspended(grey_core::TenantId(5))).detail,
+            "the tenant is suspended"
+        );
     }
 
     #[test]
