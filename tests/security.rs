@@ -382,8 +382,8 @@ fn every_command_of_the_log_has_a_restricted_way_into_it() {
                     };
                     let endpoint = ENDPOINTS.iter().find(is_named);
                     let endpoint = endpoint.unwrap_or_else(|| panic!("{command}: {named} is no endpoint"));
-                    // People and programs that log in prove themselves by their ID token.
-                    let proves_itself = *named == "post /v1/login/oidc";
+                    // People and programs that log in prove themselves by their ID token, or by the root key.
+                    let proves_itself = ["post /v1/login/oidc", "post /v1/login/root"].contains(named);
                     assert!(proves_itself || endpoint.needs != Right::None, "{command}: {named}");
                 }
                 Way::Call(named) => {

@@ -13,6 +13,8 @@ use super::output::harmless;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most bytes of a provider's answer.
 const ANSWER_BYTES: usize = 512 * 1024;
+/// How much of the description of a provider's error is shown.
+const DESCRIPTION_CHARACTERS: usize = 300;
 
 /// The endpoints of a provider for this program.
 #[derive(Deserialize)]
@@ -27,6 +29,19 @@ pub struct Endpoints {
 pub struct Tokens {
     pub id_token: Option<String>,
     pub error: Option<String>,
+    pub error_description: Option<String>,
+}
+
+impl Tokens {
+    /// The error for an answer without an ID token.
+    pub fn refusal(&self) -> CliError {
+        let mut error = refused(self.error.as_deref());
+        if let Some(description) = &self.error_description {
+            let shown: String = harmless(description).chars().take(DESCRIPTION_CHARACTERS).collect();
+            error.message = format!("{}: {shown}", error.message);
+        }
+        error
+    }
 }
 
 /// A client for identity providers. Certificates must lead to a root of this machine.
@@ -53,8 +68,12 @@ pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Re
             return Err(CliError::failed("the identity provider's answer is too long"));
         }
     }
-    serde_json::from_slice(&body).map_err(|_| {
-        CliError::failed(format!("the identity provider answered {status}, and nothing that can be read"))
+    // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
+    serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice::<Tokens>(&body) {
+        Ok(answer) if answer.error.is_some() => answer.refusal(),
+        _ => {
+            CliError::failed(format!("the identity provider answered {status}, and nothing that can be read"))
+        }
     })
 }
 

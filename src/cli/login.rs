@@ -8,13 +8,15 @@ use serde::Deserialize;
 
 use super::contexts::{Context, Contexts, check_name, read_trust};
 use super::error::CliError;
-use super::identity_provider::{ProviderClient, answer, outside, refused};
+use super::identity_provider::{ProviderClient, answer, outside};
 use super::login_by_browser::by_browser;
 use super::output::{Output, harmless};
 use super::session::runtime;
 
 /// The interval between two questions for the result of a login, in seconds, if the provider names none (RFC 8628).
 const POLL_S: u64 = 5;
+/// Consecutive questions without a readable answer that a login outlasts.
+const MAX_FAILURES: u32 = 3;
 
 /// Arguments of `grey login`.
 #[derive(clap::Args)]
@@ -148,15 +150,24 @@ async fn by_device(provider: &ProviderClient, endpoint: &str, output: &Output) -
         ("device_code", &login.device_code),
         ("client_id", client_id),
     ]);
+    let mut failures = 0;
     while begun.elapsed().as_secs() < login.expires_in {
         tokio::time::sleep(Duration::from_secs(interval_s)).await;
-        let tokens = provider.tokens(&asked).await?;
-        match (tokens.id_token, tokens.error.as_deref()) {
-            (Some(id_token), _) => return Ok(id_token),
+        let tokens = match provider.tokens(&asked).await {
+            Ok(tokens) => tokens,
+            Err(_) if failures < MAX_FAILURES => {
+                failures += 1;
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        failures = 0;
+        match (&tokens.id_token, tokens.error.as_deref()) {
+            (Some(id_token), _) => return Ok(id_token.clone()),
             (None, Some("authorization_pending")) => {}
             (None, Some("slow_down")) => interval_s += POLL_S,
             (None, Some("expired_token")) => break,
-            (None, error) => return Err(refused(error)),
+            (None, _) => return Err(tokens.refusal()),
         }
     }
     Err(CliError::failed("nobody confirmed the login in time").hint("run `grey login` again"))

@@ -143,7 +143,7 @@ pub async fn by_browser(
     };
     match provider.tokens(&login.redemption(&code, None)).await? {
         Tokens { id_token: Some(id_token), .. } => Ok(BrowserLogin { id_token, nonce }),
-        Tokens { error, .. } => Err(refused(error.as_deref())),
+        tokens => Err(tokens.refusal()),
     }
 }
 

@@ -18,6 +18,11 @@ fn about(time_ms: u64) -> String {
 /// Replication state of a server in words.
 pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
     let Some(found) = replication else { return "follows".to_owned() };
+    let disk = if found.disk_full { ", disk full" } else { "" };
+    format!("{}{disk}", replicates(found))
+}
+
+fn replicates(found: &ReplicationStatus) -> String {
     let so_far = found
         .since_ms
         .map_or_else(String::new, |since_ms| format!(" for {}", about(wall_ms().saturating_sub(since_ms))));
@@ -44,8 +49,10 @@ fn is_troubled(server: &ServerStatus) -> bool {
 pub fn in_lines(status: &ClusterStatus) -> Vec<String> {
     let troubled = status.servers.iter().filter(|server| is_troubled(server));
     let mut lines: Vec<String> = troubled
-        .map(|server| format!("{} is {}", harmless(&server.name), keeps_up(Some(&server.replication))))
+        .map(|server| format!("{} is {}", harmless(&server.name), replicates(&server.replication)))
         .collect();
+    let full = status.servers.iter().filter(|server| server.replication.disk_full);
+    lines.extend(full.map(|server| format!("the disk of {} is full", harmless(&server.name))));
     lines.extend(spares(&status.servers));
     lines.extend(status.losses_tolerated.map(losses_in_words));
     lines
@@ -64,9 +71,11 @@ fn spares(servers: &[ServerStatus]) -> Option<String> {
     }
 }
 
-/// Whether no server is lost or behind. A server that catches up by a snapshot needs nothing but time.
+/// Whether no server is lost, behind or without room. A server that catches up by a snapshot needs nothing but time.
 pub fn are_well(status: &ClusterStatus) -> bool {
-    !status.servers.iter().any(|server| matches!(server.replication.state.as_str(), "lost" | "behind"))
+    let is_ill =
+        |found: &ReplicationStatus| found.disk_full || matches!(found.state.as_str(), "lost" | "behind");
+    !status.servers.iter().any(|server| is_ill(&server.replication))
 }
 
 #[cfg(test)]
@@ -83,6 +92,7 @@ mod tests {
                 behind_entries,
                 votes: true,
                 spare: false,
+                disk_full: false,
             }))
         };
         assert_eq!(found("in_step", 5_000, 3), "follows");
@@ -96,6 +106,7 @@ mod tests {
             behind_entries: 0,
             votes: false,
             spare: true,
+            disk_full: false,
         };
         assert_eq!(keeps_up(Some(&spare("in_step"))), "spare");
         assert_eq!(keeps_up(Some(&spare("lost"))), "spare, lost");

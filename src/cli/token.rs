@@ -1,8 +1,15 @@
 //! `grey token`: manages access tokens.
 
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use grey_api::{JoinTokenList, JoinTokenStatus, Role, TokenCreated, TokenList, TokenRequest, TokenStatus};
+use grey_api::{
+    JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList, TokenRequest,
+    TokenStatus,
+};
+use grey_proof::{Digest, SigningKey};
 
 use super::error::CliError;
 use super::output::{Output, harmless, table};
@@ -13,6 +20,8 @@ use super::units;
 
 /// Number of digits of a token's identity in a table, enough to revoke it.
 const SHOWN_DIGITS: usize = 12;
+/// The most bytes that are read of a key file.
+const MAX_KEY_BYTES: u64 = 256;
 
 /// Subcommands of `grey token`.
 #[derive(clap::Subcommand)]
@@ -22,6 +31,7 @@ Examples:
   grey context add production https://grey.example.com:7654 --ca ca.pem --token-file token
   grey token revoke 3f9a0c51d2e7
   grey token list --join
+  grey token create ada --role operator --root-key root.key > token
 
 Roles: viewer sees what a tenant's jobs do; submitter submits and changes them, too; tenant-admin makes the tenant's tokens, too;
 operator runs the cluster; auditor sees all work and the cluster, and changes nothing; audit-reader reads the audit log
@@ -59,6 +69,30 @@ pub struct CreateArguments {
     /// Lifetime of the token
     #[arg(long, default_value = "90d", value_parser = units::duration_ms, value_name = "TIME")]
     valid: u64,
+    /// Create an operator's token with the cluster's root key, without another token
+    #[arg(long, value_name = "FILE", conflicts_with = "tenant")]
+    root_key: Option<PathBuf>,
+}
+
+/// The request for an operator's token, signed with the root key in a file.
+fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginRequest, CliError> {
+    if arguments.role != Role::Operator {
+        let error = CliError::usage("`--root-key` creates only a token of the role operator");
+        return Err(error.hint("write `--role operator`, and create other tokens with that one"));
+    }
+    let mut bytes = Vec::new();
+    let read = File::open(file).and_then(|opened| opened.take(MAX_KEY_BYTES).read_to_end(&mut bytes));
+    read.map_err(|error| CliError::io("read", file.display(), &error))?;
+    let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
+        CliError::usage(format!("{} is no root key: a key has 64 hexadecimal digits", file.display()))
+            .hint("name the file `root.key` of `grey cluster init`")
+    })?;
+    Ok(RootLoginRequest::signed(
+        &SigningKey::from_seed(seed.0),
+        arguments.name.clone(),
+        arguments.valid,
+        wall_ms(),
+    ))
 }
 
 /// This machine's clock, milliseconds since 1970.
@@ -119,7 +153,10 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                     tenant: arguments.tenant.clone().or_else(usual),
                     valid_ms: arguments.valid,
                 };
-                let created: TokenCreated = client.post("/v1/tokens", &request, None).await?;
+                let created: TokenCreated = match &arguments.root_key {
+                    Some(file) => client.post("/v1/login/root", &root_login(arguments, file)?, None).await?,
+                    None => client.post("/v1/tokens", &request, None).await?,
+                };
                 output.result(&created, || format!("{}\n", created.token))?;
                 let status = &created.status;
                 let tenant = status.tenant.as_ref().map(|tenant| format!(" of tenant {tenant}"));

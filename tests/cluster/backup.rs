@@ -151,6 +151,47 @@ fn follower_writes_backup_for_cluster_and_restart_keeps_schedule() {
 }
 
 #[test]
+fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    let log_of = |count: &str, task: &str| {
+        assert_eq!(cluster.grey(&["run", "--", "seq", count]).status, 0);
+        let result = cluster.json(&["task", "result", task]).unwrap();
+        let digest = result["stdout"]["digest"].as_str().unwrap();
+        cluster.path("s1/blobs").join(&digest[..2]).join(digest)
+    };
+    let counts = |arguments: &[&str]| {
+        let summary = cluster.json(&[&["cluster", "snapshot", "all.snapshot"], arguments].concat()).unwrap();
+        (summary["contents"].as_u64().unwrap(), summary["missing_contents"].as_u64().unwrap())
+    };
+    let (lost, _) = (log_of("5000", "t1"), log_of("6000", "t2"));
+    assert_eq!(counts(&[]), (2, 0));
+    assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+    assert_eq!(counts(&[]), (1, 0));
+    assert!(!cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
+
+    std::fs::remove_file(lost).unwrap();
+    assert_eq!((counts(&[]), counts(&["--check"])), ((0, 1), (0, 1)));
+    let checked = cluster.grey(&["cluster", "snapshot", "--check", "all.snapshot"]);
+    assert!(checked.errors.contains("warning: the backup lacks 1 log"), "{}", checked.errors);
+    assert!(cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
+
+    // A log that has expired stays expired when the time is raised again.
+    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "1s"]).status, 0);
+    let scanned = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["looked_at_ms"].as_u64();
+    wait_until("the log has expired", || {
+        cluster.grey(&["task", "logs", "t1"]).errors.contains("kept for 1s")
+    });
+    for _ in 0..3 {
+        let before = scanned();
+        wait_until("the collector has scanned", || scanned() != before);
+    }
+    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "30d"]).status, 0);
+    assert_eq!(counts(&[]), (0, 0));
+}
+
+#[test]
 fn full_backup_disk_stops_only_backups() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = SmallDisk::mount(&cluster.path("disk")) else { return };

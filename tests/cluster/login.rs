@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use grey_api::{Address, Client, ClientError, JobList, LoginRequest, TokenCreated, Trust};
+use grey_api::{Address, Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated, Trust};
+use grey_proof::{Digest, SigningKey};
 use ring::hmac;
 use serde_json::{Value, json};
 
@@ -47,9 +48,7 @@ impl Site {
     }
 
     fn client(&self, token: Option<String>) -> Client {
-        let trust = Trust::from_pem(&std::fs::read(self.cluster.path("ca.pem")).unwrap()).unwrap();
-        let address: Address = self.cluster.address(1).parse().unwrap();
-        Client::new(address, token).with_trust(trust).with_retries(None)
+        client_of(&self.cluster, token)
     }
 
     fn exchange(&self, id_token: String, nonce: Option<&str>) -> Result<TokenCreated, ClientError> {
@@ -63,6 +62,12 @@ impl Site {
             "iss": self.provider.issuer(), "aud": CLIENT, "sub": "u1", "exp": now_s() + 300, "groups": ["blue"],
         })
     }
+}
+
+fn client_of(cluster: &TestCluster, token: Option<String>) -> Client {
+    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
+    let address: Address = cluster.address(1).parse().unwrap();
+    Client::new(address, token).with_trust(trust).with_retries(None)
 }
 
 /// The reason of a refusal.
@@ -228,7 +233,16 @@ fn browser_logs_in_by_code_and_gets_the_session_of_the_web_page() {
             (status, location, cookie, response.text().await.unwrap())
         })
     };
-    let (status, to_provider, begun, _) = get(&format!("{address}/ui/login/oidc"), "");
+    let (.., page) = get(&format!("{address}/ui/login?next=/ui/jobs/j1"), "");
+    let link = page.split('"').find(|part| part.starts_with("/ui/login/oidc")).unwrap().replace("&amp;", "&");
+    // A login that begins under another name of the server moves to the `web_url`, where its cookie must be.
+    let elsewhere = browser.get(format!("{address}{link}")).header("host", "other.example");
+    let moved = runtime().block_on(async { elsewhere.send().await }).unwrap();
+    let moved = moved.headers()["location"].to_str().unwrap();
+    assert!(moved.starts_with(&format!("{address}/ui/login/oidc?")), "{moved}");
+    let (.., other_tab, _) = get(moved, "");
+    let (status, to_provider, begun, _) = get(moved, "");
+    assert_ne!(other_tab.split('=').next(), begun.split('=').next());
     assert_eq!(status, 303);
     assert!(begun.contains("HttpOnly; Secure") && to_provider.starts_with(&site.provider.issuer()));
     let cookie = begun.split(';').next().unwrap().to_owned();
@@ -236,12 +250,80 @@ fn browser_logs_in_by_code_and_gets_the_session_of_the_web_page() {
     assert!(back.starts_with(&format!("{address}/ui/login/oidc/callback?code=c1&state=")), "{back}");
     // Another browser cannot complete this login.
     assert_eq!(get(&back, "").0, 400);
-    assert_eq!(get(&back, "grey-login=a.b.c.corp").0, 400);
+    assert_eq!(get(&back, &cookie.replace("state=", "state=0")).0, 400);
     let (status, _, session, page) = get(&back, &cookie);
     assert_eq!(status, 200, "{page}");
+    assert!(page.contains("url=/ui/jobs/j1"), "{page}");
     let port = address.rsplit_once(':').unwrap().1;
     let token = session.strip_prefix(&format!("grey-{port}=")).unwrap().split(';').next().unwrap();
     assert!(session.contains("Path=/ui; HttpOnly; SameSite=Strict; Secure"), "{session}");
     let jobs: JobList = runtime().block_on(site.client(Some(token.to_owned())).get("/v1/jobs")).unwrap();
     assert!(jobs.jobs.is_empty());
+}
+
+#[test]
+fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
+    for level in [grey_core::OLDEST_FEATURE_LEVEL, grey_core::NEWEST_FEATURE_LEVEL] {
+        let cluster = TestCluster::new(1);
+        cluster.set_limit(Some(level));
+        cluster.init();
+        cluster.start_server("s1");
+        wait_until("the server leads", || leader(&cluster).is_some());
+        let founder = cluster.rows(&["token", "list"]).remove(0);
+        assert_eq!(cluster.grey(&["token", "revoke", founder["id"].as_str().unwrap()]).status, 0);
+        let refused = cluster.grey(&["token", "list"]);
+        assert!(refused.errors.contains("--root-key"), "{}", refused.errors);
+
+        let create =
+            |key: &str| cluster.grey(&["token", "create", "ada", "--role", "operator", "--root-key", key]);
+        std::fs::write(cluster.path("other.key"), "ab".repeat(32)).unwrap();
+        assert!(create("other.key").errors.contains("has not signed the request"));
+        assert!(create("s1/ca.pem").errors.contains("is no root key"));
+        let created = create("s1/root.key");
+        assert_eq!(created.status, 0, "{}", created.errors);
+        std::fs::write(cluster.path("operator.token"), created.text).unwrap();
+        assert_eq!(cluster.rows(&["token", "list"])[0]["created_by"], "root key");
+        if level == grey_core::OLDEST_FEATURE_LEVEL {
+            continue;
+        }
+
+        let records = cluster.rows(&["audit", "list", "--actor", "root key"]);
+        assert_eq!(records.iter().map(|record| &record["action"]).collect::<Vec<_>>(), ["token.login"]);
+        let seed: Digest =
+            std::fs::read_to_string(cluster.path("s1/root.key")).unwrap().trim().parse().unwrap();
+        let log_in = |time_ms: u64| {
+            let request =
+                RootLoginRequest::signed(&SigningKey::from_seed(seed.0), "eve".to_owned(), 60_000, time_ms);
+            let client = client_of(&cluster, None);
+            runtime().block_on(client.post::<_, TokenCreated>("/v1/login/root", &request, None)).map(drop)
+        };
+        let now_ms = now_s() * 1_000;
+        assert!(log_in(now_ms).is_ok());
+        assert!(log_in(now_ms).unwrap_err().to_string().contains("completed before"));
+        assert!(log_in(now_ms - 301_000).unwrap_err().to_string().contains("the limit is 300 s"));
+    }
+}
+
+#[test]
+fn trouble_of_the_provider_is_told_apart_from_a_wrong_login() {
+    let site = Site::new(vec![("k1", Key::p256())]);
+    let (address, ca) = (site.cluster.address(1), site.cluster.path("ca.pem"));
+    let log_in = || site.grey(&["login", "work", &address, "--ca", ca.to_str().unwrap()], None);
+    site.provider.fail_once(
+        "/device",
+        400,
+        r#"{"error": "unauthorized_client", "error_description": "it is off"}"#,
+    );
+    let refused = log_in();
+    assert!(refused.errors.contains("unauthorized_client: it is off"), "{}", refused.errors);
+
+    site.provider.fail_once("/keys", 503, "");
+    for _ in 0..2 {
+        let error = site.exchange(site.provider.token("k1", &site.claims()), None).map(drop).unwrap_err();
+        assert_eq!(error.problem().map(|problem| problem.status), Some(503), "{error}");
+    }
+    // The command outlasts a failure of a poll, and the pause between two requests for keys.
+    site.provider.fail_once("/token", 502, "Bad Gateway");
+    let entered = log_in();
+    assert_eq!(entered.status, 0, "{}", entered.errors);
 }

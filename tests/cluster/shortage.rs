@@ -75,7 +75,7 @@ fn result_waits_for_disk_space() {
 
 #[test]
 fn leader_with_full_disk_hands_over_to_server_with_room() {
-    let cluster = TestCluster::founded(2);
+    let cluster = TestCluster::founded(3);
     let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
         println!("no disk of its own can be mounted here");
         return;
@@ -91,7 +91,23 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
     disk.fill_except(3 << 20);
     wait_until("the server with room leads", || leader(&cluster).as_deref() == Some("s1"));
     assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
-    assert!(cluster.said("s2").contains("the disk is full; another server takes over"));
+    wait_until("the log names the cause", || {
+        cluster.said("s2").contains("the disk is full; another server takes")
+    });
+    // The new leader shows the full disk, and does not hand over to that server.
+    wait_until("the status names it", || {
+        cluster.grey(&["cluster", "status"]).text.contains("disk of s2 is full")
+    });
+    assert!(cluster.grey(&["node", "list"]).text.contains("disk full"));
+    assert_eq!(cluster.grey(&["doctor"]).status, 1);
+    assert!(cluster.grey(&["cluster", "transfer", "s2"]).errors.contains("disk of that server is full"));
+    cluster.start_new_server(3, &cluster.token("server"));
+    wait_until("all servers have the same state", || cluster.voters() == 3 && cluster.states_agree(3));
+    let led = || cluster.said("s2").matches("leads=true").count();
+    let before = led();
+    cluster.terminate("s1");
+    wait_until("the other server with room leads", || leader(&cluster).as_deref() == Some("s3"));
+    assert_eq!(led(), before, "{}", cluster.said("s2"));
     cluster.terminate("s2");
 }
 

@@ -157,6 +157,9 @@ fn expired_logs_and_files_are_deleted_and_proofs_stay_valid() {
     let doctor = done(&home, SHORT_BLOBS, &["doctor"]);
     assert!(doctor.contains("kept") && doctor.contains("unused inputs for 7 d"), "{doctor}");
     assert!(!home.log().contains("panicked"), "{}", home.log());
+    done(&home, SHORT_BLOBS, &["cluster", "retention", "--logs", "30d"]);
+    let ran = grey(&home, SHORT_BLOBS, &["task", "logs", "t1"]);
+    assert!(ran.errors.contains("it expired before the retention time was raised to 30d"), "{}", ran.errors);
 }
 
 #[test]

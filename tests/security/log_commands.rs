@@ -57,7 +57,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ForgetNode", &[Server]),
     ("CreateJoinToken", &[Endpoint("post /v1/join-tokens")]),
     ("RevokeJoinToken", &[Endpoint("delete /v1/join-tokens/{id}")]),
-    ("CreateToken", &[Endpoint("post /v1/tokens")]),
+    ("CreateToken", &[Endpoint("post /v1/tokens"), Endpoint("post /v1/login/root")]),
     ("RevokeToken", &[Endpoint("delete /v1/tokens/{id}")]),
     ("CreateTenant", &[Endpoint("post /v1/tenants")]),
     (
@@ -100,7 +100,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("FinishSecretsKey", &[Server]),
     ("RecordExec", &[Endpoint("post /v1/tasks/{id}/exec")]),
     ("RecordRefusals", &[Server]),
-    ("CreateLoginToken", &[Endpoint("post /v1/login/oidc")]),
+    ("CreateLoginToken", &[Endpoint("post /v1/login/oidc"), Endpoint("post /v1/login/root")]),
     ("RecordWebhooks", &[Server]),
     ("Requested", &[Server]),
     ("Tick", &[Server]),

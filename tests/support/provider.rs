@@ -120,6 +120,8 @@ struct Inner {
     pending: u32,
     /// The nonce and the challenge of the browser's login.
     login: Option<(String, String)>,
+    /// The status and the body of the next answer, by path.
+    failures: BTreeMap<&'static str, (u16, &'static str)>,
 }
 
 type Shared = Arc<Mutex<Inner>>;
@@ -175,6 +177,18 @@ async fn authorize(
     Redirect::to(&format!("{}?code=c1&state={}&session_state=x", query["redirect_uri"], query["state"]))
 }
 
+async fn fail(
+    State(inner): State<Shared>,
+    request: axum::extract::Request,
+    next: axum::middleware::Next,
+) -> Response {
+    let failure = inner.lock().unwrap().failures.remove(request.uri().path());
+    match failure {
+        Some((status, body)) => (StatusCode::from_u16(status).unwrap(), body).into_response(),
+        None => next.run(request).await,
+    }
+}
+
 impl Provider {
     pub fn new(keys: Vec<(&str, Key)>, person: Value) -> Provider {
         let runtime =
@@ -182,7 +196,8 @@ impl Provider {
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap();
         let keys = keys.into_iter().map(|(id, key)| (id.to_owned(), key)).collect();
-        let inner = Arc::new(Mutex::new(Inner { keys, person, pending: 1, login: None }));
+        let inner =
+            Arc::new(Mutex::new(Inner { keys, person, pending: 1, login: None, failures: BTreeMap::new() }));
         let issuer = format!("http://{address}");
         let published = json!({
             "issuer": issuer, "jwks_uri": format!("{issuer}/keys"),
@@ -200,6 +215,7 @@ impl Provider {
             .route("/device", post(device))
             .route("/token", post(token))
             .route("/authorize", get(authorize))
+            .layer(axum::middleware::from_fn_with_state(inner.clone(), fail))
             .with_state((issuer, inner.clone()));
         runtime.spawn(async move { axum::serve(listener, routes).await });
         Provider { address, inner, _runtime: runtime }
@@ -207,6 +223,11 @@ impl Provider {
 
     pub fn issuer(&self) -> String {
         format!("http://{}", self.address)
+    }
+
+    /// Answers the next request for a path with an error.
+    pub fn fail_once(&self, path: &'static str, status: u16, body: &'static str) {
+        self.inner.lock().unwrap().failures.insert(path, (status, body));
     }
 
     /// Publishes these keys from now on.

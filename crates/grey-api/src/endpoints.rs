@@ -23,7 +23,7 @@ use crate::types_authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeySta
 use crate::types_backup::BackupStatus;
 use crate::types_blobs::{BlobCreated, BlobQuery, BlobsMissing};
 use crate::types_ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
-use crate::types_login::{LoginProvider, LoginProviders, LoginRequest};
+use crate::types_login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 use crate::types_page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 use crate::types_proof::ExecutionKey;
 use crate::types_quota::{QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
@@ -331,6 +331,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/login/oidc", Right::None, "Exchange an ID token for a token that ends soon. Only this response has its secret")
         .takes("LoginRequest")
         .gives("TokenCreated").named("log_in"),
+    post("/v1/login/root", Right::None, "Create an operator's token with the cluster's root key. Only this response has its secret")
+        .takes("RootLoginRequest")
+        .gives("TokenCreated").named("log_in_with_root_key"),
     get("/v1/tokens", Right::ChangeTokens, "List the tokens that the token may revoke").gives("TokenList").named("list_tokens"),
     post("/v1/tokens", Right::ChangeTokens, "Create a token. Only this response has its secret")
         .takes("TokenRequest")
@@ -645,6 +648,7 @@ impl Endpoint {
     LoginProviders,
     LoginProvider,
     LoginRequest,
+    RootLoginRequest,
     JobState,
     RerunChoice,
     MissedRunsRule,

@@ -78,7 +78,7 @@ pub use types_authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus
 pub use types_backup::BackupStatus;
 pub use types_blobs::{BlobCreated, BlobQuery, BlobsMissing};
 pub use types_ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
-pub use types_login::{LoginProvider, LoginProviders, LoginRequest};
+pub use types_login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 pub use types_page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 pub use types_proof::ExecutionKey;
 pub use types_quota::{PriorityWeight, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};

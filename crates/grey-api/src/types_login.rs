@@ -1,7 +1,10 @@
-//! Logins by OpenID Connect.
+//! Logins by OpenID Connect, and by the root key.
 
 use core::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use grey_proof::{Digest, DigestBuilder, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -43,4 +46,75 @@ pub struct LoginProvider {
 pub struct LoginProviders {
     /// The providers by name; empty if nobody can log in.
     pub providers: Vec<LoginProvider>,
+}
+
+/// A request for an operator's token, signed with the cluster's root key.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RootLoginRequest {
+    /// Name of the token's owner.
+    pub name: String,
+    /// Lifetime of the token, in milliseconds.
+    pub valid_ms: u64,
+    /// The time of the request, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The public root key: 64 hexadecimal digits.
+    pub key: String,
+    /// The Ed25519 signature of the other fields, in Base64.
+    pub signature: String,
+}
+
+impl fmt::Debug for RootLoginRequest {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("RootLoginRequest")
+    }
+}
+
+impl RootLoginRequest {
+    /// Signs a request.
+    pub fn signed(root_key: &SigningKey, name: String, valid_ms: u64, time_ms: u64) -> RootLoginRequest {
+        let key = Digest(root_key.verifying_key().to_bytes()).to_string();
+        let mut request = RootLoginRequest { name, valid_ms, time_ms, key, signature: String::new() };
+        request.signature = STANDARD.encode(root_key.sign(&request.digest().0));
+        request
+    }
+
+    /// The signed bytes. Certificates, which the root key also signs, are longer than a digest.
+    pub fn digest(&self) -> Digest {
+        let mut hash = DigestBuilder::domain("grey/root-login/v1");
+        hash.field(self.name.as_bytes());
+        hash.number(self.valid_ms);
+        hash.number(self.time_ms);
+        hash.finish()
+    }
+
+    /// Whether the root key of `cluster` has signed the request.
+    pub fn is_signed_for(&self, cluster: Digest) -> bool {
+        let key = self.key.parse::<Digest>().ok().and_then(|key| VerifyingKey::from_bytes(&key.0).ok());
+        let (Some(key), Ok(signature)) = (key, STANDARD.decode(&self.signature)) else { return false };
+        key.id() == cluster && key.verify(&self.digest().0, &signature).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_login_holds_only_unchanged_and_for_the_cluster_of_its_key() {
+        let (root, other) = (SigningKey::from_seed([1; 32]), SigningKey::from_seed([2; 32]));
+        let cluster = root.verifying_key().id();
+        let signed = |key| RootLoginRequest::signed(key, "ada".to_owned(), 5, 7);
+        assert!(signed(&root).is_signed_for(cluster));
+        for wrong in [
+            signed(&other),
+            RootLoginRequest { key: signed(&root).key, ..signed(&other) },
+            RootLoginRequest { name: "eve".to_owned(), ..signed(&root) },
+            RootLoginRequest { valid_ms: 6, ..signed(&root) },
+            RootLoginRequest { time_ms: 8, ..signed(&root) },
+            RootLoginRequest { signature: String::new(), ..signed(&root) },
+        ] {
+            assert!(!wrong.is_signed_for(cluster));
+        }
+    }
 }

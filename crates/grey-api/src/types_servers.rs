@@ -24,6 +24,9 @@ pub struct ReplicationStatus {
     /// Whether it is a spare, which takes the place of a server that stays lost.
     #[serde(default)]
     pub spare: bool,
+    /// Whether its disk is too full for new work.
+    #[serde(default)]
+    pub disk_full: bool,
 }
 
 /// A server and its replication state.

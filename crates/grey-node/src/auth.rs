@@ -198,7 +198,10 @@ pub(crate) fn unauthorized(entrance: &Entrance, detail: &str) -> Problem {
         Entrance::Loopback { .. } => {
             "set GREY_TOKEN to the token that `grey dev` prints, or to one that `grey token create` made"
         }
-        _ => "set GREY_TOKEN to a token that `grey token create` made, or keep it in a context",
+        _ => {
+            "run `grey login`, or set GREY_TOKEN to a token that `grey token create` made; with `--root-key` that \
+             command needs no token"
+        }
     };
     Problem::new(ErrorCode::Unauthorized, detail).hint(hint)
 }
@@ -515,7 +518,13 @@ mod tests {
             ("...yynyy", &["get /v1/audit", "get /v1/audit/export"]),
             (
                 "yyyyyyyy",
-                &["get /health/live", "get /health/ready", "get /v1/login/oidc", "post /v1/login/oidc"],
+                &[
+                    "get /health/live",
+                    "get /health/ready",
+                    "get /v1/login/oidc",
+                    "post /v1/login/oidc",
+                    "post /v1/login/root",
+                ],
             ),
         ];
         let mut seen = 0;

@@ -1,5 +1,7 @@
 //! The replication status of servers, as the leader reports it in the API, the metrics and its log.
 
+use std::collections::BTreeSet;
+
 use grey_api::{ReplicationStatus, ServerStatus, losses_in_words};
 use grey_replica::{Follower, FollowerState, Replica};
 
@@ -17,7 +19,8 @@ fn since_ms(now_ms: u64, for_ms: u64) -> u64 {
 }
 
 /// All servers that replicate the log, by number, as far as this leader has observed them. Empty on other servers.
-pub(crate) fn servers(replica: &Replica) -> Vec<ServerStatus> {
+/// `full` has those with a full disk.
+pub(crate) fn servers(replica: &Replica, full: &BTreeSet<u64>) -> Vec<ServerStatus> {
     if !replica.leads() {
         return Vec::new();
     }
@@ -39,6 +42,7 @@ pub(crate) fn servers(replica: &Replica) -> Vec<ServerStatus> {
         behind_entries: 0,
         votes: votes(own),
         spare: is_spare(own),
+        disk_full: full.contains(&own),
     };
     let others = replica.followers().map(|follower: Follower| {
         let replication = ReplicationStatus {
@@ -47,6 +51,7 @@ pub(crate) fn servers(replica: &Replica) -> Vec<ServerStatus> {
             behind_entries: follower.behind,
             votes: votes(follower.server),
             spare: is_spare(follower.server),
+            disk_full: full.contains(&follower.server),
         };
         status(follower.server, replication)
     });

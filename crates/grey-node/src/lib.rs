@@ -23,6 +23,7 @@ mod format;
 pub mod fuzzing;
 mod http;
 mod inspection;
+mod leadership;
 mod local;
 mod loopback;
 mod measurement;

@@ -1,6 +1,7 @@
 //! The node as request handlers see it: they propose commands, read the state and history, and wait for the end of
 //! jobs.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -214,6 +215,8 @@ impl Node {
             prover: prover.clone(),
             server: parts.server,
             blobs: parts.blobs.clone(),
+            keeping: parts.keeping.clone(),
+            records: threads.records.clone(),
         };
         spawn_task("audit", record_refusals(Arc::downgrade(&threads.refusals), control.clone()));
         Arc::new(Node {
@@ -288,6 +291,13 @@ impl Node {
         let mut others: Vec<ServerPlace> = self.directory().servers().collect();
         others.retain(|place| place.number != self.server);
         successors.ready(&others).await
+    }
+
+    /// The servers with a full disk. Only the leader knows those of the others.
+    pub(crate) fn full_servers(&self) -> BTreeSet<u64> {
+        let mut full = self.successors.as_ref().map(|others| others.full().clone()).unwrap_or_default();
+        full.extend(self.disk.refusal().map(|_| self.server));
+        full
     }
 
     /// The current nodes, tenants and tokens.

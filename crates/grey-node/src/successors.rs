@@ -1,8 +1,10 @@
 //! Finds the servers that can lead. One with a full disk would refuse new work of all tenants.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use grey_api::{Address, Client, Trust};
+use grey_api::{Address, Client, ErrorCode, Trust};
 
 use crate::membership::ServerPlace;
 
@@ -12,21 +14,55 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks the other servers whether they are ready, which includes room on their disks.
 pub(crate) struct Successors {
     /// Verifies the certificates of servers.
-    pub(crate) trust: Trust,
+    trust: Trust,
+    /// The servers whose last answer was that their disk is full.
+    full: Mutex<BTreeSet<u64>>,
+}
+
+/// The answer of a server.
+#[derive(PartialEq, Eq)]
+enum Readiness {
+    Ready,
+    DiskFull,
+    Other,
 }
 
 impl Successors {
-    async fn is_ready(&self, address: &str) -> bool {
-        let Ok(address) = format!("https://{address}").parse::<Address>() else { return false };
+    pub(crate) fn new(trust: Trust) -> Successors {
+        Successors { trust, full: Mutex::default() }
+    }
+
+    async fn readiness(&self, address: &str) -> Readiness {
+        let Ok(address) = format!("https://{address}").parse::<Address>() else { return Readiness::Other };
         let client = Client::new(address, None).with_trust(self.trust.clone()).with_retries(None);
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.get_bytes("/health/ready")).await;
-        matches!(answer, Ok(Ok(_)))
+        match tokio::time::timeout(ANSWER_TIMEOUT, client.get_bytes("/health/ready")).await {
+            Ok(Ok(_)) => Readiness::Ready,
+            Ok(Err(error)) if error.problem().is_some_and(|problem| problem.code == ErrorCode::DiskFull) => {
+                Readiness::DiskFull
+            }
+            _ => Readiness::Other,
+        }
     }
 
     /// The numbers of the servers that are ready.
     pub(crate) async fn ready(&self, others: &[ServerPlace]) -> Vec<u64> {
-        let asked = others.iter().map(|place| async { (place.number, self.is_ready(&place.address).await) });
+        let asked = others.iter().map(|place| async { (place.number, self.readiness(&place.address).await) });
         let answers = futures_util::future::join_all(asked).await;
-        answers.into_iter().filter(|(_, is_ready)| *is_ready).map(|(number, _)| number).collect()
+        let that_are = |wanted: Readiness| {
+            answers.iter().filter(move |(_, readiness)| *readiness == wanted).map(|(number, _)| *number)
+        };
+        let mut full = self.full();
+        for server in that_are(Readiness::DiskFull).filter(|server| !full.contains(server)) {
+            tracing::warn!(
+                server,
+                "the disk of another server is full; it stores no further inputs and outputs"
+            );
+        }
+        *full = that_are(Readiness::DiskFull).collect();
+        that_are(Readiness::Ready).collect()
+    }
+
+    pub(crate) fn full(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.full.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -34,6 +34,10 @@ fn names<'a>(all: impl Iterator<Item = &'a NodeStatus>) -> (u64, String) {
 fn of_servers(status: &ClusterStatus, found: &mut Vec<Attention>) {
     for server in &status.servers {
         let replication = &server.replication;
+        if replication.disk_full {
+            let text = format!("The disk of server {} is full.", server.name);
+            found.push(line("bad", text, &["node", "list"]));
+        }
         let (icon, state) = match replication.state.as_str() {
             "lost" => ("bad", "does not answer"),
             "behind" => ("warn", "lags behind"),

@@ -36,6 +36,7 @@ use axum::http::Extensions;
 use axum::response::Redirect;
 use axum::routing::{get, post};
 pub use frame::set_session_cookie;
+pub use login::own_page;
 
 /// The most bytes of a form.
 const FORM_BYTES: usize = 16 * 1024;

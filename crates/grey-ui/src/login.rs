@@ -38,7 +38,7 @@ struct LoginForm {
 }
 
 /// A page of this server. Anything else becomes the first page.
-fn own_page(next: &str) -> &str {
+pub fn own_page(next: &str) -> &str {
     let rest = next.strip_prefix("/ui").unwrap_or("-");
     let is_page = rest.is_empty() || rest.starts_with(['/', '?']);
     let is_plain = rest.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');

@@ -63,7 +63,7 @@ pub fn init(arguments: &InitArguments, data_dir: Option<&Path>, output: &Output)
     };
     output.result(&result, || {
         format!(
-            "cluster   {}\nroot      {} (for clients: GREY_CA)\ntoken     {} (for an operator: GREY_TOKEN)\nroot key  {} ({root_key})\n",
+            "cluster   {}\nroot      {} (for clients: GREY_CA)\ntoken     {} (for an operator: GREY_TOKEN; valid for 365 days)\nroot key  {} ({root_key})\n",
             result.cluster,
             harmless(&result.ca_file.display().to_string()),
             harmless(&result.token_file.display().to_string()),

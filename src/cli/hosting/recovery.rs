@@ -58,14 +58,16 @@ struct Summary {
     taken_wall_ms: u64,
     records: u64,
     contents: u64,
+    missing_contents: u64,
     bytes: u64,
 }
 
 impl Summary {
     fn new(file: &Path, summary: &SnapshotSummary) -> Summary {
-        let SnapshotSummary { cluster, index, taken_wall_ms, records, contents, bytes } = *summary;
+        let SnapshotSummary { cluster, index, taken_wall_ms, records, contents, missing_contents, bytes } =
+            *summary;
         let (file, cluster) = (file.to_path_buf(), cluster.to_string());
-        Summary { file, cluster, index, taken_wall_ms, records, contents, bytes }
+        Summary { file, cluster, index, taken_wall_ms, records, contents, missing_contents, bytes }
     }
 
     fn text(&self) -> String {
@@ -78,6 +80,16 @@ impl Summary {
             self.contents,
             units::shown_size(self.bytes),
         )
+    }
+}
+
+fn warn_of_missing_blobs(summary: &SnapshotSummary, output: &Output) {
+    if summary.missing_contents > 0 {
+        output.line_on_stderr(&format!(
+            "warning: the backup lacks {} log(s), input(s) or output file(s) of ended jobs: no reachable server had an \
+             intact copy",
+            summary.missing_contents
+        ));
     }
 }
 
@@ -125,6 +137,7 @@ pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output)
     let file = &arguments.file;
     let summary =
         if arguments.check { check(file)? } else { runtime()?.block_on(fetch(target, output, file))? };
+    warn_of_missing_blobs(&summary, output);
     let summary = Summary::new(&arguments.file, &summary);
     output.result(&summary, || summary.text())?;
     Ok(0)
@@ -149,6 +162,7 @@ pub fn restore(
     let config = arguments.server.config(data_dir)?;
     let restored = grey_node::restore(&config, &arguments.file, &arguments.root_key)
         .map_err(|error| CliError::failed(error.to_string()))?;
+    warn_of_missing_blobs(&restored.summary, output);
     let result = Restored {
         cluster: restored.founded.cluster.to_string(),
         server: restored.server,
@@ -161,7 +175,7 @@ pub fn restore(
         .note("earlier nodes no longer belong to the cluster; they must join again, with empty directories");
     output.result(&result, || {
         format!(
-            "cluster   {}\nserver    {}, as of entry {}\nroot      {} (as before)\ntoken     {} (for an operator: GREY_TOKEN)\n",
+            "cluster   {}\nserver    {}, as of entry {}\nroot      {} (as before)\ntoken     {} (for an operator: GREY_TOKEN; valid for 365 days)\n",
             result.cluster,
             result.server,
             result.index,

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         QuotaRequest,
         RetentionTimes,
         RootFile,
+        RootLoginRequest,
         ScheduleList,
         ScheduleRequest,
         ScheduleStatus,
@@ -480,6 +481,13 @@ class AsyncClient:
         Only this response has its secret.
         """
         return await self._run(self.client.log_in, body)
+
+    async def log_in_with_root_key(self, body: RootLoginRequest) -> TokenCreated:
+        """Create an operator's token with the cluster's root key.
+
+        Only this response has its secret.
+        """
+        return await self._run(self.client.log_in_with_root_key, body)
 
     async def list_nodes(self) -> NodeList:
         """List nodes."""

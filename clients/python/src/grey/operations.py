@@ -29,6 +29,7 @@ if TYPE_CHECKING:
         QuotaLimits,
         QuotaRequest,
         RetentionTimes,
+        RootLoginRequest,
         ScheduleList,
         ScheduleRequest,
         ScheduleStatus,
@@ -199,6 +200,13 @@ class Operations:
         Only this response has its secret.
         """
         return cast("TokenCreated", self.request("POST", "/v1/login/oidc", json=body))
+
+    def log_in_with_root_key(self, body: RootLoginRequest) -> TokenCreated:
+        """Create an operator's token with the cluster's root key.
+
+        Only this response has its secret.
+        """
+        return cast("TokenCreated", self.request("POST", "/v1/login/root", json=body))
 
     def list_nodes(self) -> NodeList:
         """List nodes."""

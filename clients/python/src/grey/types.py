@@ -974,6 +974,8 @@ class _ReplicationStatus(TypedDict):
 class ReplicationStatus(_ReplicationStatus, total=False):
     """Replication state of a server, as the leader reports it."""
 
+    # Whether its disk is too full for new work.
+    disk_full: bool
     # Start of this state, milliseconds since 1970, to the second; absent for the leader. A new leader counts from its
     # election.
     since_ms: int | None
@@ -1046,6 +1048,21 @@ class RootFile(TypedDict):
     cluster: str
     keys: list[dict[str, Any]]
     type: str
+
+
+class RootLoginRequest(TypedDict):
+    """A request for an operator's token, signed with the cluster's root key."""
+
+    # The public root key: 64 hexadecimal digits.
+    key: str
+    # Name of the token's owner.
+    name: str
+    # The Ed25519 signature of the other fields, in Base64.
+    signature: str
+    # The time of the request, in milliseconds since 1970.
+    time_ms: int
+    # Lifetime of the token, in milliseconds.
+    valid_ms: int
 
 
 class ScheduleList(TypedDict):

@@ -1,6 +1,6 @@
 //! Rebuilds a state from the rows of a checkpoint.
 
-use super::State;
+use super::{State, TABLE_DELETED, TABLE_IDENTITY, TABLE_META};
 use crate::level::NEWEST_FEATURE_LEVEL;
 use crate::state::LoadError;
 
@@ -32,6 +32,22 @@ impl StateLoader {
             table,
             key: key.iter().map(|byte| format!("{byte:02x}")).collect(),
         })
+    }
+
+    /// Adds the next row only if it decides on the retention of content. These rows are a small part of a large state.
+    ///
+    /// # Errors
+    /// As [`StateLoader::row`].
+    pub fn retention_row(&mut self, row: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        match row.first() {
+            Some(&(TABLE_META | TABLE_IDENTITY | TABLE_DELETED)) => self.row(row, value),
+            _ => Ok(()),
+        }
+    }
+
+    /// The rows so far. They have no indexes, and are not checked.
+    pub fn rows(&self) -> &State {
+        &self.state
     }
 
     /// Returns the state, once all rows are added.

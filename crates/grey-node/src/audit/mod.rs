@@ -22,6 +22,13 @@ pub(crate) async fn on_behalf_of<F: Future>(requester: Requester, handler: F) ->
     REQUESTER.scope(requester, handler).await
 }
 
+/// Runs a part of a handler whose request has proved an actor by other means than a token.
+pub(crate) async fn as_actor<F: Future>(name: &str, part: F) -> F::Output {
+    let requester = REQUESTER.try_with(Clone::clone).unwrap_or_else(|_| Requester::cluster(wall_ms()));
+    on_behalf_of(Requester { name: name.to_owned(), role: String::new(), tenant: None, ..requester }, part)
+        .await
+}
+
 /// Runs a part of a handler that another task completes. Its commands name the same requester.
 pub(crate) fn on_same_behalf<F: Future>(part: F) -> impl Future<Output = F::Output> {
     let requester = REQUESTER.try_with(Clone::clone).ok();

@@ -1,15 +1,19 @@
 //! Reads and checks backups, the files of `grey cluster snapshot`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use grey_core::StateLoader;
 use grey_proof::{Digest, Envelope, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
 
+use crate::applied_retention::RetentionView;
 use crate::clock::wall_ms;
 use crate::error::NodeError;
+use crate::retention::{Gathered, required_blobs};
 
 /// The only supported version of the header.
 const VERSION: u8 = 1;
@@ -53,6 +57,8 @@ pub struct SnapshotSummary {
     pub records: u64,
     /// Number of blobs: inputs, logs and files of tasks.
     pub contents: u64,
+    /// Number of blobs of ended jobs that had not expired, and are not in it.
+    pub missing_contents: u64,
     /// Length of the file, in bytes.
     pub bytes: u64,
 }
@@ -62,12 +68,50 @@ pub(crate) trait Visitor {
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError>;
     /// The current blob is complete, and matches its digest.
     fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError>;
+    /// The number of blobs that the backup lacks, after its last part. Only an [`Inventory`] counts them.
+    fn missing_contents(&self, _taken_ms: u64) -> u64 {
+        0
+    }
 }
 
-/// A visitor for a check without a restore. It calls a function for every part.
-pub(crate) struct Looks<F>(pub(crate) F);
+/// Compares the blobs of a backup with those that its records refer to.
+#[derive(Default)]
+pub(crate) struct Inventory {
+    rows: StateLoader,
+    records: Gathered,
+    blobs: BTreeSet<Digest>,
+    /// A row or a record does not decode. A backup of a later version is intact nevertheless.
+    is_incomplete: bool,
+}
 
-impl<F: FnMut()> Visitor for Looks<F> {
+impl Visitor for Inventory {
+    fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
+        self.is_incomplete |= match part {
+            SnapshotPart::Row(key, value) => self.rows.retention_row(key, value).is_err(),
+            SnapshotPart::Record(key, value) => self.records.add(*key, value).is_err(),
+            _ => false,
+        };
+        Ok(())
+    }
+
+    fn content(&mut self, digest: &Digest, _: u64) -> Result<(), NodeError> {
+        self.blobs.insert(*digest);
+        Ok(())
+    }
+
+    fn missing_contents(&self, taken_ms: u64) -> u64 {
+        if self.is_incomplete {
+            return 0;
+        }
+        let required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
+        required.difference(&self.blobs).count() as u64
+    }
+}
+
+/// Calls a function for every part.
+struct Progress<F>(F);
+
+impl<F: FnMut()> Visitor for Progress<F> {
     fn part(&mut self, _: &SnapshotPart) -> Result<(), NodeError> {
         (self.0)();
         Ok(())
@@ -130,7 +174,9 @@ pub(crate) fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, S
         return Err(damaged(path, "the header is missing"));
     };
     let (cluster, taken_wall_ms) = (header.cluster, header.taken_wall_ms);
-    let summary = SnapshotSummary { cluster, index: facts.index, taken_wall_ms, records, contents, bytes };
+    let (index, missing_contents) = (facts.index, visitor.missing_contents(taken_wall_ms));
+    let summary =
+        SnapshotSummary { cluster, index, taken_wall_ms, records, contents, missing_contents, bytes };
     Ok((header, summary))
 }
 
@@ -139,10 +185,10 @@ pub(crate) fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, S
 /// # Errors
 /// When it cannot be read, is damaged, or is of another version.
 pub fn check_snapshot(path: &Path) -> Result<SnapshotSummary, NodeError> {
-    check_snapshot_while(path, || {})
+    walk(path, &mut Inventory::default()).map(|(_, summary)| summary)
 }
 
-/// As [`check_snapshot`]; `goes_on` is called for every part.
+/// As [`check_snapshot`], without a count of missing blobs. `goes_on` is called for every part.
 pub(crate) fn check_snapshot_while(path: &Path, goes_on: impl FnMut()) -> Result<SnapshotSummary, NodeError> {
-    walk(path, &mut Looks(goes_on)).map(|(_, summary)| summary)
+    walk(path, &mut Progress(goes_on)).map(|(_, summary)| summary)
 }

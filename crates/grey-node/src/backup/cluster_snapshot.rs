@@ -13,8 +13,10 @@ use tokio::sync::mpsc::Receiver;
 
 use super::check::Header;
 use crate::blobs::Blobs;
+use crate::clock::wall_ms;
 use crate::proofs::{Prover, issuers};
-use crate::retention::{Gathered, LiveReferences, Stop};
+use crate::records::Records;
+use crate::retention::{Gathered, LiveReferences, RetentionState, Role, Stop, required_blobs};
 use crate::server::{Pieces, SnapshotSource, stream};
 use crate::worker::items;
 
@@ -26,6 +28,8 @@ pub(crate) struct ClusterSnapshots {
     /// The number of this server.
     pub(crate) server: u64,
     pub(crate) blobs: Arc<Blobs>,
+    pub(crate) keeping: Arc<RetentionState>,
+    pub(crate) records: Records,
 }
 
 impl ClusterSnapshots {
@@ -48,11 +52,11 @@ fn write(
     let text = |error: StoreError| error.to_string();
     let mut gathered = Gathered::default();
     writer.frozen(frozen, |key: RecordKey, bytes: &[u8]| gathered.add(key, bytes)).map_err(text)?;
+    let required = required_blobs(&gathered, &snapshots.keeping.applied.view(), wall_ms());
     let mut missing = 0;
     for digest in named(snapshots, &gathered, runtime)? {
         if runtime.block_on(snapshots.blobs.ensure(&digest)).is_err() {
-            // The blob's retention has ended, or no server that has it can be reached.
-            missing += 1;
+            missing += usize::from(required.contains(&digest));
             continue;
         }
         let read = runtime.block_on(snapshots.blobs.local.reader(&digest, 0));
@@ -65,13 +69,13 @@ fn write(
     if missing > 0 {
         tracing::warn!(
             missing,
-            "the backup lacks blobs that its records name: they have expired, or no reachable server has an intact copy"
+            "the backup lacks blobs of ended jobs: no reachable server has an intact copy"
         );
     }
     writer.end().map(drop).map_err(text)
 }
 
-/// All blobs that records and live jobs refer to.
+/// The blobs of live jobs, and those of records that have neither expired nor been deleted.
 fn named(
     snapshots: &ClusterSnapshots,
     gathered: &Gathered,
@@ -88,7 +92,6 @@ fn named(
             lists.insert(digest);
         }
     };
-    gathered.blobs().for_each(|(digest, is_list)| take(digest, is_list));
     let references = LiveReferences {
         control: snapshots.prover.control.sender.clone(),
         kept: snapshots.prover.control.kept.clone(),
@@ -102,7 +105,15 @@ fn named(
         },
         || Ok(()),
     );
-    live.map_err(text)?;
+    let mut needed = BTreeSet::new();
+    for task in live.map_err(text)?.tasks {
+        let found = snapshots.records.job_of(task).map_err(|error| error.to_string())?;
+        needed.extend(found.map(|(job, _)| job.0));
+    }
+    let (cutoffs, view) = (snapshots.keeping.cutoffs_at(wall_ms()), snapshots.keeping.applied.view());
+    for named in gathered.blobs().filter(|named| named.is_wanted(&cutoffs, &view, &needed)) {
+        take(named.blob.digest, named.role == Role::List);
+    }
     for list in lists {
         if runtime.block_on(snapshots.blobs.ensure(&list)).is_ok() {
             let walked = items::files(&snapshots.blobs.local.path_of(&list), |digest| {

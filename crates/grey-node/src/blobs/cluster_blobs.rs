@@ -164,7 +164,7 @@ impl Blobs {
         };
         let places = servers.places();
         let needed = u32::try_from(places.len() / 2 + 1).unwrap_or(u32::MAX);
-        let (mut have, mut reason, mut is_full) = (1, String::new(), false);
+        let (mut have, mut reason, mut full) = (1, String::new(), Vec::new());
         let others: Vec<ServerPlace> = places.into_iter().filter(|place| place.number != *own).collect();
         for place in others {
             if have >= needed {
@@ -177,13 +177,13 @@ impl Blobs {
             match stored {
                 Ok(_) => have += 1,
                 Err(error) => {
-                    is_full |= error.kind() == io::ErrorKind::StorageFull;
+                    full.extend((error.kind() == io::ErrorKind::StorageFull).then_some(place.address));
                     reason = error.to_string();
                 }
             }
         }
-        if have < needed && is_full {
-            return Err(BlobError::Full { what: format!("blob {digest} on other servers") }.into());
+        if have < needed && !full.is_empty() {
+            return Err(BlobError::Full { what: format!("blob {digest} on {}", full.join(" and ")) }.into());
         }
         if have < needed {
             return Err(BlobsError::TooFew { digest: *digest, servers: have, needed, reason });

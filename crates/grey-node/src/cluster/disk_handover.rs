@@ -3,10 +3,10 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use crate::leadership::transfer_to_ready;
 use crate::node::Node;
-use crate::refusal_recorder::record_last_refusals;
 
-/// The interval at which the leader checks its disk.
+/// The interval at which the leader checks its disk, and those of the other servers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Consecutive checks that must find the disk full: a moment of little space costs less than a transfer.
 const FULL_CHECKS: u32 = 3;
@@ -26,16 +26,23 @@ pub(super) async fn hand_over_when_full(node: Weak<Node>) {
             continue;
         }
         full_checks = 0;
-        record_last_refusals(&node.refusals, &node.control).await;
-        for number in node.ready_successors().await {
-            if node.control.transfer_leadership(Some(number)).await.is_ok() {
-                tracing::warn!(server = number, "the disk is full; another server takes over leadership");
-                has_told = true;
-                break;
-            }
-        }
-        if !core::mem::replace(&mut has_told, true) {
+        if let Some(server) = transfer_to_ready(&node).await {
+            tracing::warn!(server, "the disk is full; another server takes over leadership");
+        } else if !core::mem::replace(&mut has_told, true) {
             tracing::warn!("the disk is full, and no other server is ready to lead; new work is refused");
+        }
+    }
+}
+
+/// Keeps the leader's knowledge of the other servers' disks current, for the status and for the choice of a successor.
+pub(super) async fn watch_other_disks(node: Weak<Node>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(node) = node.upgrade() else { return };
+        match &node.successors {
+            Some(_) if node.leads() => drop(node.ready_successors().await),
+            Some(successors) => successors.full().clear(),
+            None => return,
         }
     }
 }

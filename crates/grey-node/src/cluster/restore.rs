@@ -12,7 +12,7 @@ use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, St
 use grey_trust::Authority;
 
 use super::found::{FirstServer, Founded, Origin};
-use crate::backup::{Looks, SnapshotSummary, Visitor, damaged, walk};
+use crate::backup::{Inventory, SnapshotSummary, Visitor, damaged, walk};
 use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};
@@ -86,7 +86,7 @@ impl Visitor for Restores<'_> {
 pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Result<Restored, NodeError> {
     let directory = config.data_dir.as_path();
     let root_key = SigningKey::from_seed(secret_in(root_key)?);
-    let (header, summary) = walk(snapshot, &mut Looks(|| {}))?;
+    let (header, summary) = walk(snapshot, &mut Inventory::default())?;
     if root_key.verifying_key().id() != header.cluster {
         return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });
     }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc::{Receiver, UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_rustls::rustls::server::ResolvesServerCert;
 
-use super::disk_handover::hand_over_when_full;
+use super::disk_handover::{hand_over_when_full, watch_other_disks};
 use super::found::Founding;
 use super::health_log::{log_leadership, log_workers};
 use crate::agreement::{must_not_have_diverged, until_diverged};
@@ -36,6 +36,7 @@ use crate::credentials::{
 };
 use crate::error::NodeError;
 use crate::format::check_format;
+use crate::leadership::hand_over;
 use crate::measurement::Measurement;
 use crate::membership::{MembershipView, RenewalCall, ServerPlace};
 use crate::messages::{Message, ProposalOutcome};
@@ -66,8 +67,6 @@ use crate::{http, metrics_listener};
 
 /// Blobs that wait to be fetched from other servers. The collector fetches those that find no room.
 const COPIES_WAITING: usize = 16_384;
-/// Timeout for the transfer of leadership at a shutdown.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a server requests a removal check while its own state does not list it as admitted.
 const OWN_MEMBERSHIP_INTERVAL: Duration = Duration::from_secs(5);
 /// How long open requests may take to end at a shutdown.
@@ -386,10 +385,10 @@ async fn serve(
         webhooks: Arc::new(Webhooks::new(config.webhooks.clone())),
         loopback: None,
         providers: Providers::new(config.oidc.clone()),
-        successors: Some(Successors { trust: client_trust.clone() }),
+        successors: Some(Successors::new(client_trust.clone())),
     };
     let node = Node::new(threads, parts);
-    if let Some(founding) = Founding::read(&config.data_dir)? {
+    let founding = Founding::read(&config.data_dir)?.map(|founding| {
         let (engine_control, role, directory) =
             (threads.control.clone(), threads.role.clone(), threads.directory.clone());
         let version = own_version(config.feature_level_limit);
@@ -397,8 +396,8 @@ async fn serve(
             if let Err(error) = enrol(engine_control, role, directory, cluster, founding, version).await {
                 tracing::error!(%error, "the cluster could not be founded");
             }
-        });
-    }
+        })
+    });
     spawn_task("address", check_address(threads.directory.clone(), itself, config.advertise.to_string()));
     let _metrics = match config.metrics_listen {
         None => None,
@@ -449,6 +448,7 @@ async fn serve(
     spawn_task("issue", issuing.follow(threads.role.clone()));
     spawn_task("verify", http::start_requested(Arc::downgrade(&node)));
     spawn_task("disk", hand_over_when_full(Arc::downgrade(&node)));
+    spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", http::deliver_webhooks(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
@@ -471,8 +471,12 @@ async fn serve(
         }
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
     };
+    // An interrupted founding would leave the new cluster below the newest feature level.
+    if let Some(founding) = founding.filter(|_| node.leads()) {
+        drop(tokio::time::timeout(SHUTDOWN_GRACE, founding).await);
+    }
     record_last_refusals(&node.refusals, &node.control).await;
-    hand_over(threads).await;
+    hand_over(&node).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);
     // These tasks hold senders of the history thread, which ends when the last sender is dropped.
@@ -500,24 +504,6 @@ async fn look_for_itself(
     while directory.wait_for(|directory| is_missing(directory)).await.is_ok() {
         doubt.raise();
         tokio::time::sleep(OWN_MEMBERSHIP_INTERVAL).await;
-    }
-}
-
-/// Transfers leadership before the server ends, so that clients do not wait for an election.
-async fn hand_over(threads: &ServerThreads) {
-    let (reply, done) = oneshot::channel();
-    if !threads.role.borrow().leads || threads.control.send(Message::TransferLeadership(None, reply)).is_err()
-    {
-        return;
-    }
-    let mut role = threads.role.clone();
-    let handed = async {
-        drop(done.await);
-        // The sender is dropped only when the server ends.
-        drop(role.wait_for(|role| !role.leads).await);
-    };
-    if tokio::time::timeout(TRANSFER_TIMEOUT, handed).await.is_err() {
-        tracing::info!("no other server took over leadership before this one ended");
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn show(
     let issuing = node.issuing.clone();
     let commit_times = node.meters.commit_times();
     let backup = node.backups.as_ref().map(|backups| backups.status());
-    let secrets = node.keyring.status();
+    let (secrets, full) = (node.keyring.status(), node.full_servers());
     let read = move |replica: &Replica| {
         let state = replica.state();
         let mut membership = replica.membership();
@@ -83,7 +83,7 @@ pub(crate) async fn show(
             term: replica.term(),
             voters: membership.voters,
             learners: membership.learners,
-            servers: if has_nodes { followers::servers(replica) } else { Vec::new() },
+            servers: if has_nodes { followers::servers(replica, &full) } else { Vec::new() },
             losses_tolerated: replica.losses_tolerated().filter(|_| has_nodes),
             feature_level: state.feature_level(),
             least_isolation: state.isolation_setting(None).map(|least| least.name().to_owned()),

@@ -14,6 +14,7 @@ use super::reply::{Refusal, json, parse, whole};
 use super::tokens;
 use crate::clock::wall_ms;
 use crate::node::Node;
+use crate::oidc::{LoginError, READ_INTERVAL};
 
 /// `GET /v1/login/oidc`.
 pub(crate) async fn providers(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
@@ -42,7 +43,11 @@ pub(crate) async fn exchange(
         return Err(refused("no identity provider is configured".to_owned()).into());
     }
     let identified = node.providers.identify(&request.id_token, request.nonce.as_deref()).await;
-    let (provider, identity) = identified.map_err(refused)?;
+    let (provider, identity) = identified.map_err(|error| match error {
+        LoginError::Refused(reason) => refused(reason),
+        LoginError::Provider(_) => Problem::new(ErrorCode::Unavailable, error.to_string())
+            .retry_after_ms(READ_INTERVAL.as_secs() * 1_000),
+    })?;
     let (directory, created_wall_ms) = (node.directory(), wall_ms());
     let tenant = match &identity.tenant {
         None => None,

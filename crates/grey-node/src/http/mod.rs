@@ -32,6 +32,7 @@ mod reply;
 mod request_id;
 mod rerun;
 mod retention;
+mod root_login;
 mod schedules;
 mod secrets;
 mod shared_check;
@@ -123,6 +124,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/schedules/{schedule}/resume", post(schedules::set_paused::<false>))
         .route("/v1/schedules/{schedule}/run", post(schedules::submit))
         .route("/v1/login/oidc", get(login::providers).post(login::exchange))
+        .route("/v1/login/root", post(root_login::exchange))
         .route("/v1/tokens", get(tokens::list).post(tokens::create))
         .route("/v1/tokens/{id}", delete(tokens::revoke))
         .route("/v1/join-tokens", get(join_tokens::list).post(join_tokens::create))

@@ -67,7 +67,8 @@ fn status(
 
 /// Every node of the current state, servers first, with its version and its worker.
 pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Problem> {
-    let found = node.control.read_linearizable(|replica| {
+    let full = node.full_servers();
+    let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
         let announced = state.workers().iter().map(|(id, worker)| {
             let (presence, health) = (worker.presence.name(), worker.quarantine.standing.name());
@@ -91,7 +92,7 @@ pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
         let mut rows: Vec<&NodeRow> = state.nodes().collect();
         rows.sort_by_key(|row| (row.role != NodeRole::Server, row.server, row.name.clone(), row.node));
         let leader = replica.leader();
-        let servers = followers::servers(replica);
+        let servers = followers::servers(replica, &full);
         let keeps_up = |row: &NodeRow| {
             let found = servers.iter().find(|found| Some(found.server) == row.server);
             found.map(|found| found.replication.clone())

@@ -150,7 +150,7 @@ pub(crate) async fn create(
 }
 
 /// Refuses names that stand for others in the audit log and in jobs.
-fn must_have_own_name(name: &str, is_of_tenant: bool) -> Result<(), Refusal> {
+pub(super) fn must_have_own_name(name: &str, is_of_tenant: bool) -> Result<(), Refusal> {
     let stands_for_other = ["cluster", "owner"].contains(&name) || (is_of_tenant && name == "founder");
     if !stands_for_other {
         return Ok(());

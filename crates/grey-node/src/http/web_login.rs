@@ -5,12 +5,13 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
-use grey_api::{CodeLogin, LoginRequest, Problem, TokenCreated, percent_encoded};
+use grey_api::{CodeLogin, LoginRequest, Problem, TokenCreated, form_encoded};
 use grey_proof::Digest;
-use grey_ui::set_session_cookie;
+use grey_ui::{own_page, set_session_cookie};
 use serde::Deserialize;
 use tower::ServiceExt;
 
@@ -18,7 +19,7 @@ use crate::node::Node;
 use crate::oidc::Provider;
 use crate::random::random;
 
-/// The cookie of a login that has begun.
+/// The beginning of the name of a login's cookie.
 const LOGIN_COOKIE: &str = "grey-login";
 /// How long a login may take, in seconds.
 const LOGIN_S: u32 = 600;
@@ -44,9 +45,13 @@ pub(super) fn with_login(api: Router, node: &Arc<Node>) -> Router {
     api.merge(routes)
 }
 
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
 /// A page with the reason why a login failed.
 fn failed(status: StatusCode, reason: &str) -> Response {
-    let escaped = reason.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let escaped = escaped(reason);
     let page = format!(
         "<!doctype html><title>Login</title><p>The login failed: {escaped}</p>\
          <p><a href=\"/ui/login/oidc\">Try again</a></p>"
@@ -80,10 +85,30 @@ fn attributes(web_url: &str) -> &'static str {
 #[derive(Deserialize)]
 struct Begin {
     provider: Option<String>,
+    /// The page after the login.
+    #[serde(default)]
+    next: String,
+    /// Whether the browser was led to the `web_url` already. A proxy may change the host, so this happens only once.
+    #[serde(default)]
+    moved: bool,
+}
+
+/// The name of the cookie of a login. Each tab has its own.
+fn cookie_name(state: &str) -> String {
+    format!("{LOGIN_COOKIE}-{:.16}", Digest::of(state.as_bytes()).to_string())
+}
+
+fn host_of(web_url: &str) -> &str {
+    web_url.split_once("://").map_or("", |(_, host)| host)
 }
 
 /// `GET /ui/login/oidc`: leads the browser to the provider.
-async fn begin(State(login): State<WebLogin>, Query(query): Query<Begin>) -> Response {
+async fn begin(
+    State(login): State<WebLogin>,
+    headers: HeaderMap,
+    uri: Uri,
+    Query(query): Query<Begin>,
+) -> Response {
     let providers = &login.node.providers;
     let provider = match &query.provider {
         Some(name) => providers.named(name).filter(|provider| client(provider).is_some()),
@@ -93,6 +118,16 @@ async fn begin(State(login): State<WebLogin>, Query(query): Query<Begin>) -> Res
     else {
         return failed(StatusCode::NOT_FOUND, "there is no such provider");
     };
+    let (name, next) = (provider.config.name.as_str(), own_page(&query.next));
+    // The browser returns to the `web_url`, and sends only cookies of that host.
+    let host = headers
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok())
+        .or(uri.authority().map(Authority::as_str));
+    if !query.moved && host != Some(host_of(web_url)) {
+        let query = form_encoded(&[("provider", name), ("next", next), ("moved", "true")]);
+        return Redirect::to(&format!("{web_url}/ui/login/oidc?{query}")).into_response();
+    }
     let endpoint = match providers.endpoints(provider).await {
         Ok(endpoints) => endpoints.authorization_endpoint,
         Err(reason) => return failed(StatusCode::BAD_GATEWAY, &reason),
@@ -108,10 +143,17 @@ async fn begin(State(login): State<WebLogin>, Query(query): Query<Begin>) -> Res
     let code_login =
         CodeLogin { client_id, redirect: &redirect, state: &state, nonce: &nonce, verifier: &verifier };
     let mut response = Redirect::to(&code_login.page(&endpoint)).into_response();
-    let kept = format!("{state}.{nonce}.{verifier}.{}", percent_encoded(&provider.config.name));
+    let kept = form_encoded(&[
+        ("state", &state),
+        ("nonce", &nonce),
+        ("verifier", &verifier),
+        ("provider", name),
+        ("next", next),
+    ]);
     // The provider's redirect comes from another site, so the cookie is not `Strict`.
     let cookie = format!(
-        "{LOGIN_COOKIE}={kept}; Path=/ui/login/oidc; Max-Age={LOGIN_S}; SameSite=Lax{}",
+        "{}={kept}; Path=/ui/login/oidc; Max-Age={LOGIN_S}; SameSite=Lax{}",
+        cookie_name(&state),
         attributes(web_url)
     );
     if let Ok(cookie) = HeaderValue::from_str(&cookie) {
@@ -127,24 +169,24 @@ struct Finish {
     error: Option<String>,
 }
 
-/// The values of the login that this browser began.
-struct Begun<'a> {
-    nonce: &'a str,
-    verifier: &'a str,
-    provider: &'a Provider,
+/// The values of the login that this browser began, from its cookie.
+#[derive(Deserialize)]
+struct Begun {
+    state: String,
+    nonce: String,
+    verifier: String,
+    provider: String,
+    next: String,
 }
 
-fn begun<'a>(login: &'a WebLogin, headers: &'a HeaderMap, state: &str) -> Option<Begun<'a>> {
+fn begun(headers: &HeaderMap, state: &str) -> Option<Begun> {
     let cookies = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs = cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let (_, kept) = pairs.find(|(name, _)| *name == LOGIN_COOKIE)?;
-    let mut parts = kept.splitn(4, '.');
-    let (own, nonce, verifier, name) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    let provider =
-        login.node.providers.all.iter().find(|found| percent_encoded(&found.config.name) == name)?;
+    let wanted = cookie_name(state);
+    let (_, kept) = pairs.find(|(name, _)| *name == wanted)?;
+    let Query(begun) = Query::<Begun>::try_from_uri(&format!("/?{kept}").parse().ok()?).ok()?;
     // Digests are compared, so that the time tells nothing about the state.
-    let is_own = Digest::of(own.as_bytes()) == Digest::of(state.as_bytes());
-    is_own.then_some(Begun { nonce, verifier, provider })
+    (Digest::of(begun.state.as_bytes()) == Digest::of(state.as_bytes())).then_some(begun)
 }
 
 /// `GET /ui/login/oidc/callback`: exchanges the provider's code for a session.
@@ -156,16 +198,18 @@ async fn finish(State(login): State<WebLogin>, headers: HeaderMap, Query(query):
     let (Some(code), Some(state)) = (&query.code, &query.state) else {
         return failed(StatusCode::BAD_REQUEST, "the provider's answer is incomplete");
     };
-    let Some(Begun { nonce, verifier, provider }) = begun(&login, &headers, state) else {
+    let Some(begun) = begun(&headers, state) else {
         return failed(StatusCode::BAD_REQUEST, "this browser has begun no such login, or took too long");
     };
-    let Some((web_url, client_id)) = client(provider) else {
+    let provider = login.node.providers.named(&begun.provider);
+    let Some((provider, (web_url, client_id))) = provider.and_then(|found| Some((found, client(found)?)))
+    else {
         return failed(StatusCode::NOT_FOUND, "there is no such provider");
     };
-    let redirect = callback(web_url);
+    let (redirect, nonce, verifier) = (callback(web_url), &begun.nonce, &begun.verifier);
     let code_login = CodeLogin { client_id, redirect: &redirect, state, nonce, verifier };
     match session(&login, provider, web_url, code, &code_login).await {
-        Ok(token) => entered(web_url, &token),
+        Ok(token) => entered(web_url, &token, &begun),
         Err((status, reason)) => failed(status, &reason),
     }
 }
@@ -190,9 +234,8 @@ async fn session(
     // The API's own endpoint creates the token, so that the leader does it.
     let nonce = Some(code_login.nonce.to_owned());
     let body = serde_json::to_vec(&LoginRequest { id_token, nonce }).unwrap_or_default();
-    let host = web_url.split_once("://").map_or("", |(_, host)| host);
     let request = Request::post("/v1/login/oidc")
-        .header(header::HOST, host)
+        .header(header::HOST, host_of(web_url))
         .header(header::CONTENT_TYPE, "application/json")
         .body(Body::from(body))
         .map_err(|error| upstream(error.to_string()))?;
@@ -208,15 +251,18 @@ async fn session(
 }
 
 /// Leads a browser with a session to the web page.
-fn entered(web_url: &str, token: &str) -> Response {
+fn entered(web_url: &str, token: &str, begun: &Begun) -> Response {
     // Browsers keep a `Strict` cookie back until a page of this site leads on, so this is no redirect.
-    let page = "<!doctype html><meta http-equiv=\"refresh\" content=\"0;url=/ui\"><title>Login</title>\
-                <a href=\"/ui\">Continue</a>";
+    let next = escaped(own_page(&begun.next));
+    let page = format!(
+        "<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={next}\"><title>Login</title>\
+         <a href=\"{next}\">Continue</a>"
+    );
     let mut response = (guarded(), Html(page)).into_response();
-    let host = web_url.split_once("://").and_then(|(_, host)| HeaderValue::from_str(host).ok());
+    let host = HeaderValue::from_str(host_of(web_url)).ok();
     set_session_cookie(&mut response, host.as_ref(), token, web_url.starts_with("https:"));
-    let ended =
-        format!("{LOGIN_COOKIE}=; Path=/ui/login/oidc; Max-Age=0; SameSite=Lax{}", attributes(web_url));
+    let name = cookie_name(&begun.state);
+    let ended = format!("{name}=; Path=/ui/login/oidc; Max-Age=0; SameSite=Lax{}", attributes(web_url));
     if let Ok(cookie) = HeaderValue::from_str(&ended) {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }

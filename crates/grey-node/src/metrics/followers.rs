@@ -18,7 +18,7 @@ pub(super) struct FollowersSample {
 impl FollowersSample {
     pub(super) fn of(replica: &Replica) -> FollowersSample {
         FollowersSample {
-            servers: servers(replica),
+            servers: servers(replica, &std::collections::BTreeSet::new()),
             losses_tolerated: replica.losses_tolerated().unwrap_or(0),
             now_ms: wall_ms(),
         }

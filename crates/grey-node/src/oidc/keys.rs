@@ -18,7 +18,7 @@ use crate::outbound::Outbound;
 /// How long keys count after they were read, so that a removed key ends.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The pause between two requests for keys, whatever senders of tokens claim.
-const READ_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const READ_INTERVAL: Duration = Duration::from_secs(10);
 /// The most keys of a provider, and bytes of a document.
 const MAX_KEYS: usize = 128;
 const DOCUMENT_BYTES: usize = 512 * 1024;
@@ -110,13 +110,19 @@ impl Documents {
             return Ok(Some(found));
         }
         if tried.is_some_and(|tried| tried.elapsed() < READ_INTERVAL) {
-            return match known {
+            return match known.filter(|known| Some(known.read) >= *tried) {
                 Some(_) => Ok(None),
                 None => Err("the provider did not answer a moment ago; try again in 10 s".to_owned()),
             };
         }
         *tried = Some(Instant::now());
-        let fresh = read(outbound, issuer).await?;
+        let fresh = read(outbound, issuer).await.inspect_err(|reason| {
+            tracing::warn!(
+                issuer,
+                reason,
+                "the keys of an identity provider cannot be read; its logins may fail"
+            );
+        })?;
         let found = find(&fresh);
         *published = Some(fresh);
         Ok(found)

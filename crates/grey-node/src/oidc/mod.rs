@@ -17,6 +17,7 @@ use crate::config::OidcProvider;
 use crate::outbound::Outbound;
 use keys::Documents;
 pub(crate) use keys::Endpoints;
+pub(crate) use keys::READ_INTERVAL;
 use token::Unverified;
 
 /// The largest ID token, in bytes.
@@ -32,6 +33,29 @@ pub(crate) struct Identity {
     pub(crate) role: Role,
     pub(crate) tenant: Option<String>,
     pub(crate) nonce: Option<LoginNonce>,
+}
+
+/// The reason why an ID token authenticates nobody.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoginError {
+    /// The token is wrong, or no rule gives it rights.
+    #[error("{0}")]
+    Refused(String),
+    /// The token cannot be checked now.
+    #[error("the keys of the identity provider cannot be read: {0}")]
+    Provider(String),
+}
+
+impl From<String> for LoginError {
+    fn from(reason: String) -> LoginError {
+        LoginError::Refused(reason)
+    }
+}
+
+impl From<&str> for LoginError {
+    fn from(reason: &str) -> LoginError {
+        LoginError::Refused(reason.to_owned())
+    }
 }
 
 /// A provider with its published keys.
@@ -84,16 +108,13 @@ impl Providers {
     }
 
     /// Checks an ID token. `nonce` is that of the request to the provider, if there was one.
-    ///
-    /// # Errors
-    /// The reason why it authenticates nobody.
     pub(crate) async fn identify(
         &self,
         token: &str,
         nonce: Option<&str>,
-    ) -> Result<(&Provider, Identity), String> {
+    ) -> Result<(&Provider, Identity), LoginError> {
         if token.len() > MAX_TOKEN_BYTES {
-            return Err(format!("the ID token has more than {MAX_TOKEN_BYTES} bytes"));
+            return Err(format!("the ID token has more than {MAX_TOKEN_BYTES} bytes").into());
         }
         let unverified = Unverified::parse(token)?;
         let issuer = unverified.issuer();
@@ -103,9 +124,10 @@ impl Providers {
                 format!("no provider with the issuer `{shown}` is configured")
             })?;
         let config = &provider.config;
-        let key =
-            provider.documents.key(&self.outbound, &config.issuer, unverified.key_id.as_deref()).await?;
-        let key = key.ok_or("the provider does not publish the key that signed the ID token")?;
+        let key = provider.documents.key(&self.outbound, &config.issuer, unverified.key_id.as_deref()).await;
+        let key = key
+            .map_err(LoginError::Provider)?
+            .ok_or("the provider does not publish the key that signed the ID token")?;
         let claims = unverified.verify(&key).ok_or("the signature of the ID token is wrong")?;
         check_claims(&claims, config, wall_ms() / 1_000)?;
         check_party(&claims, config)?;

@@ -28,7 +28,7 @@ use super::audit::remove_expired;
 use super::deletion::redact_segment;
 use super::live::LiveReferences;
 use super::marks::Marks;
-use super::note::{Gathered, Named, Note, Role};
+use super::note::{Gathered, Note, Role};
 use super::{Cutoffs, RetentionState};
 use crate::blobs::Blobs;
 use crate::clock::wall_ms;
@@ -379,15 +379,11 @@ impl Collector {
                 self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
                 wants_checkpoint = true;
             }
-            let is_kept = |named: &&Named| {
-                let is_deleted = applied.deleted.contains(&JobId(named.job));
-                !is_deleted && (needed.contains(&named.job) || named.is_kept(cutoffs))
-            };
             let deleted = note.named.iter().filter(|named| {
                 matches!(named.role, Role::Log | Role::Result) && applied.deleted.contains(&JobId(named.job))
             });
             self.deleted_blobs.extend(deleted.map(|named| named.blob.digest));
-            for named in note.named.iter().filter(is_kept) {
+            for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
                 marks.insert(&named.blob.digest);
                 self.copy_here(&named.blob.digest)?;
                 if named.role == Role::List {

@@ -11,6 +11,7 @@ mod deletion;
 mod live;
 mod marks;
 mod note;
+mod required;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -21,12 +22,14 @@ use grey_core::{JobId, Retained};
 use grey_store::Horizons;
 
 use crate::applied_retention::{AppliedRetention, RetentionView};
+use crate::clock::wall_ms;
 use crate::config::{Retention, SECOND_MS, shown};
 use crate::records::Records;
 pub(crate) use agreement::Agreement;
 pub(crate) use collector::{CollectorWiring, Stop, collector_thread};
 pub(crate) use live::LiveReferences;
-pub(crate) use note::Gathered;
+pub(crate) use note::{Gathered, Role};
+pub(crate) use required::required_blobs;
 
 /// The scan interval is the shortest retention time divided by this. An open segment is sealed when its
 /// oldest record is older than the retention time of history divided by this.
@@ -34,6 +37,8 @@ const SCANS_PER_RETENTION: u64 = 8;
 /// The bounds of the scan interval, in milliseconds.
 const MIN_PAUSE_MS: u64 = 250;
 const MAX_PAUSE_MS: u64 = 10 * 60 * SECOND_MS;
+/// The leader's clock, which sets the released times, may be this far ahead of this server's.
+const CLOCK_SKEW_MS: u64 = 60 * SECOND_MS;
 
 impl Retention {
     /// The scan interval.
@@ -124,10 +129,15 @@ impl RetentionState {
         self.applied.view().row.as_ref().map_or(self.configured, Retention::of)
     }
 
+    /// The cutoffs up to which this server may remove data at `now_ms`.
+    pub(crate) fn cutoffs_at(&self, now_ms: u64) -> Cutoffs {
+        self.policy().cutoffs(now_ms).agreed(&self.applied.view())
+    }
+
     /// Publishes the cutoffs of a scan, and waits for submissions that were checked against the previous
     /// ones. Blocks the thread.
     fn announce(&self, now_ms: u64) -> Cutoffs {
-        let cutoffs = self.policy().cutoffs(now_ms).agreed(&self.applied.view());
+        let cutoffs = self.cutoffs_at(now_ms);
         *self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner) = cutoffs;
         drop(self.naming.blocking_write());
         cutoffs
@@ -175,17 +185,21 @@ impl RetentionState {
 
     /// The error for expired data.
     pub(crate) fn not_retained(&self, what: impl core::fmt::Display, class: Class) -> Problem {
-        let policy = self.policy();
-        let (kept, flag, kept_ms) = match class {
-            Class::Logs => ("logs are", "logs", policy.logs_ms),
-            Class::Results => ("output files are", "results", policy.results_ms),
-            Class::History => ("records and proofs are", "history", policy.history_ms),
-            Class::Inputs => ("inputs are", "inputs", policy.inputs_ms),
+        let (kept, retained) = match class {
+            Class::Logs => ("logs are", Retained::Logs),
+            Class::Results => ("output files are", Retained::Results),
+            Class::History => ("records and proofs are", Retained::History),
+            Class::Inputs => ("inputs are", Retained::Inputs),
         };
-        let detail = format!(
-            "{what} is no longer kept: {kept} kept for {} after the end of their job",
-            shown(kept_ms)
-        );
+        let (flag, kept_ms) = (retained.name(), self.policy().time_ms(retained));
+        let released_ms = self.applied.view().row.as_ref().map_or(0, |row| row.released_until_ms(retained));
+        let was_shorter = released_ms.saturating_add(kept_ms) > wall_ms().saturating_add(CLOCK_SKEW_MS);
+        let time = shown(kept_ms);
+        let detail = if was_shorter {
+            format!("{what} is no longer kept: it expired before the retention time was raised to {time}")
+        } else {
+            format!("{what} is no longer kept: {kept} kept for {time} after the end of their job")
+        };
         let hint = format!(
             "to keep data longer, use `grey cluster retention --{flag} TIME`; a local cluster takes `--retain-{flag}` of \
              `grey dev`, or GREY_RETAIN_{}, at each start",

@@ -4,14 +4,14 @@
 //! A sealed segment never changes, so its note is computed once and stored beside it. The note is computed
 //! again when one of the segment's live jobs has ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use grey_core::{BlobReference, FlowRecord, Items, JobRecord, ReportRecord};
-use grey_proof::Digest;
+use grey_core::{BlobReference, FlowRecord, Items, JobId, JobRecord, ReportRecord};
 use grey_store::{RecordKey, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::Cutoffs;
+use crate::applied_retention::RetentionView;
 use crate::records::{Record, decoded};
 
 /// Version of the encoding. A note of another version is computed again.
@@ -46,6 +46,11 @@ impl Named {
             Role::Input | Role::List => cutoffs.inputs_ms,
         };
         self.ended_at_ms.is_none_or(|ended_at_ms| ended_at_ms > cutoff_ms)
+    }
+
+    /// Whether a server keeps the blob. `needed` has the ended jobs whose output files live jobs use.
+    pub(crate) fn is_wanted(&self, cutoffs: &Cutoffs, view: &RetentionView, needed: &BTreeSet<u64>) -> bool {
+        !view.deleted.contains(&JobId(self.job)) && (needed.contains(&self.job) || self.is_kept(cutoffs))
     }
 }
 
@@ -142,9 +147,14 @@ impl Gathered {
         }
     }
 
-    /// The blobs that the records refer to, and whether each is a list of items.
-    pub(crate) fn blobs(&self) -> impl Iterator<Item = (Digest, bool)> {
-        self.named.iter().map(|(blob, role, _)| (blob.digest, *role == Role::List))
+    /// The blobs that the records refer to, with the ends of their jobs as far as these are known.
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = Named> {
+        self.named.iter().map(|&(blob, role, job)| Named {
+            blob,
+            role,
+            job,
+            ended_at_ms: self.jobs.get(&job).copied().flatten(),
+        })
     }
 
     /// The jobs whose end is not in the segment.
@@ -176,19 +186,14 @@ impl Gathered {
         let ends = self.jobs.values().copied().flatten();
         let first_end_ms = ends.clone().chain((self.stray_end_ms > 0).then_some(self.stray_end_ms)).min();
         let last_end_ms = ends.fold(self.stray_end_ms, u64::max);
-        let named = self.named.into_iter().map(|(blob, role, job)| Named {
-            blob,
-            role,
-            job,
-            ended_at_ms: self.jobs.get(&job).copied().flatten(),
-        });
-        Ok(Note { version: VERSION, jobs, live, first_end_ms, last_end_ms, named: named.collect() })
+        Ok(Note { version: VERSION, jobs, live, first_end_ms, last_end_ms, named: self.blobs().collect() })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use grey_proof::Digest;
     use grey_store::Horizons;
 
     fn gathered(jobs: &[(u64, Option<u64>)]) -> Gathered {
