@@ -24,7 +24,7 @@ from .errors import ConfigurationError
 from .worker import CANNOT_START
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
 LAUNCHER = "calls.py"
 MODULES = "calls.zip"
@@ -39,6 +39,7 @@ CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".typed"}
 
 # Other versions of Python must be able to read all of it.
 LAUNCHER_SOURCE = """\
+import os
 import sys
 
 if sys.version_info[:2] != ({major}, {minor}):
@@ -49,10 +50,18 @@ if sys.version_info[:2] != ({major}, {minor}):
     sys.exit({status})
 
 
-def start():
+def load(archive):
     import marshal
-    import os
 
+    worker = {{"__name__": "grey_worker"}}
+    exec(marshal.loads({code!r}), worker)
+    partial = {partial!r}
+    if partial:
+        sys.meta_path.insert(0, worker["CompletePackages"](partial, archive))
+    return worker["main"]
+
+
+def set_path(archive):
     path = sys.path
     if not getattr(sys.flags, "safe_path", False):
         # The directory of this file has the task's inputs, and no modules.
@@ -66,17 +75,15 @@ def start():
         os.environ["PYTHONPATH"] = packages
     # Modules of Python itself are found sooner if the archive comes after them.
     is_last = installed and not {is_first} and (packages or "PYTHONPATH" not in os.environ)
-    archive = os.path.join(os.getcwd(), "{modules}")
     path.insert(path.index(installed[0]) if is_last else 0, archive)
-    worker = {{"__name__": "grey_worker"}}
-    exec(marshal.loads({code!r}), worker)
-    partial = {partial!r}
-    if partial:
-        sys.meta_path.insert(0, worker["CompletePackages"](partial, archive))
-    return worker["main"]
 
 
-sys.exit(start()())
+archive = os.path.join(os.path.dirname(os.path.abspath(__file__)), "{modules}")
+# Processes of `multiprocessing` import this file under another name, and get the path from their parent.
+if __name__ == "__main__":
+    set_path(archive)
+    sys.exit(load(archive)())
+load(archive)
 """
 
 
@@ -113,15 +120,30 @@ class Bundle:
                         raise ConfigurationError(f"`modules`: cannot import `{name}`: {error}") from error
             if self._seen != sys.modules.keys():
                 self._seen = set(sys.modules)
-                self._found = dict(project_modules(self._names))
-            state = {name: path.stat().st_mtime_ns for name, path in self._found.items() if path.exists()}
-            if state != self._state:
-                self._found = {name: self._found[name] for name in state}
+                if (found := dict(project_modules(self._names))) != self._found:
+                    self._found, self._state = found, None
+            if self._state is None or self._state != modification_times(self._state):
+                self._found = {name: path for name, path in self._found.items() if path.exists()}
+                sources = project_sources(self._found)
+                # The time of a package's directory changes when it gets another file.
+                directories = {file.parent for name, file in sources.items() if "/" in name}
+                state = modification_times(map(str, {*sources.values(), *directories}))
                 self.partial = partial_packages(self._found)
-                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(self._found)}
+                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(sources)}
                 self._files = [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
                 self._state = state
             return self._files
+
+
+def modification_times(paths: Iterable[str]) -> dict[str, int]:
+    """The times of those files that exist."""
+    found = {}
+    for path in paths:
+        try:
+            found[path] = os.stat(path).st_mtime_ns  # noqa: PTH116 - every submission asks for all files
+        except OSError:
+            continue
+    return found
 
 
 def project_modules(names: Sequence[str] = ()) -> Iterator[tuple[str, Path]]:
@@ -180,8 +202,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
     ).encode()
 
 
-def archive(modules: dict[str, Path]) -> bytes:
-    """An archive with these modules. A package is sent with all its Python files."""
+def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
+    """The files of these modules, by their names in the archive. A package is sent with all its Python files."""
     files: dict[str, Path] = {}
     for name, path in modules.items():
         place = name.replace(".", "/")
@@ -190,8 +212,13 @@ def archive(modules: dict[str, Path]) -> bytes:
             continue
         for file in path.parent.rglob("*.py"):
             files[f"{place}/{file.relative_to(path.parent).as_posix()}"] = file
+    return files
+
+
+def archive(sources: dict[str, Path]) -> bytes:
+    """An archive with these files, and with the packages that every call needs."""
     own = Path(__file__).parent
-    files |= {f"grey/{file.name}": file for file in own.glob("*.py")}
+    files = sources | {f"grey/{file.name}": file for file in own.glob("*.py")}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as writer:

@@ -18,7 +18,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from importlib.machinery import ModuleSpec
-    from typing import IO, Any, TypeAlias
+    from typing import IO, Any, NoReturn, TypeAlias
 
     Part: TypeAlias = tuple[int, int | None]
 
@@ -307,16 +307,27 @@ class CompletePackages:
 
 
 def explained(error: BaseException) -> BaseException:
-    """Explain a module that the worker lacks, and a method of `grey.Function`, which is a plain function here."""
+    """Explain errors that only calls have, such as a module or a file that the worker lacks."""
     if isinstance(error, AttributeError) and error.name in ("submit", "map") and type(error.obj) is type(explained):
         message = f"{error}: {NO_NESTED_CALLS}; a plain call runs the function within this one"
         return AttributeError(message).with_traceback(error.__traceback__)
+    if isinstance(error, (FileNotFoundError, NotADirectoryError)) and "calls.zip/" in str(error):
+        name = str(error).partition("calls.zip/")[2].strip("'\")")
+        message = (
+            f"the worker has only the Python files of your project, and not `{name}`. Install the project, and use "
+            'grey.Options(environment="local"); or pass the data as an argument'
+        )
+        return FileNotFoundError(message).with_traceback(error.__traceback__)
+    if isinstance(error, _pickle.PicklingError) and "__main__" in str(error):
+        message = f"{error}: other processes cannot import a definition of your script; move it into a module"
+        return _pickle.PicklingError(message).with_traceback(error.__traceback__)
     if not isinstance(error, ModuleNotFoundError):
         return error
     name = (error.name or "").partition(".")[0]
     message = (
         f'the worker has no module `{error.name}`. Send your packages: grey.Options(environment="local"); '
-        f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"])'
+        f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"]); '
+        f"or name another Python than {sys.executable}: grey.Executor(python=PATH)"
     )
     return ModuleNotFoundError(message, name=error.name).with_traceback(error.__traceback__)
 
@@ -506,22 +517,38 @@ def main() -> int:
         return hold(out)
     if sys.argv[1] == SERVE:
         serve(out)
-        return 0
+        return without_threads(0)
     with opened(CALLS) as calls:
         head = Calls(*_pickle.load(calls))
         streams = Streams(len(head.sizes))
         # Calls that share a task have a process of their own, so that its end loses no results.
         if len(head.sizes) == 1:
-            return run_all(head, calls, out, streams)
+            return without_threads(run_all(head, calls, out, streams))
         process = os.fork()
         status = wait_for(process, out, streams) if process else run_all(head, calls, out, streams)
-    flush()
-    if not process:
+    # Python's own end takes longer than many calls. `multiprocessing` ends its processes in the same way.
+    return exit_now(status, has_run_calls=not process)
+
+
+def exit_now(status: int, *, has_run_calls: bool) -> NoReturn:
+    """End the process without Python's own cleanup."""
+    if has_run_calls:
         import atexit  # noqa: PLC0415
 
+        # Pools of `concurrent.futures` end their processes there, and the handler of `multiprocessing` waits for these.
+        for handler in reversed(getattr(sys.modules.get("threading"), "_threading_atexits", [])):
+            handler()
         atexit._run_exitfuncs()  # noqa: SLF001
-    # Python's own end takes longer than many calls. `multiprocessing` ends its processes in the same way.
+    flush()
     os._exit(status)
+
+
+def without_threads(status: int) -> int:
+    """End the process if calls have left threads. Python would wait for them, and the results with it."""
+    threading = sys.modules.get("threading")
+    if threading and sum(not thread.daemon for thread in threading.enumerate()) > 1:
+        exit_now(status, has_run_calls=True)
+    return status
 
 
 def read_so_far(out: str) -> tuple[list[tuple[Any, ...]], int]:

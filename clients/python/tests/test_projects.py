@@ -1,0 +1,76 @@
+"""Calls of a project with packages of its own, and calls that start threads and processes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+
+@pytest.fixture
+def run_program(client, tmp_path):
+    """Runs the body of a program that has an `executor` and the package `own`, and returns its lines."""
+    client.cluster()
+    (tmp_path / "own").mkdir()
+    for name, text in {"__init__.py": "def double(x): return 2 * x", "late.py": "VALUE = 1", "data.txt": ""}.items():
+        (tmp_path / "own" / name).write_text(text)
+
+    def run(body):
+        head = "import grey, own, pathlib\nexecutor = grey.Executor(options=grey.Options(timeout=20))\n"
+        (tmp_path / "program.py").write_text(head + body)
+        arguments = [sys.executable, tmp_path / "program.py"]
+        ran = subprocess.run(arguments, capture_output=True, text=True, timeout=50, check=False)
+        assert ran.returncode == 0, ran.stderr
+        return ran.stdout.splitlines()
+
+    return run
+
+
+def test_call_uses_multiprocessing_with_each_start_method(run_program):
+    lines = run_program("""
+def local(x): return x
+def pooled(method, function):
+    import multiprocessing
+    with multiprocessing.get_context(method).Pool(1) as pool:
+        return pool.map(function, [1, 2])
+for method in ("fork", "spawn", "forkserver"):
+    print(executor.submit(pooled, method, own.double).result())
+print(executor.submit(pooled, "fork", local).exception())
+""")
+    assert lines[:3] == ["[2, 4]"] * 3
+    assert lines[3].endswith("move it into a module")
+
+
+def test_thread_of_a_call_does_not_delay_its_result(run_program):
+    assert run_program("""
+def leave():
+    import concurrent.futures, threading, time
+    own.pool = concurrent.futures.ProcessPoolExecutor(1)
+    own.pool.submit(own.double, 1).result()
+    threading.Thread(target=time.sleep, args=(100,)).start()
+    return "left"
+print(executor.submit(leave).result(15))
+""") == ["left"]
+
+
+def test_call_sees_edits_of_modules_that_only_it_imports(run_program):
+    assert run_program("""
+def value(name):
+    return __import__(f"own.{name}", fromlist=["VALUE"]).VALUE
+print(executor.submit(value, "late").result())
+for name in ("late", "new"):
+    pathlib.Path(own.__file__).with_name(f"{name}.py").write_text("VALUE = 22")
+    print(executor.submit(value, name).result())
+""") == ["1", "22", "22"]
+
+
+def test_missing_data_file_of_the_project_is_explained(run_program):
+    lines = run_program("""
+import importlib.resources
+print(executor.submit(lambda: pathlib.Path(own.__file__).with_name("data.txt").read_text()).exception())
+print(executor.submit(lambda: importlib.resources.files(own).joinpath("data.txt").read_text()).exception())
+""")
+    assert [line.partition(". ")[0] for line in lines] == [
+        "the worker has only the Python files of your project, and not `own/data.txt`"
+    ] * 2
