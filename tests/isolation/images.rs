@@ -36,7 +36,13 @@ fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) {
 
 /// An image as `docker save` writes it.
 fn image(config: &Value) -> Vec<u8> {
+    image_with(config, &[])
+}
+
+/// The same with further empty files.
+fn image_with(config: &Value, files: &[&str]) -> Vec<u8> {
     let mut layer = Builder::new(Vec::new());
+    files.iter().for_each(|path| add(&mut layer, path, b""));
     for (path, content) in programs() {
         add(&mut layer, &path, &content);
     }
@@ -65,6 +71,7 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
     as_each_user(|machine| {
         let config = json!({
             "Env": ["PATH=/bin", "COLOUR=blue"],
+            "Entrypoint": [""],
             "Cmd": ["sh", "-c", "cat note; echo $COLOUR $PWD"],
             "WorkingDir": "/app",
         });
@@ -137,5 +144,27 @@ fn unusable_images_are_refused_with_the_reason() {
         let empty = machine.file("empty.tar", &image(&Value::Null));
         let ran = machine.grey(&["run", "--image", empty.to_str().unwrap()]);
         assert!(ran.status != 0 && ran.errors.contains("the image names no command"), "{}", ran.errors);
+    });
+}
+
+#[test]
+fn image_with_unusable_paths_fails_alone_and_at_once() {
+    as_each_user(|machine| {
+        for (directory, file) in [
+            ("/tmp/app", "/tmp/app/f"),
+            ("/proc/app", "/f"),
+            ("/app/note", "/f"),
+            ("/app/note/below", "/f"),
+            ("/app", "/tmp"),
+            ("/app", "/proc"),
+            ("/app", "/dev"),
+            ("/app", "/etc/hosts/f"),
+        ] {
+            let config = json!({ "Cmd": ["/bin/sh", "-c", ":"], "WorkingDir": directory });
+            let image = machine.file("odd.tar", &image_with(&config, &[file]));
+            let ran = machine.grey(&["run", "--image", image.to_str().unwrap()]);
+            assert!(ran.errors.contains("attempt 1"), "{directory}, {file}: {}", ran.errors);
+            assert!(ran.status == 0 || ran.errors.contains("image"), "{directory}, {file}: {}", ran.errors);
+        }
     });
 }

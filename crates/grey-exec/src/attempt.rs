@@ -37,6 +37,7 @@ use crate::record::{self, Kept};
 use crate::secret_files::SECRETS_REFUSED;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::shortage::{self, Shortages, is_shortage};
+use crate::start_fault::is_fault_of_task;
 use crate::task_network::{Network, NetworkOptions};
 use crate::{start_fault, surroundings};
 
@@ -600,11 +601,8 @@ impl<'a> Running<'a> {
             Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
             Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
             Some(Report::Failed(stage, error, position)) => {
-                // The task's paths cause these errors on every worker, so they must not open a worker's breaker.
-                let of_paths = [Errno::EXIST, Errno::NOTDIR, Errno::ISDIR, Errno::NAMETOOLONG];
-                let is_refused = stage == Stage::Input
-                    && position != SECRETS_REFUSED
-                    && of_paths.iter().any(|known| known.raw_os_error() == error);
+                let has_trees = self.execution.spec.options.trees.is_some();
+                let is_refused = is_fault_of_task(stage, error, position, has_trees);
                 let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
                 return (outcome, self.explain_failure(stage, error, position));
             }
@@ -669,12 +667,21 @@ impl<'a> Running<'a> {
     fn explain_failure(&self, stage: Stage, error: i32, position: u64) -> String {
         let error = io::Error::from_raw_os_error(error);
         let is_stale = Errno::from_io_error(&error) == Some(Errno::STALE);
+        let has_trees = self.execution.spec.options.trees.is_some();
         let what = match stage {
             Stage::Fence if is_stale && !self.execution.surroundings.is_empty() => {
                 return "a directory of the worker that the task names has vanished".to_owned();
             }
             Stage::Plan => "invalid attempt plan",
             Stage::Fence if position == NETWORK_REFUSED => "the attempt's network cannot be created",
+            Stage::Fence
+                if is_fault_of_task(stage, error.raw_os_error().unwrap_or(0), position, has_trees) =>
+            {
+                "a path of the image or of an archive is in the way of the task's own directories and files"
+            }
+            Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
+                "the image's working directory cannot be entered; a task has its own /tmp, /dev and /proc"
+            }
             Stage::Fence => "the attempt's sandbox cannot be created",
             Stage::Stdin => "standard input cannot be opened",
             Stage::WorkDirectory => "the working directory cannot be entered",

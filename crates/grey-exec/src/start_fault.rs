@@ -1,4 +1,4 @@
-//! Explains why a program could not be executed, by a look at its file.
+//! Explains why a program could not be executed, by a look at its file, and whose fault a failed start is.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,7 +6,9 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use crate::plan::NotStarted;
+use crate::confine::ROOT_REFUSED;
+use crate::plan::{NotStarted, Stage};
+use crate::secret_files::SECRETS_REFUSED;
 
 /// How much of a program is read: a kernel reads as much for the interpreter.
 const HEAD_BYTES: u64 = 256;
@@ -52,6 +54,21 @@ pub(crate) fn explain(work: &Path, program: &str, why: NotStarted, error: i32) -
         },
     };
     format!("the program `{name}` cannot be executed: {cause}")
+}
+
+/// Whether the task's own paths have caused a failure of its guard. Such a failure happens on every worker, so it must
+/// not open a worker's breaker, which would stop the tasks of other tenants.
+pub(crate) fn is_fault_of_task(stage: Stage, error: i32, position: u64, has_trees: bool) -> bool {
+    let is_one_of = |errors: &[Errno]| errors.iter().any(|known| known.raw_os_error() == error);
+    let is_clash = is_one_of(&[Errno::EXIST, Errno::NOTDIR, Errno::ISDIR, Errno::NAMETOOLONG]);
+    let is_of_tree =
+        has_trees && (is_clash || is_one_of(&[Errno::NOENT, Errno::LOOP, Errno::ROFS, Errno::ACCESS]));
+    match stage {
+        Stage::Input => is_clash && position != SECRETS_REFUSED,
+        Stage::Fence => is_of_tree && position == ROOT_REFUSED,
+        Stage::WorkDirectory => is_of_tree,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

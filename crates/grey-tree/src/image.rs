@@ -168,7 +168,8 @@ fn settings(settings: Settings) -> ImageSettings {
         |text: String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     // Grey sets the variables with its own prefix itself.
     let is_free = |(name, _): &(String, String)| !name.is_empty() && !name.starts_with("GREY_");
-    let words = settings.entrypoint.into_iter().chain(settings.cmd).flatten();
+    // `ENTRYPOINT [""]` clears the entry point of a base image.
+    let words = settings.entrypoint.filter(|words| *words != [""]).into_iter().chain(settings.cmd).flatten();
     ImageSettings {
         environment: settings.env.into_iter().flatten().filter_map(variable).filter(is_free).collect(),
         command: words.collect(),
