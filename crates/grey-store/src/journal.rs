@@ -37,6 +37,8 @@ pub struct Journal {
     end: u64,
     room: u64,
     live_bytes: u64,
+    /// Whether the file has values that were removed or replaced.
+    has_garbage: bool,
     /// The change that failed because the disk was full.
     waiting: Option<Change>,
     failed: bool,
@@ -99,6 +101,7 @@ impl Journal {
             end,
             room: length,
             live_bytes: 0,
+            has_garbage: false,
             waiting: None,
             failed: false,
         };
@@ -160,6 +163,7 @@ impl Journal {
                 }
                 None => self.entries.remove(&key),
             };
+            self.has_garbage |= old.is_some();
             self.live_bytes -= old.map_or(0, |old| old.len() as u64);
         }
     }
@@ -215,12 +219,23 @@ impl Journal {
         self.end = end;
         self.note(change);
         let garbage = self.end.saturating_sub(self.live_bytes);
-        if garbage > GARBAGE_BYTES && garbage > self.live_bytes {
-            match self.write_anew() {
-                // The change is durable. Without room for a new file, the old one stays.
-                Err(StoreError::Full { .. }) => self.disk.remove(NEW_FILE).map_err(io("remove"))?,
-                written => written?,
-            }
+        self.failed = false;
+        if garbage > GARBAGE_BYTES && garbage > self.live_bytes { self.compact() } else { Ok(()) }
+    }
+
+    /// Removes the values of removed entries from the file. They have the output of tasks, which users can delete.
+    ///
+    /// # Errors
+    /// As [`Journal::change`], except [`StoreError::Full`].
+    pub fn compact(&mut self) -> Result<(), StoreError> {
+        if self.failed || !self.has_garbage {
+            return Ok(());
+        }
+        self.failed = true;
+        match self.write_anew() {
+            // Without room for a new file, the old one stays.
+            Err(StoreError::Full { .. }) => self.disk.remove(NEW_FILE).map_err(io("remove"))?,
+            written => written?,
         }
         self.failed = false;
         Ok(())
@@ -231,14 +246,16 @@ impl Journal {
         for (key, value) in &self.entries {
             bytes.extend(frame(self.mark, &vec![(*key, Some(value.clone()))])?);
         }
+        let end = bytes.len() as u64;
+        // The next results must fit, also if the disk is full by then.
+        bytes.resize(bytes.len() + STEP_BYTES, 0);
         let medium = self.disk.open(NEW_FILE).map_err(io("create"))?;
         medium.set_len(0).map_err(io("cut"))?;
         medium.write_at(0, &bytes).map_err(io("write"))?;
         medium.sync().map_err(io("sync"))?;
         self.disk.replace(NEW_FILE, JOURNAL_FILE).map_err(io("replace"))?;
         self.medium = medium;
-        self.end = bytes.len() as u64;
-        self.room = self.end;
+        (self.end, self.room, self.has_garbage) = (end, bytes.len() as u64, false);
         Ok(())
     }
 }
@@ -314,6 +331,21 @@ mod tests {
         fn sync_names(&self) -> io::Result<()> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn compact_removes_removed_values_from_the_file() {
+        let disk = Shared(Arc::new(Small { bytes: Mutex::default(), room: Mutex::new(usize::MAX) }));
+        let has = |text: &[u8]| disk.0.bytes.lock().unwrap().windows(text.len()).any(|part| part == text);
+        let mut journal = Journal::open(Arc::new(disk.clone())).unwrap();
+        journal.change(vec![(1, Some(b"password".to_vec())), (2, Some(b"kept".to_vec()))]).unwrap();
+        journal.change(vec![(1, None)]).unwrap();
+        let mut journal = Journal::open(Arc::new(disk.clone())).unwrap();
+        assert!(has(b"password"));
+        journal.compact().unwrap();
+        assert!(!has(b"password") && has(b"kept"));
+        journal.change(vec![(3, Some(b"later".to_vec()))]).unwrap();
+        assert!(Journal::open(Arc::new(disk.clone())).unwrap().entries().keys().eq(&[2, 3]));
     }
 
     #[test]

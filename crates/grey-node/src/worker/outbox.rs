@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use grey_store::{Journal, StoreError};
 
@@ -9,6 +10,9 @@ use super::room_wait::{ROOM_RETRY_INTERVAL, waits_for_room};
 use crate::error::NodeError;
 use crate::messages::WorkerMessage;
 use crate::spawn::spawn;
+
+/// The longest time for which the file keeps the output of results that the cluster has accepted.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Records by key. `None` removes a record.
 type Changes = Vec<(u64, Option<Vec<u8>>)>;
@@ -46,7 +50,17 @@ fn write(
     asked: &Receiver<Changes>,
     worker: &Sender<WorkerMessage>,
 ) -> Result<(), NodeError> {
-    while let Ok(changes) = asked.recv() {
+    let mut compacted = Instant::now();
+    loop {
+        if compacted.elapsed() >= COMPACTION_INTERVAL {
+            compacted = Instant::now();
+            journal.compact().inspect_err(|_| drop(worker.send(WorkerMessage::End)))?;
+        }
+        let changes = match asked.recv_timeout(COMPACTION_INTERVAL.saturating_sub(compacted.elapsed())) {
+            Ok(changes) => changes,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        };
         let mut durable = match journal.change(changes) {
             Err(error @ StoreError::Full { .. }) => {
                 waits_for_room(&error);
@@ -66,5 +80,4 @@ fn write(
         drop(worker.send(told));
         durable?;
     }
-    Ok(())
 }
