@@ -157,6 +157,7 @@ fn test_hardware_attestation() {
     std::fs::write(&root, cluster.grey(&["cluster", "root"]).stdout).unwrap();
     let verified = cluster.grey(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
     assert_eq!(verified.status, 0, "{}{}", verified.text, verified.errors);
+    assert!(verified.text.contains("The tier is lab-hardware: "), "{}", verified.text);
     let proof: Value = serde_json::from_slice(&std::fs::read(proof).unwrap()).unwrap();
     assert!(proof.to_string().contains("\"lab-hardware\""), "{proof}");
     let root: Value = serde_json::from_slice(&std::fs::read(root).unwrap()).unwrap();

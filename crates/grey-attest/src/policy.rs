@@ -189,6 +189,26 @@ impl TrustPolicy {
         if problems.is_empty() { Ok(policy) } else { Err(PolicyError::Content(problems)) }
     }
 
+    /// Reads a policy that is not in force yet. One that no node can satisfy would stop the cluster.
+    ///
+    /// # Errors
+    /// As [`TrustPolicy::parse`], and if no section gives the minimum tier.
+    pub fn parse_new(file: &[u8]) -> Result<TrustPolicy, PolicyError> {
+        let policy = TrustPolicy::parse(file)?;
+        let has_hardware = policy.sgx.is_some() || policy.tdx.is_some();
+        let sections = match policy.minimum_tier {
+            Tier::None | Tier::Software => return Ok(policy),
+            _ if has_hardware => return Ok(policy),
+            Tier::MeasuredTpm if policy.tpm.is_some() => return Ok(policy),
+            Tier::MeasuredTpm => "[tpm]",
+            _ => "[sgx] or [tdx]",
+        };
+        let tier = policy.minimum_tier.name();
+        let problem =
+            format!("minimum_tier is {tier}, and no section gives it, so no node could work. Add {sections}");
+        Err(PolicyError::Content(vec![problem]))
+    }
+
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.software.measurements.as_ref().is_some_and(Vec::is_empty) {
@@ -361,5 +381,17 @@ mod tests {
             Err(PolicyError::Size { size: POLICY_BYTES + 1 })
         );
         assert_eq!(TrustPolicy::parse(&[0xff]), Err(PolicyError::Encoding));
+    }
+
+    #[test]
+    fn new_policy_needs_a_section_for_its_minimum_tier() {
+        let sgx = format!("[sgx]\nsigners = ['{}']", "ab".repeat(32));
+        for (tier, needed) in [("measured-tpm", "Add [tpm]"), ("hardware", "Add [sgx] or [tdx]")] {
+            let text = format!("minimum_tier = '{tier}'\n");
+            assert!(TrustPolicy::parse_new(text.as_bytes()).unwrap_err().to_string().ends_with(needed));
+            assert!(TrustPolicy::parse(text.as_bytes()).is_ok(), "a stored policy stays readable");
+            assert!(TrustPolicy::parse_new(format!("{text}{sgx}").as_bytes()).is_ok());
+        }
+        assert!(TrustPolicy::parse_new(b"").is_ok());
     }
 }

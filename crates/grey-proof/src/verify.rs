@@ -346,14 +346,26 @@ fn compare_files(result: &ResultManifest, given: &[EvidenceFile]) -> Result<(), 
     extra.map_or(Ok(()), |extra| Err(format!("`{}` is not part of the signed result", shown(&extra.path))))
 }
 
+/// The weakness that remains at each tier.
+const TIER_LIMITS: [(&str, &str); 4] = [
+    ("software", "no hardware vouches for what the worker ran"),
+    ("measured-tpm", "software that the worker started after its boot is not measured"),
+    ("hardware-degraded", "the worker's platform has known weaknesses that the trust policy tolerates"),
+    ("hardware", "the keys and processors of the worker's manufacturer are trusted"),
+];
+
 fn disclaim(verification: &mut Verification, claims: &Claims<'_>, root: &RootFile, evidence: &Evidence) {
     let signed = verification.cosigners.len();
     let mut say = |sentence: &str| verification.not_checked.push(sentence.to_owned());
     if root.class == RootClass::Local {
         say("The root has class local: the machine's owner could have signed anything.");
     }
-    if claims.tier == "software" {
-        say("The tier is software: no hardware vouches for what the worker ran.");
+    let of_laboratory = claims.tier.strip_prefix("lab-");
+    let tier = of_laboratory.unwrap_or(claims.tier);
+    if let Some((_, limit)) = TIER_LIMITS.into_iter().find(|(known, _)| *known == tier) {
+        let limit =
+            of_laboratory.map_or(limit, |_| "the owner of the laboratory's roots can forge its evidence");
+        say(&format!("The tier is {}: {limit}.", claims.tier));
     }
     match evidence.quorum {
         Some(quorum) => {

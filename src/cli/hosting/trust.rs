@@ -83,7 +83,7 @@ fn needed(file: Option<&PathBuf>, option: &str, kind: &str) -> Result<Vec<u8>, C
 }
 
 fn read_policy(file: &Path) -> Result<TrustPolicy, CliError> {
-    TrustPolicy::parse(read_policy_text(file)?.as_bytes()).map_err(|error| CliError {
+    TrustPolicy::parse_new(read_policy_text(file)?.as_bytes()).map_err(|error| CliError {
         exit_status: ANSWER_IS_NO,
         ..CliError::failed(format!("{}: {error}", file.display()))
     })

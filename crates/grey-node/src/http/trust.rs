@@ -29,7 +29,7 @@ pub(crate) async fn change(
 ) -> Result<Response, Refusal> {
     let change: TrustPolicyChange = parse(&whole(body)?, "the trust policy")?;
     let refuse = |detail: String| Problem::new(ErrorCode::InvalidRequest, detail);
-    let policy = TrustPolicy::parse(change.policy.as_bytes()).map_err(|error| {
+    let policy = TrustPolicy::parse_new(change.policy.as_bytes()).map_err(|error| {
         Refusal(refuse(error.to_string()).hint("check the file with `grey trust policy check FILE`"))
     })?;
     let lab = policy.lab.is_some();
