@@ -47,4 +47,10 @@ fn wait_counts_once_for_a_task_that_was_returned_or_retried() {
     assert_eq!([&usage["completed"], &usage["failed"], &usage["started"]], [2, 2, 3], "{usage}");
     wait_until("all attempts are counted", || scrape(port).contains("\ngrey_task_run_seconds_count 4\n"));
     assert!(scrape(port).contains("\ngrey_task_wait_seconds_count 3\n"), "{}", scrape(port));
+
+    // An attempt that is lost has no times, and is counted nevertheless.
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    wait_until("it runs", || cluster.json(&["task", "status", "t4"]).unwrap()["state"] == "running");
+    cluster.kill_9("w1");
+    wait_until("it is counted", || scrape(port).contains("grey_attempts_ended_total{outcome=\"lost\"} 1\n"));
 }

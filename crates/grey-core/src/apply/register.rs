@@ -90,12 +90,11 @@ impl Application<'_> {
             } else if same_life && matches!(live.phase, Phase::Assigned { .. }) {
                 self.assign_again(worker, attempt, &live)?;
             } else {
-                let (job, _) = self.job_and_tenant(live.group)?;
                 #[cfg(feature = "mutants")]
                 if self.rows.base.mutant == Some(crate::mutant::Mutant::ForgetRetirement) {
                     continue;
                 }
-                self.lose(attempt)?;
+                let job = self.lose_held(attempt)?;
                 let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
                 self.end_job_if_done(job, wall_ms)?;
             }

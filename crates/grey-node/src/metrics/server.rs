@@ -331,7 +331,9 @@ impl ServerSample {
         let times = &self.tally.times;
         exposition.times("task_wait", "Time from a submission to a task's first start", times.waits.clone());
         exposition.times("task_run", "Running time of an attempt", times.runs.clone());
-        let attempts = classes().map(|class| (label("outcome", class), self.tally.attempts(class)));
+        // An attempt that is lost with its worker has no outcome of its own.
+        let attempts =
+            classes().chain(["lost"]).map(|class| (label("outcome", class), self.tally.attempts(class)));
         exposition.totals("attempts_ended", "Ended attempts while this server was the leader", attempts);
         let tasks = self.tally.tasks_ended().map(|(state, tasks)| (label("state", state), tasks));
         exposition.totals("tasks_ended", "Tasks of ended jobs while this server was the leader", tasks);
