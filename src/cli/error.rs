@@ -94,15 +94,19 @@ impl From<ClientError> for CliError {
 
 /// Advice for a refused certificate, by the words that the TLS library gives to the reason.
 fn certificate_hint(message: &str) -> Option<&'static str> {
-    let is_out_of_time = ["NotValidYet", "Expired", "certificate not valid yet", "certificate expired"]
-        .iter()
-        .any(|reason| message.contains(reason));
+    let has = |reasons: [&str; 2]| reasons.iter().any(|reason| message.contains(reason));
     if message.contains("UnknownIssuer") {
         Some("GREY_CA must name the `ca.pem` of this cluster")
     } else if message.contains("not valid for name") {
         Some("write the host as in the server's `--advertise`: its certificate has only that name")
+    } else if has(["Expired", "certificate expired"]) {
+        Some(
+            "compare the clocks of this machine and of the server; if they agree and the issuing key has expired, an \
+             operator runs `GREY_ACCEPT_EXPIRED=true grey cluster rekey --root-key FILE`",
+        )
     } else {
-        is_out_of_time.then_some("compare the clocks of this machine and of the server")
+        has(["NotValidYet", "certificate not valid yet"])
+            .then_some("compare the clocks of this machine and of the server")
     }
 }
 

@@ -196,6 +196,8 @@ impl Remote {
                  NAME ADDRESS --ca FILE",
             ));
         }
+        let accepts_expired = std::env::var("GREY_ACCEPT_EXPIRED").is_ok_and(|value| value == "true");
+        let trust = if accepts_expired { trust.map(Trust::accepting_expired) } else { trust };
         let mut addresses = addresses.into_iter();
         let address = addresses.next().ok_or_else(|| CliError::usage("no address is given"))?;
         Ok(Remote { address, others: addresses.collect(), trust, token, tenant: None, context: None })

@@ -1,7 +1,7 @@
 //! A cluster that was off for so long that every certificate of its nodes has expired.
 
 use crate::only_task;
-use crate::support::wait_until;
+use crate::support::{Ran, wait_until};
 use crate::test_cluster::TestCluster;
 
 const MONTH_S: i64 = 35 * 24 * 3_600;
@@ -56,4 +56,39 @@ fn cluster_with_expired_certificates_restarts_and_keeps_its_jobs() {
     // Then: nodes can join.
     cluster.start_worker("w2");
     wait_until("another worker is there", || cluster.workers() == 1);
+}
+
+#[test]
+fn cluster_with_expired_issuing_key_and_operator_token_is_revived_by_the_root_key() {
+    let cluster = TestCluster::of_three_with_clocks();
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    for name in ALL {
+        cluster.terminate(name);
+    }
+    for name in ALL.into_iter().chain(["operator"]) {
+        cluster.clock().set(name, 12 * MONTH_S);
+    }
+    for name in ["s1", "s2", "s3"] {
+        cluster.start_server(name);
+    }
+    cluster.restart_worker("w1");
+    let hint = || cluster.grey(&["cluster", "status"]).errors;
+    wait_until("the error names the way out", || hint().contains("GREY_ACCEPT_EXPIRED=true"));
+    let accepting = |arguments: &[&str]| {
+        let mut command = cluster.command(&[arguments, &["--root-key", "s1/root.key"]].concat());
+        let ran = Ran::of(command.env("GREY_ACCEPT_EXPIRED", "true").output().unwrap());
+        assert_eq!(ran.status, 0, "{}", ran.errors);
+        ran.text
+    };
+    let token = accepting(&["token", "create", "ada", "--role", "operator"]);
+    std::fs::write(cluster.path("operator.token"), token).unwrap();
+    accepting(&["cluster", "rekey"]);
+    wait_until("all servers have the same state", || cluster.states_agree(3));
+    wait_until("the worker is back", || cluster.workers() == 1);
+    let ran = cluster.grey(&["run", "--proof", "proof.json", "--", "echo", "again"]);
+    assert_eq!((ran.status, ran.text.as_str()), (0, "again\n"), "{}", ran.errors);
+    std::fs::write(cluster.path("root.json"), cluster.grey(&["cluster", "root"]).stdout).unwrap();
+    let verified = cluster.grey(&["verify", "--root", "root.json", "proof.json"]);
+    assert_eq!(verified.status, 0, "{}{}", verified.text, verified.errors);
 }

@@ -8,6 +8,7 @@ mod connect;
 mod description;
 mod endpoints;
 mod exec;
+mod expired;
 mod form;
 mod parameters;
 mod problem;

@@ -3,10 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
 use rustls::{ClientConfig, RootCertStore, SignatureScheme};
+
+use crate::expired::AcceptsExpired;
 
 /// The most bytes that a file of root certificates may have.
 pub const MAX_TRUST_BYTES: usize = 256 * 1024;
@@ -37,7 +40,10 @@ fn only_ed25519(known: WebPkiSupportedAlgorithms) -> Option<WebPkiSupportedAlgor
 
 /// Root certificates that a server's certificate must lead to, over TLS 1.3.
 #[derive(Clone)]
-pub struct Trust(Arc<ClientConfig>);
+pub struct Trust {
+    config: Arc<ClientConfig>,
+    verifier: Arc<WebPkiServerVerifier>,
+}
 
 impl fmt::Debug for Trust {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,15 +101,25 @@ impl Trust {
             provider.signature_verification_algorithms = only;
         }
         let provider = Arc::new(provider);
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build();
+        let verifier =
+            verifier.map_err(|error| TrustError::Unreadable { number: 1, reason: error.to_string() })?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| TrustError::Unreadable { number: 1, reason: error.to_string() })?;
-        let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+        let mut config = builder.with_webpki_verifier(verifier.clone()).with_no_client_auth();
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
-        Ok(Trust(Arc::new(config)))
+        Ok(Trust { config: Arc::new(config), verifier })
+    }
+
+    /// The same trust, also in certificates that have expired. A cluster whose issuing key has expired has no others.
+    pub fn accepting_expired(self) -> Trust {
+        let mut config = ClientConfig::clone(&self.config);
+        config.dangerous().set_certificate_verifier(Arc::new(AcceptsExpired(self.verifier.clone())));
+        Trust { config: Arc::new(config), ..self }
     }
 
     pub(crate) fn config(&self) -> Arc<ClientConfig> {
-        self.0.clone()
+        self.config.clone()
     }
 }

@@ -437,7 +437,8 @@ impl Next {
 fn warning(not_after_ms: u64, servers_left: u64, now_ms: u64) -> Option<String> {
     const DO: &str = "`grey cluster rekey` creates the next one";
     if now_ms >= not_after_ms {
-        return Some(format!("the issuing key and all certificates that it issued have expired: {DO}"));
+        let expired = "the issuing key and all certificates that it issued have expired";
+        return Some(format!("{expired}: with GREY_ACCEPT_EXPIRED=true, {DO}"));
     }
     if servers_left > 0 {
         return Some(format!("{servers_left} former server(s) know the issuing key: {DO}"));
