@@ -8,7 +8,7 @@ use super::hosting::{OFF, look_at_directory, look_at_sandbox};
 use super::output::{Output, harmless};
 use super::servers;
 use super::session::{Target, runtime};
-use super::status::{RETRIES, kept, secrets_key, unisolated};
+use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated};
 
 /// Result of one check.
 #[derive(serde::Serialize)]
@@ -53,7 +53,13 @@ fn workers(status: &ClusterStatus) -> Finding {
     let waiting = if present == 0 && status.jobs_live > 0 { "; unfinished jobs wait for one" } else { "" };
     // A cluster without work needs no workers.
     let is_well = present > 0 || (status.workers.is_empty() && status.jobs_live == 0);
-    finding("workers", is_well, format!("{present} present, {lost} lost{waiting}"))
+    let mut says = format!("{present} present, {lost} lost{waiting}");
+    let mut closed = std::collections::BTreeMap::<&str, usize>::new();
+    for why in status.workers.iter().filter_map(takes_no_tasks) {
+        *closed.entry(why).or_default() += 1;
+    }
+    says.extend(closed.iter().map(|(why, count)| format!("; {count} without tasks: {why}")));
+    finding("workers", is_well && closed.is_empty(), says)
 }
 
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {

@@ -195,6 +195,15 @@ pub fn faded(half_life_ms: Option<u64>) -> String {
     }
 }
 
+/// The reason why a present worker gets no tasks, if the operator has not ordered it.
+pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<&'static str> {
+    match worker {
+        _ if worker.presence != "present" => None,
+        _ if worker.tier == "none" => Some("refused by the trust policy"),
+        _ => (worker.slots == 0).then_some("disk full or leaving"),
+    }
+}
+
 /// A warning about tenants that share workers without the sandbox level `full`.
 pub fn unisolated(status: &ClusterStatus) -> Option<String> {
     status.unisolated_tenants.map(|tenants| {
@@ -273,7 +282,8 @@ fn text(shown: &Shown) -> String {
             vec![
                 worker.id.clone(),
                 harmless(&worker.name),
-                worker.presence.clone(),
+                takes_no_tasks(worker)
+                    .map_or_else(|| worker.presence.clone(), |why| format!("present, {why}")),
                 worker.sandbox.clone(),
                 worker.running.unwrap_or(worker.held).to_string(),
                 format!("{}m", worker.cpu_millicores),

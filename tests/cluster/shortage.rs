@@ -47,6 +47,33 @@ fn input_waits_for_disk_space() {
 }
 
 #[test]
+fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
+    let cluster = TestCluster::founded(1);
+    let Some(disk) = on_small_disk(&cluster) else { return };
+    disk.fill();
+    std::fs::write(cluster.path("input"), vec![b'1'; 300_000]).unwrap();
+    let task = serde_json::json!({
+        "count": 4, "command": ["true"], "inputs": ["input"], "retries": { "failure": 0, "infrastructure": 0 },
+    });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    wait_until("the task says why it waits", || {
+        cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
+    });
+    let doctor = cluster.grey(&["doctor"]);
+    assert!(doctor.status == 1 && doctor.text.contains("1 without tasks: disk full"), "{}", doctor.text);
+    cluster.start_worker("w2");
+    let waited = cluster.grey(&["job", "wait", "j1"]);
+    assert_eq!(waited.status, 0, "{}", waited.errors);
+
+    assert_eq!(cluster.grey(&["node", "cordon", "w2"]).status, 0);
+    disk.free();
+    assert_eq!(cluster.grey(&["run", "--", "echo", "again"]).text, "again\n");
+    cluster.terminate("w1");
+}
+
+#[test]
 fn result_waits_for_disk_space() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = on_small_disk(&cluster) else { return };
@@ -101,6 +128,7 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
     assert!(cluster.grey(&["node", "list"]).text.contains("disk full"));
     assert_eq!(cluster.grey(&["doctor"]).status, 1);
     assert!(cluster.grey(&["cluster", "transfer", "s2"]).errors.contains("disk of that server is full"));
+    assert!(cluster.grey(&["cluster", "transfer"]).errors.contains("that could take over is full"));
     cluster.start_new_server(3, &cluster.token("server"));
     wait_until("all servers have the same state", || cluster.voters() == 3 && cluster.states_agree(3));
     let led = || cluster.said("s2").matches("leads=true").count();

@@ -349,6 +349,7 @@ async fn start_worker(
     let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
     let agent = Agent::new(agent_options, key, outbox, &[])?;
     let wiring = WorkerWiring {
+        disk_pause: None,
         leader: Leader::Here(threads.control.clone()),
         itself,
         process: process.clone(),

@@ -1,4 +1,5 @@
 //! The end of a worker whose machine goes away: it takes no more tasks, and returns those that it cannot finish.
+//! A pause does the same for a time.
 
 use grey_core::{AttemptId, FromWorker, Revoked, WorkerId};
 
@@ -13,12 +14,14 @@ pub(super) struct Drain {
     /// Whether a heartbeat was answered since the last announcement. Attempts that the cluster had assigned before the
     /// announcement arrive earlier.
     pub(super) is_heard: bool,
+    /// Whether the worker stays, and takes tasks again after [`Agent::resume`].
+    is_pause: bool,
 }
 
 impl Agent {
     /// Takes no more tasks, and returns those that have not started. Running attempts continue.
     pub fn drain(&mut self) {
-        self.drain.get_or_insert_default();
+        self.drain.get_or_insert_default().is_pause = false;
         // The next announcement offers no slots.
         self.announced_slots = 0;
         self.link = Link::Down;
@@ -26,12 +29,37 @@ impl Agent {
 
     /// Ends the running attempts of a draining worker. Their tasks run again elsewhere, and no retry is used up.
     pub fn give_back(&mut self) {
+        self.give_back_where(|_| true);
+    }
+
+    fn give_back_where(&mut self, is_meant: impl Fn(&AttemptId) -> bool) {
         for (attempt, held) in &mut self.held {
-            if held.phase == HeldPhase::Running {
+            if held.phase == HeldPhase::Running && is_meant(attempt) {
                 held.phase = HeldPhase::GivenBack;
                 self.outputs.push_back(Output::Stop(*attempt, StopReason::Infrastructure));
             }
         }
+    }
+
+    /// Takes no tasks until [`Agent::resume`]. Returns the waiting attempts, and those that the executor cannot start.
+    pub fn pause(&mut self, is_stuck: impl Fn(&AttemptId) -> bool) {
+        if self.drain.is_none() {
+            self.drain();
+            self.drain.get_or_insert_default().is_pause = true;
+        }
+        self.give_back_where(is_stuck);
+    }
+
+    /// Ends a pause, once all its attempts are returned. Returns whether the worker takes tasks.
+    pub fn resume(&mut self) -> bool {
+        let has_returned =
+            self.drain.as_ref().is_some_and(|drain| drain.is_pause && drain.ended_early.is_empty());
+        if has_returned && self.held.values().all(|held| held.phase != HeldPhase::GivenBack) {
+            self.drain = None;
+            self.announced_slots = self.slots();
+            self.link = Link::Down;
+        }
+        self.drain.is_none()
     }
 
     /// Whether a draining worker holds nothing more, and the cluster has everything from it.

@@ -38,8 +38,9 @@ use crate::spawn::{spawn, spawn_task};
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
 use crate::worker::{
-    BlobCache, Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees,
-    Worker, WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls, link_to_leader,
+    BlobCache, DiskPause, Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts,
+    Trees, Worker, WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls,
+    link_to_leader,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
@@ -202,6 +203,7 @@ async fn work(
             gatherer: None,
             vault: None,
         },
+        disk_pause: Some(DiskPause::new(directory.to_path_buf())),
         traces: traces.clone(),
         runtime: tokio::runtime::Handle::current(),
     };

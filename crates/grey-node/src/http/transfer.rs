@@ -48,14 +48,15 @@ pub(crate) async fn leadership(
 ) -> Result<Response, Refusal> {
     let request: TransferRequest = parse(&whole(body)?, "")?;
     let to = named(&node, request.to.as_deref()).await?;
-    let full = node.full_servers();
-    if to.is_some_and(|to| full.contains(&to)) && !full.contains(&node.server) {
-        let detail = "the disk of that server is full, so it would refuse all new work";
-        let problem = Problem::new(ErrorCode::Conflict, detail).field("to");
-        return Err(Refusal(problem.hint("free some space on that disk, or name another server")));
-    }
-    // Without a name, a server with a full disk leads only if there is no other.
     let ready = if to.is_none() { transfer_to_ready(&node).await } else { None };
+    let full = node.full_servers();
+    let is_full = to.map_or(!full.is_empty(), |to| full.contains(&to));
+    if ready.is_none() && is_full && !full.contains(&node.server) {
+        let which = if to.is_some() { "that server" } else { "each server that could take over" };
+        let detail = format!("the disk of {which} is full, so it would refuse all new work");
+        let problem = Problem::new(ErrorCode::Conflict, detail).field("to");
+        return Err(Refusal(problem.hint("`grey node list` shows the full disks; free some space there")));
+    }
     let leader = match ready {
         Some(leader) => leader,
         None => transfer(&node, to).await?,

@@ -138,6 +138,7 @@ pub(super) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
             Presence::Lost => "lost",
             _ if worker.cordoned => "cordoned",
             _ if is_quarantined => "quarantined",
+            _ if worker.slots == 0 => "with a full disk or leaving",
             _ if state.executor_room(*id, spec.executor) != u32::MAX => "with a failing executor",
             _ => return None,
         };
@@ -149,6 +150,9 @@ pub(super) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
         Some("cordoned") => "every worker that could run it is cordoned".to_owned(),
         Some("quarantined") => {
             "every worker that could run it is quarantined; `grey node release` ends that".to_owned()
+        }
+        Some("with a full disk or leaving") => {
+            "every worker that could run it has a full disk, or is leaving the cluster".to_owned()
         }
         Some(_) => format!(
             "the executor `{}` failed too often on every worker that could run it; Grey tries it again within 1 min",

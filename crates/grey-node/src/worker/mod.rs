@@ -2,6 +2,7 @@
 
 mod blob_cache;
 mod cdi;
+mod disk_pause;
 mod inputs;
 pub(crate) mod items;
 mod leader_link;
@@ -15,6 +16,7 @@ mod trees;
 
 pub(crate) use blob_cache::BlobCache;
 pub(crate) use cdi::directories as cdi_directories;
+pub(crate) use disk_pause::DiskPause;
 pub(crate) use inputs::{Gatherer, Inputs};
 pub(crate) use items::{ItemLists, ListProblem};
 pub(crate) use leader_link::{Here, find_servers, follow_renewal_calls, link_to_leader};

@@ -25,6 +25,7 @@ use tokio::sync::{Notify, oneshot};
 use tracing::Instrument;
 
 use super::cdi::{self, GPU};
+use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
 use super::room_wait::{RoomWait, could_hold, waits_for_room};
@@ -60,6 +61,8 @@ pub(crate) struct WorkerWiring {
     pub(crate) process: Arc<dyn Executor>,
     pub(crate) noop: Arc<dyn Executor>,
     pub(crate) inputs: Inputs,
+    /// `None` in a local cluster, where no other worker could take the tasks.
+    pub(crate) disk_pause: Option<DiskPause>,
     /// Exports traces, if they are on.
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) runtime: Handle,
@@ -135,6 +138,9 @@ impl Worker {
     fn turns(&mut self, messages: &Receiver<WorkerMessage>) -> Result<(), NodeError> {
         loop {
             self.end_drain();
+            if let Some(pause) = &mut self.wiring.disk_pause {
+                pause.check(&mut self.agent);
+            }
             self.act()?;
             let wake = self.agent.next_wake_us().map_or(MAX_SLEEP, Duration::from_micros);
             let mut next = match messages.recv_timeout(wake.min(MAX_SLEEP)) {
@@ -196,6 +202,7 @@ impl Worker {
             }
             WorkerMessage::Event(ExecutorEvent::Started(attempt)) => {
                 tracing::debug!(task = %attempt.task, epoch = %attempt.epoch, "an attempt runs");
+                self.waits_no_more(&attempt);
                 self.agent.started(attempt);
             }
             WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.finished(*executed),
@@ -245,7 +252,14 @@ impl Worker {
         }
     }
 
+    fn waits_no_more(&mut self, attempt: &AttemptId) {
+        if let Some(pause) = &mut self.wiring.disk_pause {
+            pause.waits_no_more(attempt);
+        }
+    }
+
     fn has_result(&mut self, attempt: AttemptId, result: AttemptResult, usage: Usage) {
+        self.waits_no_more(&attempt);
         *self.ended.entry(result.outcome.class()).or_default() += 1;
         if let Some(traces) = &self.wiring.traces {
             traces.attempt(attempt, self.agent.job(&attempt), &result, &usage);
@@ -333,6 +347,9 @@ impl Worker {
         let devices = if is_full { start.devices.clone() } else { Vec::new() };
         let mut execution = execution(start);
         self.add_traceparent(&mut execution);
+        if let (Some(pause), ExecutorKind::Process) = (&mut self.wiring.disk_pause, execution.spec.executor) {
+            pause.starts(execution.attempt);
+        }
         match execution.spec.executor {
             ExecutorKind::Noop => return self.wiring.noop.start(execution),
             ExecutorKind::Process

@@ -1,0 +1,59 @@
+//! A worker with a full disk returns the tasks that it cannot start, and takes no others until it has room.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use grey_agent::Agent;
+use grey_core::AttemptId;
+
+/// A disk with less free space is full.
+const MIN_FREE_BYTES: u64 = 4 * 1024 * 1024;
+/// How long an attempt waits for its start before the pause. The cache of blobs makes room meanwhile.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pauses and resumes a worker by the free space of its disk.
+pub(crate) struct DiskPause {
+    directory: PathBuf,
+    /// Attempts whose program has not started yet, with the time at which their start began.
+    starting: BTreeMap<AttemptId, Instant>,
+    checked: Instant,
+    is_paused: bool,
+}
+
+impl DiskPause {
+    pub(crate) fn new(directory: PathBuf) -> DiskPause {
+        DiskPause { directory, starting: BTreeMap::new(), checked: Instant::now(), is_paused: false }
+    }
+
+    pub(super) fn starts(&mut self, attempt: AttemptId) {
+        self.starting.insert(attempt, Instant::now());
+    }
+
+    /// Notes that an attempt has started or ended.
+    pub(super) fn waits_no_more(&mut self, attempt: &AttemptId) {
+        self.starting.remove(attempt);
+    }
+
+    /// Pauses or resumes the agent if that is due. Call this periodically.
+    pub(super) fn check(&mut self, agent: &mut Agent) {
+        if self.checked.elapsed() < CHECK_INTERVAL {
+            return;
+        }
+        self.checked = Instant::now();
+        let is_full = || grey_store::free_bytes(&self.directory).is_ok_and(|free| free < MIN_FREE_BYTES);
+        if self.is_paused {
+            if !is_full() && agent.resume() {
+                self.is_paused = false;
+                tracing::info!("the disk has room again; this worker takes tasks");
+            }
+        } else if self.starting.values().any(|begun| begun.elapsed() >= START_TIMEOUT) && is_full() {
+            self.is_paused = true;
+            agent.pause(|attempt| self.starting.contains_key(attempt));
+            tracing::warn!(
+                "the disk is full; this worker returns the tasks that have not started, and takes no others"
+            );
+        }
+    }
+}
