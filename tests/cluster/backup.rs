@@ -1,5 +1,7 @@
 //! Automatic backups: which server writes them, how many stay, the effects of a bad disk, and a restore from one.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -104,6 +106,8 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     assert_eq!(cluster.grey(&["cluster", "snapshot", "--check", file]).status, 0);
     let listen = cluster.address(2).trim_start_matches("https://").to_owned();
     let restore = ["cluster", "restore", file, "--root-key", root_key.to_str().unwrap(), "--name", "s2"];
+    std::fs::create_dir_all(cluster.path("s2/lost+found")).unwrap();
+    std::fs::set_permissions(cluster.path("s2"), Permissions::from_mode(0o700)).unwrap();
     let mut command = cluster.command(&restore);
     command.env("GREY_DATA", cluster.path("s2")).env("GREY_LISTEN", listen);
     let restored = Ran::of(command.output().unwrap());

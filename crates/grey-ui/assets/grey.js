@@ -105,7 +105,7 @@ function listen() {
 const MOST_LETTERS = 1_000_000;
 const MOST_IN_LINE = 10_000;
 const LAST_BYTES = 256 * 1024;
-const ONLY_THE_END = "This is the end of the output. The download has all of it.";
+const ONLY_THE_END = "The page shows only the end of the output. The download has all of it.";
 
 /** Text without escape sequences of terminals, and without lines that the program has written over. */
 function plain(text) {

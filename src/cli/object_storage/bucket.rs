@@ -79,6 +79,8 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
             CliError::failed(said(&format!("the server refuses access{code}")))
                 .hint("check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and the rights of this key")
         }
+        Error::InvalidPath { source } => CliError::usage(said(&harmless(&source.to_string())))
+            .hint("a key with `//`, `.` or `..` parts or control characters is no path of a file; rename that object"),
         Error::Precondition { .. } => {
             CliError::failed(said("it changed while it was read")).hint("run the command again")
         }

@@ -92,8 +92,8 @@ pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Resul
     }
     let _lock = DirectoryLock::take(directory)?;
     let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
-    // An empty directory has only the lock file at this point.
-    if held.flatten().any(|entry| entry.file_name() != "lock") {
+    // An empty directory has the lock file at this point, and `lost+found` if it is a new file system.
+    if held.flatten().any(|entry| entry.file_name() != "lock" && entry.file_name() != "lost+found") {
         return Err(NodeError::NotEmpty { directory: directory.display().to_string() });
     }
     check_format(directory)?;

@@ -517,11 +517,16 @@ async fn check_address(
     let Ok(found) = directory.wait_for(|directory| directory.node(&itself).is_some()).await else { return };
     let known = found.node(&itself).map_or("", |node| node.address.as_str());
     if known != advertised {
+        let way = if found.servers().count() > 1 {
+            "remove it with `grey node remove` and let it join again with an empty data directory"
+        } else {
+            "write a backup with `grey cluster snapshot`, and restore it at the new address"
+        };
         tracing::error!(
             known,
             advertised,
             "other nodes cannot reach this server: the cluster knows it at another address; start it with that one, or \
-             remove it with `grey node remove` and let it join again with an empty data directory"
+             {way}"
         );
     }
 }

@@ -29,7 +29,7 @@ impl Intake {
         if let Some(proposals) = self.proposals {
             if !(1..=most).contains(&proposals) {
                 return Err(NodeError::Intake(format!(
-                    "`proposals` is {proposals}; it must be from 1 to {most}"
+                    "{proposals} submissions may be in flight; it must be from 1 to {most}"
                 )));
             }
             admission.policy.capacity.shared.count = proposals;

@@ -721,8 +721,15 @@ fn intake(mut section: Section<'_>) -> Intake {
         burst_tasks: section.number("burst_tasks"),
         proposals: section.number("under_way"),
     };
-    if let Err(error) = intake.admission() {
-        section.wrong("tasks_per_second", error.to_string());
+    let (unset, Intake { tasks_per_second, burst_tasks, proposals }) = (Intake::default(), intake);
+    for (key, alone) in [
+        ("tasks_per_second", Intake { tasks_per_second, ..unset }),
+        ("burst_tasks", Intake { burst_tasks, ..unset }),
+        ("under_way", Intake { proposals, ..unset }),
+    ] {
+        if let Err(error) = alone.admission() {
+            section.wrong(key, error.to_string());
+        }
     }
     section.end();
     intake

@@ -182,7 +182,8 @@ fn intake_settings_are_read_within_bounds() {
     let expected = Intake { tasks_per_second: Some(5), burst_tasks: Some(10), proposals: Some(7) };
     assert_eq!(intake, expected);
     for lines in ["tasks_per_second = 0", "under_way = 0", "under_way = 5000", "burst_tasks = \"many\""] {
-        assert!(with(lines).is_err(), "{lines}");
+        let key = lines.split(' ').next().unwrap();
+        assert_eq!(fields(with(lines)), [format!("server.intake.{key}")], "{lines}");
     }
 }
 
