@@ -1,7 +1,7 @@
 //! The directories that a task sees beside its own.
 
 use grey_api::{BlobRequest, MountRequest, Problem, TreeRequest};
-use grey_core::{BlobReference, TaskMount, TaskMounts, TaskTree};
+use grey_core::{BlobReference, TaskMount, TaskMounts, TaskTree, is_place, limits};
 
 use crate::parse::{refuse, value};
 
@@ -31,12 +31,45 @@ pub(crate) fn trees(
     };
     let image = image.map(|image| tree("image", "/".to_owned(), &image.digest, image.size_bytes));
     let mut trees = image.into_iter().collect::<Result<Vec<_>, Problem>>()?;
-    for request in requests {
+    // The cluster refuses more than `limits::TREES`.
+    for request in requests.into_iter().take(limits::TREES + 1) {
         if request.path == "/" {
             return Err(refuse("trees", "the path `/` is that of an `image`"));
         }
-        trees.push(tree("trees", request.path, &request.digest, request.size_bytes)?);
+        let place = request.path.trim_end_matches('/');
+        let shown: String = place.chars().take(128).collect();
+        if !is_place(place) {
+            let problem = refuse("trees", format!("a task cannot see an archive at `{shown}`"));
+            return Err(problem.hint(
+                "write an absolute path without `.` and `..`, such as /opt/data; it cannot lie in /bin, /dev, /etc, /lib, \
+                 /proc, /sbin, /sys, /tmp or /usr",
+            ));
+        }
+        if trees.iter().any(|tree| tree.place == place) {
+            return Err(refuse("trees", format!("2 archives have the path `{shown}`")));
+        }
+        trees.push(tree("trees", place.to_owned(), &request.digest, request.size_bytes)?);
     }
     trees.sort_by(|left, right| left.place.cmp(&right.place));
     Ok((!trees.is_empty()).then_some(trees))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_of_a_tree_may_end_with_a_slash_and_is_named_if_it_is_wrong() {
+        let of = |paths: &[&str]| {
+            let request = |path: &&str| TreeRequest {
+                path: (*path).to_owned(),
+                digest: "ab".repeat(32),
+                size_bytes: 1,
+            };
+            trees(paths.iter().map(request).collect(), None).map_err(|problem| problem.detail)
+        };
+        assert_eq!(of(&["/opt/x/"]).unwrap().unwrap()[0].place, "/opt/x");
+        assert!(of(&["/usr/x"]).unwrap_err().contains("at `/usr/x`"));
+        assert!(of(&["/opt/x", "/opt/x/"]).unwrap_err().contains("2 archives have the path `/opt/x`"));
+    }
 }

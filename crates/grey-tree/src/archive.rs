@@ -2,16 +2,16 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
-use flate2::bufread::MultiGzDecoder;
-use ruzstd::decoding::StreamingDecoder;
+use grey_proof::StreamDigest;
 use tar::Archive;
 
 use crate::allowance::Allowance;
+use crate::compression::{decompressed, is_compressed};
 use crate::error::{LongHeader, TreeError};
 use crate::image::{self, ImageSettings};
 use crate::members::Members;
@@ -22,7 +22,6 @@ const HEADER_BYTES: u64 = 1024 * 1024;
 /// The longest path of an entry, in bytes and in parts.
 const MAX_PATH_BYTES: usize = 4_095;
 pub(crate) const MAX_DEPTH: usize = 128;
-const BUFFER_BYTES: usize = 256 * 1024;
 
 /// A reader that bounds the headers of an entry, because the parser keeps them in memory.
 pub(crate) struct Metered<R> {
@@ -71,6 +70,17 @@ impl<R: Seek> Seek for Metered<R> {
     }
 }
 
+/// A reader that computes the digest of its content.
+struct Hashed<R>(R, StreamDigest);
+
+impl<R: Read> Read for Hashed<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read(into)?;
+        self.1.update(into.get(..read).unwrap_or_default());
+        Ok(read)
+    }
+}
+
 /// The path of an entry below the root of its archive, without `.` parts; empty for the root.
 pub(crate) fn plain_path(path: &[u8]) -> Result<PathBuf, TreeError> {
     let refused = |problem: &str| {
@@ -89,63 +99,6 @@ pub(crate) fn plain_path(path: &[u8]) -> Result<PathBuf, TreeError> {
         return refused("is too long");
     }
     Ok(plain)
-}
-
-/// Zstandard frames, one after another.
-enum Zstandard<R: Read> {
-    Between(R),
-    Within(Box<StreamingDecoder<R, ruzstd::decoding::FrameDecoder>>),
-    Over,
-}
-
-impl<R: BufRead> Read for Zstandard<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match std::mem::replace(self, Zstandard::Over) {
-                Zstandard::Over => return Ok(0),
-                Zstandard::Between(mut source) => {
-                    if source.fill_buf()?.is_empty() {
-                        return Ok(0);
-                    }
-                    let decoder = StreamingDecoder::new(source).map_err(io::Error::other)?;
-                    *self = Zstandard::Within(Box::new(decoder));
-                }
-                Zstandard::Within(mut decoder) => match decoder.read(into)? {
-                    0 if !into.is_empty() => *self = Zstandard::Between(decoder.into_inner()),
-                    read => {
-                        *self = Zstandard::Within(decoder);
-                        return Ok(read);
-                    }
-                },
-            }
-        }
-    }
-}
-
-/// Whether the beginning of a file belongs to a compression that can be read.
-fn is_compressed(head: &[u8]) -> Result<bool, TreeError> {
-    let unknown = |name: &str| {
-        Err(TreeError::Refused(format!("the archive is compressed with {name}; use gzip or zstd")))
-    };
-    match head {
-        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => Ok(true),
-        [b'B', b'Z', b'h', ..] => unknown("bzip2"),
-        [0xfd, b'7', b'z', b'X', b'Z', ..] => unknown("xz"),
-        [b'P', b'K', 3, 4, ..] => Err(TreeError::Refused("it is a zip file; write a tar archive".to_owned())),
-        _ => Ok(false),
-    }
-}
-
-/// The content of an archive or a layer without its compression.
-pub(crate) fn decompressed<'a>(reader: impl Read + 'a) -> Result<Box<dyn Read + 'a>, TreeError> {
-    let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-    let head = reader.fill_buf().map_err(TreeError::io("read", "the archive"))?;
-    let (is_gzip, is_compressed) = (head.starts_with(&[0x1f, 0x8b]), is_compressed(head)?);
-    Ok(match (is_gzip, is_compressed) {
-        (true, _) => Box::new(MultiGzDecoder::new(reader)),
-        (_, true) => Box::new(Zstandard::Between(reader)),
-        _ => Box::new(reader),
-    })
 }
 
 /// Whether an archive begins as that of an image does. Only such an archive is searched for one.
@@ -196,13 +149,26 @@ pub fn unpack_archive(
     let members = Members::of(&file)?;
     let settings = match image::find(&members)? {
         Some(image) => {
-            for name in &image.layers {
+            for (number, name) in image.layers.iter().enumerate() {
                 let layer = members.get(name).ok_or_else(|| {
                     TreeError::Refused(format!(
                         "the image lacks its layer `{name}`; save it again with all layers"
                     ))
                 })?;
-                target.unpack(decompressed(layer)?, true, &mut allowance)?;
+                let mut layer = Hashed(decompressed(layer)?, StreamDigest::new());
+                target.unpack(&mut layer, true, &mut allowance)?;
+                if image
+                    .digests
+                    .get(number)
+                    .copied()
+                    .flatten()
+                    .is_some_and(|listed| listed != layer.1.finish().1)
+                {
+                    let reason = format!(
+                        "the layer `{name}` of the image is damaged: it has another digest; save it again"
+                    );
+                    return Err(TreeError::Refused(reason));
+                }
             }
             Some(image.settings)
         }
@@ -235,13 +201,5 @@ mod tests {
         for path in ["../a", "a/../b", &"a/".repeat(200), &"a".repeat(5_000)] {
             assert!(plain_path(path.as_bytes()).is_err(), "{path}");
         }
-    }
-
-    #[test]
-    fn other_compressions_are_named() {
-        for (head, name) in [(&b"BZh9"[..], "bzip2"), (b"\xfd7zXZ\0", "xz"), (b"PK\x03\x04", "zip")] {
-            assert!(is_compressed(head).unwrap_err().to_string().contains(name));
-        }
-        assert!(!is_compressed(b"").unwrap());
     }
 }

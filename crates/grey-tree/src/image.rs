@@ -1,5 +1,6 @@
 //! Container images: OCI archives, and those of `docker save`.
 
+use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::error::TreeError;
@@ -22,6 +23,8 @@ pub struct ImageSettings {
 #[derive(Debug)]
 pub(crate) struct Image {
     pub(crate) layers: Vec<String>,
+    /// The SHA-256 digest of each layer without its compression, as far as the image lists them.
+    pub(crate) digests: Vec<Option<Digest>>,
     pub(crate) settings: ImageSettings,
 }
 
@@ -57,6 +60,12 @@ struct Manifest {
 struct Config {
     architecture: Option<String>,
     config: Option<Settings>,
+    rootfs: Option<RootFiles>,
+}
+
+#[derive(Deserialize)]
+struct RootFiles {
+    diff_ids: Option<Vec<String>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -110,7 +119,11 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
         let config: Config = members.document(&name)?.ok_or_else(|| missing(&name))?;
         match config.architecture {
             Some(other) if other != architecture() => others.push(other),
-            _ => images.push(Image { layers, settings: settings(config.config.unwrap_or_default()) }),
+            _ => {
+                let listed = config.rootfs.and_then(|rootfs| rootfs.diff_ids).unwrap_or_default();
+                let digests = listed.iter().map(|text| text.strip_prefix("sha256:")?.parse().ok()).collect();
+                images.push(Image { layers, digests, settings: settings(config.config.unwrap_or_default()) });
+            }
         }
     }
     match (images.pop(), images.len(), others.first()) {

@@ -6,6 +6,7 @@
 mod allowance;
 mod archive;
 mod cache;
+mod compression;
 mod error;
 mod image;
 mod members;

@@ -39,8 +39,27 @@ pub(crate) struct Target {
     parent: Option<(PathBuf, OwnedFd)>,
 }
 
+/// An error for an entry. Errors of its name or its target come on every worker, so they are the archive's fault.
 fn failed<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> TreeError {
-    TreeError::io("unpack", path.display())
+    move |error| {
+        let error = error.into();
+        let of_entry =
+            [Errno::NAMETOOLONG, Errno::NOENT, Errno::INVAL, Errno::ILSEQ, Errno::LOOP, Errno::NOTDIR];
+        if Errno::from_io_error(&error).is_some_and(|errno| !of_entry.contains(&errno)) {
+            return TreeError::io("unpack", path.display())(error);
+        }
+        let shown: String = path.to_string_lossy().chars().take(100).collect();
+        TreeError::Refused(format!(
+            "`{shown}` in the archive cannot be created: {error}; a name has at most 255 bytes, and the target of a \
+             link 1 to 4,095"
+        ))
+    }
+}
+
+/// Whether an entry is a sparse file in the format `pax`. The parser would take its map of holes for its content.
+fn is_pax_sparse<R: Read>(entry: &mut Entry<'_, R>) -> Result<bool, TreeError> {
+    let mut extensions = entry.pax_extensions().map_err(TreeError::parser)?.into_iter().flatten().flatten();
+    Ok(extensions.any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")))
 }
 
 /// The path of an open directory.
@@ -74,8 +93,9 @@ fn replacing<T>(parent: &OwnedFd, name: &OsStr, create: impl Fn() -> rustix::io:
 impl Target {
     pub(crate) fn new(path: &Path) -> Result<Target, TreeError> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = rustix::fs::open(path, flags, Mode::empty()).map_err(failed(path))?;
-        let path = path_of(&root).map_err(failed(path))?;
+        let root =
+            rustix::fs::open(path, flags, Mode::empty()).map_err(TreeError::io("open", path.display()))?;
+        let path = path_of(&root).map_err(TreeError::io("open", path.display()))?;
         Ok(Target { root, path, parent: None })
     }
 
@@ -100,6 +120,10 @@ impl Target {
             allowance.copy(&mut entry, &mut io::sink())?;
             meter.headers();
         }
+        // Checksums follow the last entry.
+        meter.content();
+        let rest_bytes = allowance.copy(&mut archive.into_inner(), &mut io::sink())?;
+        allowance.give_back(rest_bytes);
         Ok(())
     }
 
@@ -133,6 +157,13 @@ impl Target {
         );
         if !is_kept {
             return Ok(());
+        }
+        if is_pax_sparse(entry)? {
+            return Err(TreeError::Refused(format!(
+                "`{}` in the archive is a sparse file in the format pax; write the archive without `--sparse`, or with \
+                 `--format=gnu`",
+                name.display()
+            )));
         }
         let target = entry.link_name_bytes().map(|target| target.into_owned()).unwrap_or_default();
         let linked = match kind {

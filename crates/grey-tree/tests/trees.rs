@@ -170,6 +170,61 @@ fn bombs_and_damaged_archives_are_refused() {
     assert!(Unpacked::of("ubuntu:24.04\n".repeat(100).as_bytes()).refusal().contains("not a tar archive"));
 }
 
+fn zstd(bytes: &[u8]) -> Vec<u8> {
+    ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Uncompressed)
+}
+
+#[test]
+fn changed_content_is_found_by_checksums_and_digests() {
+    let layer = tar(&[("a", Regular, "original")]);
+    let changed = |mut bytes: Vec<u8>| {
+        let at = bytes.windows(8).position(|part| part == b"original").unwrap();
+        bytes[at] = b'O';
+        bytes
+    };
+    let mut stored = GzEncoder::new(Vec::new(), Compression::none());
+    stored.write_all(&layer).unwrap();
+    let config = json!({ "rootfs": { "diff_ids": [format!("sha256:{}", Digest::of(&layer))] } });
+    for archive in [stored.finish().unwrap(), zstd(&layer), oci(std::slice::from_ref(&layer), &config)] {
+        assert_eq!(Unpacked::of(&archive).text("a").as_deref(), Some("original"));
+        assert!(Unpacked::of(&changed(archive)).refusal().contains("damaged"));
+    }
+    assert!(Unpacked::of(&oci(&[gzip(&layer)], &config)).outcome.is_ok());
+}
+
+#[test]
+fn frames_with_padding_and_skippable_frames_are_read() {
+    let archive = tar(&[("a", Regular, "1")]);
+    let (first, second) = archive.split_at(600);
+    let skippable = b"\x50\x2a\x4d\x18\x02\0\0\0xy".to_vec();
+    for parts in [[gzip(first), gzip(second), vec![0; 9_000]], [skippable, zstd(first), zstd(second)]] {
+        let unpacked = Unpacked::of(&parts.concat());
+        assert!(unpacked.outcome.is_ok(), "{:?}", unpacked.outcome);
+        assert_eq!(unpacked.text("a").as_deref(), Some("1"));
+    }
+}
+
+#[test]
+fn entries_that_no_worker_can_create_are_the_fault_of_the_archive() {
+    let with = |key: &str, value: &str, kind: EntryType| {
+        let mut archive = Builder::new(Vec::new());
+        archive.append_pax_extensions([(key, value.as_bytes())]).unwrap();
+        add(&mut archive, "x", kind, "", b"");
+        Unpacked::of(&archive.into_inner().unwrap()).refusal()
+    };
+    let long = "x".repeat(300);
+    for (key, value, kind) in [
+        ("path", long.clone(), Regular),
+        ("path", format!("{long}/below"), Regular),
+        ("path", "a\0b".to_owned(), Regular),
+        ("linkpath", "x".repeat(5_000), Symlink),
+        ("comment", String::new(), Symlink),
+    ] {
+        assert!(with(key, &value, kind).contains("cannot be created"), "{key}");
+    }
+    assert!(with("GNU.sparse.major", "1", Regular).contains("sparse file"));
+}
+
 /// An archive of an image with these layers, as `buildah push oci-archive:` writes it.
 fn oci(layers: &[Vec<u8>], config: &serde_json::Value) -> Vec<u8> {
     let mut files = vec![("oci-layout".to_owned(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec())];

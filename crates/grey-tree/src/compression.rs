@@ -1,0 +1,110 @@
+//! Reads gzip and zstd, and compares their checksums.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use flate2::bufread::GzDecoder;
+use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+
+use crate::error::TreeError;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+/// The first byte of a gzip member, and of a Zstandard frame.
+const GZIP: u8 = 0x1f;
+const ZSTANDARD: u8 = 0x28;
+
+/// Gzip members or Zstandard frames, one after another.
+enum Frames<R: BufRead> {
+    Between(R),
+    Gzip(Box<GzDecoder<R>>),
+    Zstandard(Box<StreamingDecoder<R, FrameDecoder>>),
+    Over,
+}
+
+impl<R: BufRead> Frames<R> {
+    /// Begins the next frame.
+    fn next(mut source: R) -> io::Result<Frames<R>> {
+        Ok(match source.fill_buf()?.first() {
+            Some(&GZIP) => Frames::Gzip(Box::new(GzDecoder::new(source))),
+            Some(&ZSTANDARD) => {
+                Frames::Zstandard(Box::new(StreamingDecoder::new(source).map_err(io::Error::other)?))
+            }
+            // A skippable frame, as `pzstd` writes them (RFC 8878, section 3.1.2).
+            Some(0x50..=0x5f) => {
+                let mut head = [0; 8];
+                source.read_exact(&mut head)?;
+                let [_, _, _, _, length @ ..] = head;
+                io::copy(&mut source.by_ref().take(u32::from_le_bytes(length).into()), &mut io::sink())?;
+                Frames::Between(source)
+            }
+            // Some programs fill the last block with zeros. The parser notices an archive that ends early.
+            None | Some(0) => Frames::Over,
+            Some(_) => return Err(io::ErrorKind::InvalidData.into()),
+        })
+    }
+}
+
+impl<R: BufRead> Read for Frames<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = match self {
+                Frames::Over => return Ok(0),
+                Frames::Between(_) => 0,
+                Frames::Gzip(decoder) => decoder.read(into)?,
+                Frames::Zstandard(decoder) => decoder.read(into)?,
+            };
+            if read > 0 || into.is_empty() {
+                return Ok(read);
+            }
+            *self = match std::mem::replace(self, Frames::Over) {
+                Frames::Over => Frames::Over,
+                Frames::Between(source) => Frames::next(source)?,
+                Frames::Gzip(decoder) => Frames::Between(decoder.into_inner()),
+                Frames::Zstandard(decoder) => {
+                    // The library leaves this comparison to its caller.
+                    let (source, frame) = decoder.into_parts();
+                    if frame
+                        .get_checksum_from_data()
+                        .is_some_and(|sum| Some(sum) != frame.get_calculated_checksum())
+                    {
+                        return Err(io::ErrorKind::InvalidData.into());
+                    }
+                    Frames::Between(source)
+                }
+            };
+        }
+    }
+}
+
+/// Whether the beginning of a file belongs to a compression that can be read.
+pub(crate) fn is_compressed(head: &[u8]) -> Result<bool, TreeError> {
+    let unknown = |name: &str| {
+        Err(TreeError::Refused(format!("the archive is compressed with {name}; use gzip or zstd")))
+    };
+    match head {
+        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Ok(true),
+        [b'B', b'Z', b'h', ..] => unknown("bzip2"),
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => unknown("xz"),
+        [b'P', b'K', 3, 4, ..] => Err(TreeError::Refused("it is a zip file; write a tar archive".to_owned())),
+        _ => Ok(false),
+    }
+}
+
+/// The content of an archive or a layer without its compression. A wrong checksum is an error at the end.
+pub(crate) fn decompressed<'a>(reader: impl Read + 'a) -> Result<Box<dyn Read + 'a>, TreeError> {
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
+    let head = reader.fill_buf().map_err(TreeError::io("read", "the archive"))?;
+    Ok(if is_compressed(head)? { Box::new(Frames::Between(reader)) } else { Box::new(reader) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_compressions_are_named() {
+        for (head, name) in [(&b"BZh9"[..], "bzip2"), (b"\xfd7zXZ\0", "xz"), (b"PK\x03\x04", "zip")] {
+            assert!(is_compressed(head).unwrap_err().to_string().contains(name));
+        }
+        assert!(!is_compressed(b"").unwrap());
+    }
+}
