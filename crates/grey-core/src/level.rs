@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = TASK_TIMEOUT_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = QUARANTINE_TIME_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -119,6 +119,9 @@ pub(crate) const ENTRY_TIME_LEVEL: u16 = 22;
 
 /// The changed timeout of a single task belongs to its specification, which records and reruns use.
 pub(crate) const TASK_TIMEOUT_LEVEL: u16 = 23;
+
+/// A quarantine counts from the time of its entry, as other deadlines do from [`ENTRY_TIME_LEVEL`] on.
+pub(crate) const QUARANTINE_TIME_LEVEL: u16 = 24;
 
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

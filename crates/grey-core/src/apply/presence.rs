@@ -7,7 +7,7 @@ use crate::attempt::AttemptId;
 use crate::command::{LoseWorker, QuarantineWorker, SetQuarantine, SuspectWorker};
 use crate::effect::{Answer, Effect, Event, EventKind};
 use crate::ids::{JobId, WorkerId};
-use crate::level::WORKER_RECOVERY_LEVEL;
+use crate::level::{QUARANTINE_TIME_LEVEL, WORKER_RECOVERY_LEVEL};
 use crate::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, WorkerHealth};
 use crate::rejection::Rejection;
 use crate::rows::{Presence, Worker};
@@ -64,7 +64,11 @@ impl Application<'_> {
     pub(super) fn judge(&mut self, worker: WorkerId, event: HealthEvent) -> Result<(), Stop> {
         let options = QuarantineOptions::default();
         let room = event != HealthEvent::Failed || self.has_quarantine_room(&options);
-        let now_ms = self.rows.meta.time_ms;
+        let begins = matches!(event, HealthEvent::Failed | HealthEvent::QuarantineOrdered);
+        let now_ms = match begins && self.rows.meta.feature_level >= QUARANTINE_TIME_LEVEL {
+            true => self.deadline_base_ms(),
+            false => self.rows.meta.time_ms,
+        };
         let row = self.worker_mut(worker)?;
         let (quarantine, consequence) = row.quarantine.after(event, now_ms, room, &options);
         row.quarantine = quarantine;

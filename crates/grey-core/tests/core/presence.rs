@@ -399,6 +399,23 @@ fn worker_with_overdue_attempt_is_quarantined_and_reminded_to_end_it() {
 }
 
 #[test]
+fn quarantine_after_quiet_hours_lasts_for_its_whole_time() {
+    let mut state = busy_in(founded_at_newest().0);
+    let begun_ms = state.meta().time_ms + 3_600_000;
+    let apply_at = |state: &mut State, time_ms: u64, command: Command| {
+        let (bytes, index) = (Entry { time_ms, command }.encode().unwrap(), state.applied_index() + 1);
+        apply(state, 1, index, &bytes).unwrap().answer.unwrap();
+    };
+    apply_at(&mut state, begun_ms, order(1, true));
+    while state.meta().time_ms < begun_ms + 29_000 {
+        apply_at(&mut state, begun_ms + 29_000, Command::Tick);
+    }
+    assert!(is_quarantined(&state, WORKER));
+    apply_at(&mut state, begun_ms + 30_000, Command::Tick);
+    assert!(!is_quarantined(&state, WORKER));
+}
+
+#[test]
 fn task_that_starts_after_quiet_hours_is_not_overdue() {
     let mut state = with_workers(2);
     // Given: hours without an entry. Each entry then advances cluster time by a step only.
