@@ -173,6 +173,21 @@ fn standard_input_may_have_a_task_file() {
 }
 
 #[test]
+fn stream_is_cut_into_jobs_that_the_quota_admits() {
+    let home = Home::new();
+    std::fs::write(home.path("many.ndjson"), "{\"executor\": \"noop\"}\n".repeat(120)).unwrap();
+    let file = home.path("many.ndjson").display().to_string();
+    for (tenant, quota) in
+        [("burst", &["--rate", "500", "--burst", "50"][..]), ("queue", &["--queued", "100"])]
+    {
+        assert_eq!(home.grey(&["tenant", "create", tenant]).status, 0);
+        assert_eq!(home.grey(&[&["tenant", "quota", tenant], quota].concat()).status, 0);
+        let submitted = home.grey(&["submit", "--tenant", tenant, &file]);
+        assert_eq!((submitted.status, submitted.text.lines().count()), (0, 3), "{}", submitted.errors);
+    }
+}
+
+#[test]
 fn wrong_line_ends_stream_after_jobs_before_it() {
     let home = Home::new();
     let text = "{\"executor\":\"noop\"}\n".repeat(10_001) + "{\"comand\":[\"x\"]}\n";

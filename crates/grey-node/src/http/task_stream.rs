@@ -17,7 +17,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, Problem, StreamEnd, StreamedJob};
-use grey_core::{IdempotencyKey, limits};
+use grey_core::{IdempotencyKey, TenantId, limits};
 use grey_health::{Advice, Backpressure};
 use grey_replica::Replica;
 use grey_request::{Heading, Run};
@@ -76,8 +76,8 @@ impl Batch {
 enum Cut {
     /// The limits alone.
     Full,
-    /// No further lines since `GATHER_TIME` after its first one.
-    Gathered,
+    /// No further lines since `GATHER_TIME` after its first one, or this many lines, which the tenant's quota admits.
+    Gathered(usize),
     /// The line with which it has this number of tasks, without a wait for further lines.
     Tasks(u64),
 }
@@ -141,8 +141,11 @@ where
                 self.next.tasks += usize::from(!is_blank);
                 match cut {
                     Cut::Full => {}
-                    Cut::Gathered if due.is_none() && !is_blank => due = Some(Instant::now() + GATHER_TIME),
-                    Cut::Gathered => {}
+                    Cut::Gathered(_) if is_blank => {}
+                    Cut::Gathered(most) => {
+                        is_complete = self.next.tasks >= most;
+                        due = due.or_else(|| Some(Instant::now() + GATHER_TIME));
+                    }
                     Cut::Tasks(_) if is_blank => {}
                     Cut::Tasks(expected) => {
                         made = made.saturating_add(tasks_of(self.rest.get(begins..end).unwrap_or_default()));
@@ -243,14 +246,30 @@ fn pause(took: Duration, advice: Advice) -> Duration {
     pause.min(MAX_PAUSE)
 }
 
+/// The most tasks of a job that the tenant's quota admits. Half of the queue lets the next job in before it is empty.
+fn most_tasks(state: &grey_core::State, tenant: TenantId) -> usize {
+    let own = state.quota(tenant).map(|row| row.quota).unwrap_or_default();
+    let queued = own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()).div_ceil(2);
+    let burst = own.rate.or_else(|| state.default_rate()).map_or(u64::MAX, |rate| rate.burst);
+    usize::try_from(queued.min(burst)).unwrap_or(usize::MAX)
+}
+
 impl Submitter {
     /// The end of the next batch.
     async fn cut(&self) -> Result<Cut, Problem> {
-        let Some(key) = self.job_key() else { return Ok(Cut::Gathered) };
-        let tenant = self.behalf.id;
-        let earlier = move |replica: &Replica| replica.state().tasks_of_key(tenant, &key);
-        let earlier = self.node.control.read_linearizable(earlier).await?;
-        Ok(earlier.map_or(Cut::Gathered, |tasks| Cut::Tasks(tasks.count.into())))
+        let (tenant, key) = (self.behalf.id, self.job_key());
+        let needs_agreement = key.is_some();
+        let cut = move |replica: &Replica| {
+            let earlier = key.and_then(|key| replica.state().tasks_of_key(tenant, &key));
+            earlier.map_or_else(
+                || Cut::Gathered(most_tasks(replica.state(), tenant)),
+                |tasks| Cut::Tasks(tasks.count.into()),
+            )
+        };
+        match needs_agreement {
+            true => self.node.control.read_linearizable(cut).await,
+            false => self.node.control.read_local(cut).await,
+        }
     }
 
     /// The idempotency key of the next job.
@@ -464,12 +483,12 @@ mod tests {
         let line = || futures_util::stream::iter([Ok(Bytes::from_static(b"{}\n"))]);
         let mut batches = Batches::new(line().chain(futures_util::stream::pending()));
         let begun = Instant::now();
-        let batch = batches.next(0, Cut::Gathered).await.ok().unwrap().unwrap();
+        let batch = batches.next(0, Cut::Gathered(usize::MAX)).await.ok().unwrap().unwrap();
         assert_eq!((batch.lines, batch.tasks), (1, 1));
         assert!(begun.elapsed() >= GATHER_TIME, "{:?}", begun.elapsed());
         // Lines that wait already make one batch, however long they take.
         let mut batches = Batches::new(line().chain(line()).chain(line()));
-        assert_eq!(batches.next(0, Cut::Gathered).await.ok().unwrap().unwrap().tasks, 3);
+        assert_eq!(batches.next(0, Cut::Gathered(usize::MAX)).await.ok().unwrap().unwrap().tasks, 3);
     }
 
     #[tokio::test]
@@ -479,8 +498,8 @@ mod tests {
         let mut core = async |cut| again.next(0, cut).await.ok().unwrap().map(|batch| batch.core().to_vec());
         assert_eq!(core(Cut::Tasks(4)).await.unwrap(), b"{}\n{\"count\":3}\n");
         assert_eq!(core(Cut::Tasks(1)).await.unwrap(), b"{}\n", "blank lines at both ends do not count");
-        assert_eq!(core(Cut::Gathered).await.unwrap(), b"{}\n");
-        assert_eq!(core(Cut::Gathered).await, None);
+        assert_eq!(core(Cut::Gathered(usize::MAX)).await.unwrap(), b"{}\n");
+        assert_eq!(core(Cut::Gathered(usize::MAX)).await, None);
     }
 
     #[tokio::test]
