@@ -176,6 +176,12 @@ fn test_software_attestation() {
     cluster.start_worker("w2");
     assert_eq!(cluster.status_of("w2"), Some(3), "{}", cluster.said("w2"));
     assert!(cluster.said("w2").contains("measurement_not_allowed"), "{}", cluster.said("w2"));
+    // Then: the status names the nodes that had joined before, because the server's certificate will expire.
+    wait_until("doctor names both", || {
+        let doctor = cluster.grey(&["doctor"]);
+        let names = ["the trust policy refuses s1", "1 without tasks: refused by the trust policy"];
+        doctor.status == 1 && names.iter().all(|text| doctor.text.contains(text))
+    });
 }
 
 #[test]

@@ -101,8 +101,8 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
         Some("write the host as in the server's `--advertise`: its certificate has only that name")
     } else if has(["Expired", "certificate expired"]) {
         Some(
-            "compare the clocks of this machine and of the server; if they agree and the issuing key has expired, an \
-             operator runs `GREY_ACCEPT_EXPIRED=true grey cluster rekey --root-key FILE`",
+            "compare the clocks of this machine and of the server; if they agree, an operator renews the server's own \
+             `--certificate`, or finds the cause with `GREY_ACCEPT_EXPIRED=true grey doctor`",
         )
     } else {
         has(["NotValidYet", "certificate not valid yet"])

@@ -53,6 +53,10 @@ pub fn in_lines(status: &ClusterStatus) -> Vec<String> {
         .collect();
     let full = status.servers.iter().filter(|server| server.replication.disk_full);
     lines.extend(full.map(|server| format!("the disk of {} is full", harmless(&server.name))));
+    lines.extend(status.servers.iter().filter(|server| server.refused).map(|server| {
+        let name = harmless(&server.name);
+        format!("the trust policy refuses {name}, so its certificate expires within 1 h; see `grey node show {name}`")
+    }));
     lines.extend(spares(&status.servers));
     lines.extend(status.losses_tolerated.map(losses_in_words));
     lines
@@ -71,11 +75,11 @@ fn spares(servers: &[ServerStatus]) -> Option<String> {
     }
 }
 
-/// Whether no server is lost, behind or without room. A server that catches up by a snapshot needs nothing but time.
+/// Whether no server is lost, behind, refused or without room. A server that catches up by a snapshot needs nothing but time.
 pub fn are_well(status: &ClusterStatus) -> bool {
     let is_ill =
         |found: &ReplicationStatus| found.disk_full || matches!(found.state.as_str(), "lost" | "behind");
-    !status.servers.iter().any(|server| is_ill(&server.replication))
+    !status.servers.iter().any(|server| server.refused || is_ill(&server.replication))
 }
 
 #[cfg(test)]

@@ -49,11 +49,18 @@ struct Instead {
     asked: String,
     /// The error of the query to the leader.
     trouble: String,
+    /// Whether the issuing key has expired. Servers cannot forward requests then, also with a leader.
+    #[serde(skip)]
+    has_expired: bool,
 }
 
 impl Instead {
     fn says(&self) -> String {
-        format!("no leader can reach a majority; this is the state that {} knows", self.asked)
+        let cause = match self.has_expired {
+            true => "no server forwards requests to the leader until `grey cluster rekey`",
+            false => "no leader can reach a majority",
+        };
+        format!("{cause}; this is the state that {} knows", self.asked)
     }
 }
 
@@ -101,7 +108,9 @@ pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, C
         }
         Err(_) => return Err(error.into()),
     };
-    let instead = Instead { asked: client.address().to_string(), trouble: error.to_string() };
+    let has_expired =
+        status.issuing_key.as_ref().is_some_and(|key| key.not_after_ms <= super::token::wall_ms());
+    let instead = Instead { asked: client.address().to_string(), trouble: error.to_string(), has_expired };
     output.note(&instead.says());
     let shown = Shown { agreed: false, instead: Some(instead), status };
     output.result(&shown, || text(&shown))?;

@@ -83,6 +83,12 @@ fn cluster_with_expired_issuing_key_and_operator_token_is_revived_by_the_root_ke
     };
     let token = accepting(&["token", "create", "ada", "--role", "operator"]);
     std::fs::write(cluster.path("operator.token"), token).unwrap();
+    let statuses = (1..=3).map(|number| {
+        let mut command = cluster.command(&["cluster", "status", "--addr", &cluster.address(number)]);
+        Ran::of(command.env("GREY_ACCEPT_EXPIRED", "true").output().unwrap()).text
+    });
+    let statuses: String = statuses.collect();
+    assert!(statuses.contains("no server forwards") && !statuses.contains("reach a majority"), "{statuses}");
     accepting(&["cluster", "rekey"]);
     wait_until("all servers have the same state", || cluster.states_agree(3));
     wait_until("the worker is back", || cluster.workers() == 1);

@@ -200,7 +200,9 @@ fn roles_limit_commands_and_revoked_token_is_refused() {
     let refused = site.as_bearer(&viewer, &["run", "--", "true"]);
     assert!(refused.errors.contains("submitter, tenant-admin, operator"), "{}", refused.errors);
     // The audit log uses these names for others.
-    for (name, by) in [("owner", &operator), ("cluster", &operator), ("founder", &admin)] {
+    for (name, by) in
+        [("owner", &operator), ("cluster", &operator), ("root key", &operator), ("founder", &admin)]
+    {
         let role = if by == &admin { "viewer" } else { "audit-reader" };
         let refused = site.as_bearer(by, &["token", "create", name, "--role", role]);
         assert!(refused.errors.contains("choose another name"), "{name}: {}", refused.errors);

@@ -36,6 +36,9 @@ pub struct ServerStatus {
     pub server: u64,
     /// Its name.
     pub name: String,
+    /// Whether the trust policy refuses it, so that it cannot renew its certificate.
+    #[serde(default)]
+    pub refused: bool,
     /// Its replication state.
     #[serde(flatten)]
     pub replication: ReplicationStatus,

@@ -59,6 +59,11 @@ impl ClientCertificate {
         Ok(())
     }
 
+    /// Whether the certificate has expired at a time, milliseconds since 1970.
+    pub fn has_expired(&self, wall_ms: u64) -> bool {
+        self.shown().cert.first().is_some_and(|own| crate::peer::has_expired(own, wall_ms).unwrap_or(false))
+    }
+
     fn shown(&self) -> Arc<CertifiedKey> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -98,5 +103,6 @@ mod tests {
         }
         certificate.replace(second.as_bytes(), second_key.as_bytes()).unwrap();
         assert_ne!(certificate.shown().cert[0], shown);
+        assert!(!certificate.has_expired(0) && certificate.has_expired(u64::MAX));
     }
 }

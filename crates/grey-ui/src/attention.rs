@@ -34,6 +34,13 @@ fn names<'a>(all: impl Iterator<Item = &'a NodeStatus>) -> (u64, String) {
 fn of_servers(status: &ClusterStatus, found: &mut Vec<Attention>) {
     for server in &status.servers {
         let replication = &server.replication;
+        if server.refused {
+            let text = format!(
+                "The trust policy refuses server {}. Its certificate expires within 1 h.",
+                server.name
+            );
+            found.push(line("bad", text, &["node", "show", &server.name]));
+        }
         if replication.disk_full {
             let text = format!("The disk of server {} is full.", server.name);
             found.push(line("bad", text, &["node", "list"]));

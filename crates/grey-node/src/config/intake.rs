@@ -2,6 +2,7 @@
 
 use grey_replica::AdmissionOptions;
 
+use super::reader::Section;
 use crate::error::NodeError;
 
 /// Limits for submissions. Unset fields have their defaults.
@@ -36,4 +37,24 @@ impl Intake {
         }
         Ok(admission)
     }
+}
+
+pub(super) fn intake(mut section: Section<'_>) -> Intake {
+    let intake = Intake {
+        tasks_per_second: section.number("tasks_per_second"),
+        burst_tasks: section.number("burst_tasks"),
+        proposals: section.number("under_way"),
+    };
+    let (unset, Intake { tasks_per_second, burst_tasks, proposals }) = (Intake::default(), intake);
+    for (key, alone) in [
+        ("tasks_per_second", Intake { tasks_per_second, ..unset }),
+        ("burst_tasks", Intake { burst_tasks, ..unset }),
+        ("under_way", Intake { proposals, ..unset }),
+    ] {
+        if let Err(error) = alone.admission() {
+            section.wrong(key, error.to_string());
+        }
+    }
+    section.end();
+    intake
 }

@@ -34,6 +34,7 @@ use toml::{Table, Value};
 pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
 pub use intake::Intake;
+use intake::intake;
 use log::log;
 pub use log::{LogConfig, LogFormat};
 pub use mounts::MountConfig;
@@ -713,26 +714,6 @@ fn prices(mut section: Section<'_>) -> Option<Prices> {
     };
     section.end();
     Some(prices)
-}
-
-fn intake(mut section: Section<'_>) -> Intake {
-    let intake = Intake {
-        tasks_per_second: section.number("tasks_per_second"),
-        burst_tasks: section.number("burst_tasks"),
-        proposals: section.number("under_way"),
-    };
-    let (unset, Intake { tasks_per_second, burst_tasks, proposals }) = (Intake::default(), intake);
-    for (key, alone) in [
-        ("tasks_per_second", Intake { tasks_per_second, ..unset }),
-        ("burst_tasks", Intake { burst_tasks, ..unset }),
-        ("under_way", Intake { proposals, ..unset }),
-    ] {
-        if let Err(error) = alone.admission() {
-            section.wrong(key, error.to_string());
-        }
-    }
-    section.end();
-    intake
 }
 
 fn node_name(text: &str) -> Result<String, String> {

@@ -2,17 +2,21 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grey_trust::{ClientCertificate, TrustError};
 use zeroize::Zeroizing;
 
+use crate::clock::wall_ms;
 use crate::config::CertificateFiles;
 use crate::error::NodeError;
 use crate::spawn::spawn_task;
 
 /// How often the files are read.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+/// The log warns this long before the certificate expires, and repeats that at the interval.
+const EXPIRY_WARNING_MS: u64 = 7 * 24 * 3_600 * 1_000;
+const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The largest file that is read, in bytes. A chain has a few KiB.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
@@ -51,8 +55,15 @@ pub(crate) fn follow_certificate(files: CertificateFiles) -> Result<ClientCertif
         .map_err(|error| refused(&files, &error))?;
     let shown = certificate.clone();
     spawn_task("certificate", async move {
-        let mut is_refused = false;
+        let (mut is_refused, mut warned) = (false, None::<Instant>);
         loop {
+            if shown.has_expired(wall_ms() + EXPIRY_WARNING_MS)
+                && warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+            {
+                warned = Some(Instant::now());
+                let file = files.certificate.display();
+                tracing::warn!(%file, "the certificate for clients expires within 7 days, or has expired; replace it");
+            }
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let replaced = content(&files).and_then(|next| {
                 if next != current {

@@ -14,15 +14,13 @@ use grey_core::{
 use grey_trust::ApiToken;
 
 use super::reply::{Refusal, json, parse, whole};
-use super::tokens;
+use super::tokens::{self, ROOT_KEY_ACTOR};
 use crate::audit::as_actor;
 use crate::clock::wall_ms;
 use crate::node::Node;
 
 /// The most by which the time of a request may differ from the leader's clock.
 const MAX_AGE_MS: u64 = 5 * 60_000;
-/// The creator of the token, in the token's row and in the audit log.
-const ACTOR: &str = "root key";
 
 /// `POST /v1/login/root`.
 pub(crate) async fn exchange(
@@ -54,7 +52,7 @@ pub(crate) async fn exchange(
         tenant: None,
         expires_wall_ms: created_wall_ms.saturating_add(request.valid_ms),
         created_wall_ms,
-        created_by: ACTOR.to_owned(),
+        created_by: ROOT_KEY_ACTOR.to_owned(),
     };
     let level = node.control.read_linearizable(|replica| replica.state().feature_level()).await?;
     // Only an operator can raise the level, so the login works without the nonce, too.
@@ -64,12 +62,12 @@ pub(crate) async fn exchange(
         let expires_wall_ms = request.time_ms.saturating_add(MAX_AGE_MS + 1);
         Command::CreateLoginToken(Box::new(CreateLoginToken {
             token: row.clone(),
-            issuer: ACTOR.to_owned(),
+            issuer: ROOT_KEY_ACTOR.to_owned(),
             subject: cluster.to_string(),
             nonce: Some(LoginNonce { digest: request.digest(), expires_wall_ms }),
         }))
     };
-    let created = as_actor(ACTOR, node.control.propose(command)).await;
+    let created = as_actor(ROOT_KEY_ACTOR, node.control.propose(command)).await;
     created.map_err(|problem| tokens::not_created(problem, "repeat the command"))?;
     tracing::warn!(name = row.name, "the root key has created an operator's token");
     json(&TokenCreated {

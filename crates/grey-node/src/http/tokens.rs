@@ -18,6 +18,9 @@ use crate::membership::MembershipView;
 use crate::node::Node;
 use crate::random::random;
 
+/// The creator of a token that the root key has requested, in the token's row and in the audit log.
+pub(super) const ROOT_KEY_ACTOR: &str = "root key";
+
 pub(super) fn status(directory: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
     // A client of an earlier version cannot read a list in which one token has a role that it does not know.
     let (role, exact_role) = match role_of(row.role) {
@@ -151,7 +154,8 @@ pub(crate) async fn create(
 
 /// Refuses names that stand for others in the audit log and in jobs.
 pub(super) fn must_have_own_name(name: &str, is_of_tenant: bool) -> Result<(), Refusal> {
-    let stands_for_other = ["cluster", "owner"].contains(&name) || (is_of_tenant && name == "founder");
+    let stands_for_other =
+        ["cluster", "owner", ROOT_KEY_ACTOR].contains(&name) || (is_of_tenant && name == "founder");
     if !stands_for_other {
         return Ok(());
     }

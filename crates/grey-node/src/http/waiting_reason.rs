@@ -175,7 +175,10 @@ fn no_mount(state: &State, wanted: &TaskMounts) -> Option<String> {
     let (name, tenant) = (&missing.name, &wanted.tenant);
     let reading = TaskMount { writable: false, ..missing.clone() };
     Some(if !any(&|worker| has_mount(&worker.labels, name)) {
-        format!("no worker has the directory `{name}`; its operator declares it in `[worker.mounts]`")
+        format!(
+            "no worker has the directory `{name}`; its operator declares it in `[worker.mounts]`, and the worker's log \
+             says if a declared one has vanished"
+        )
     } else if any(&|worker| wanted.is_granted_by(&reading, &worker.labels)) {
         format!("no worker lets the tenant `{tenant}` write to the directory `{name}`; it can read there")
     } else {

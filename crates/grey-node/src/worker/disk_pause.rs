@@ -1,6 +1,6 @@
 //! A worker with a full disk returns the tasks that it cannot start, and takes no others until it has room.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -9,26 +9,29 @@ use grey_core::AttemptId;
 
 /// A disk with less free space is full.
 const MIN_FREE_BYTES: u64 = 4 * 1024 * 1024;
-/// How long an attempt waits for its start before the pause. The cache of blobs makes room meanwhile.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the disk is full before the pause. The cache of blobs makes room meanwhile.
+const FULL_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Pauses and resumes a worker by the free space of its disk.
 pub(crate) struct DiskPause {
     directory: PathBuf,
-    /// Attempts whose program has not started yet, with the time at which their start began.
-    starting: BTreeMap<AttemptId, Instant>,
+    /// Attempts whose program has not started yet.
+    starting: BTreeSet<AttemptId>,
     checked: Instant,
+    /// The last check that found room.
+    had_room: Instant,
     is_paused: bool,
 }
 
 impl DiskPause {
     pub(crate) fn new(directory: PathBuf) -> DiskPause {
-        DiskPause { directory, starting: BTreeMap::new(), checked: Instant::now(), is_paused: false }
+        let now = Instant::now();
+        DiskPause { directory, starting: BTreeSet::new(), checked: now, had_room: now, is_paused: false }
     }
 
     pub(super) fn starts(&mut self, attempt: AttemptId) {
-        self.starting.insert(attempt, Instant::now());
+        self.starting.insert(attempt);
     }
 
     /// Notes that an attempt has started or ended.
@@ -42,15 +45,15 @@ impl DiskPause {
             return;
         }
         self.checked = Instant::now();
-        let is_full = || grey_store::free_bytes(&self.directory).is_ok_and(|free| free < MIN_FREE_BYTES);
-        if self.is_paused {
-            if !is_full() && agent.resume() {
+        if !grey_store::free_bytes(&self.directory).is_ok_and(|free| free < MIN_FREE_BYTES) {
+            self.had_room = self.checked;
+            if self.is_paused && agent.resume() {
                 self.is_paused = false;
                 tracing::info!("the disk has room again; this worker takes tasks");
             }
-        } else if self.starting.values().any(|begun| begun.elapsed() >= START_TIMEOUT) && is_full() {
+        } else if !self.is_paused && self.had_room.elapsed() >= FULL_TIMEOUT {
             self.is_paused = true;
-            agent.pause(|attempt| self.starting.contains_key(attempt));
+            agent.pause(|attempt| self.starting.contains(attempt));
             tracing::warn!(
                 "the disk is full; this worker returns the tasks that have not started, and takes no others"
             );

@@ -31,11 +31,17 @@ spec:
           for: 5m
           labels: { severity: critical }
           annotations: { summary: "{{ $labels.pod }} will soon refuse new tasks with disk_full" }
+        - alert: GreyWorkerDiskIsFilling
+          expr: grey_disk_free_bytes < 0.05 * grey_disk_size_bytes and grey_worker_registered
+          for: 5m
+          labels: { severity: warning }
+          annotations: { summary: "{{ $labels.pod }} will soon take no tasks, because its disk is full" }
         - alert: GreyTasksWaitWithoutWorkers
           expr: sum(grey_tasks{state="pending"}) > 0 and sum(grey_tasks{state="held"}) == 0
           for: 5m
-          labels: { severity: critical }
-          annotations: { summary: "tasks wait, and no worker takes any; see `grey node list`" }
+          # One task that no worker can run is enough on an idle cluster.
+          labels: { severity: warning }
+          annotations: { summary: "tasks wait, and no worker takes any; see `grey top` and `grey task explain`" }
         - alert: GreyAttemptsFailOnWorkers
           expr: >-
             sum(rate(grey_attempts_ended_total{outcome=~"infrastructure|lost"}[10m]))
