@@ -50,8 +50,51 @@ def leave():
     own.pool.submit(own.double, 1).result()
     threading.Thread(target=time.sleep, args=(100,)).start()
     return "left"
-print(executor.submit(leave).result(15))
-""") == ["left"]
+def leave_process():
+    import multiprocessing, time
+    multiprocessing.Process(target=time.sleep, args=(100,)).start()
+    return "left"
+print(executor.submit(leave).result(15), executor.submit(leave_process).result(15))
+""") == ["left left"]
+
+
+def test_call_that_changes_its_streams_or_forks_leaves_other_calls_alone(run_program):
+    assert run_program("""
+import io, os, sys
+def one(number):
+    if number == 1:
+        sys.stdout.close()
+    elif number < 5:
+        sys.stdout = io.TextIOWrapper(sys.stdout.buffer, encoding="utf8")
+        print(number)
+    elif number == 5:
+        child = os.fork()
+        if not child:
+            sys.exit(3)
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    else:
+        print(number)
+    return number
+calls = executor.map_futures(one, range(8), chunksize=8)
+print(*(call.result() for call in calls), *(call.logs().strip() for call in calls))
+""") == ["0 1 2 3 4 3 6 7 0  2 3 4  6 7"]
+
+
+def test_classes_with_slots_and_exceptions_with_constructors_come_back(run_program):
+    assert run_program("""
+import dataclasses
+@dataclasses.dataclass(slots=True)
+class Point:
+    x: int
+class Ratio(Exception):
+    def __init__(self, a, b):
+        super().__init__(f"{a}/{b}")
+        self.a = a
+def fail():
+    raise Ratio(1, 2)
+error = executor.submit(fail).exception()
+print(executor.submit(lambda: Point(1)).result() == Point(1), isinstance(error, Ratio), error, error.a)
+""") == ["True True 1/2 1"]
 
 
 def test_call_sees_edits_of_modules_that_only_it_imports(run_program):

@@ -85,7 +85,9 @@ def load_outcome(
         value = pickle.loads(pickled)
     except Exception as error:  # noqa: BLE001 - objects raise anything when they are loaded
         what = "result" if outcome.is_value else "exception"
-        last = outcome.traceback.strip().rpartition("\n")[2]
+        # The traceback of an exception group ends with a frame.
+        lines = (line.strip(" |+-") for line in reversed(outcome.traceback.splitlines()))
+        last = next(filter(None, lines), "")
         wrong = CallError(f"the {what} of `{name}` cannot be loaded here: {last or error}", task)
         wrong.__cause__ = RemoteTraceback(outcome.traceback) if outcome.traceback else error
         return None, wrong

@@ -64,7 +64,12 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
             state = {name: one for name, one in vars(value).items() if name != "lock"}
             return functools.cached_property, (value.func,), state
         if not isinstance(value, CodeType):
-            return super().reducer_override(value)
+            reduced = super().reducer_override(value)
+            if isinstance(value, type) and "__slots__" in vars(value) and isinstance(reduced, tuple):
+                # `cloudpickle` builds the class without its slots. Instances of that one could not be loaded here.
+                namespace = next((one for one in reduced[1][3:4] if isinstance(one, dict)), {})
+                namespace["__slots__"] = value.__slots__  # type: ignore[attr-defined]
+            return reduced
         nameless = Reduced(self.dispatch_table[CodeType](value))
         return operator.methodcaller("replace", co_filename=value.co_filename), (nameless,)
 

@@ -222,6 +222,7 @@ class Streams:
     def __init__(self, count: int) -> None:
         self.files: list[tuple[int, int, int]] = []
         self.written = (0, 0)
+        self.standard = {"stdout": sys.stdout, "stderr": sys.stderr}
         for descriptor in (1, 2) if count > 1 else ():
             file = os.open(output_file(descriptor), os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
             self.files.append((descriptor, os.dup(descriptor), file))
@@ -232,11 +233,21 @@ class Streams:
         if not self.files:
             return (0, None), (0, None)
         flush()
+        self.restore()
         (_, _, out), (_, _, err) = self.files
         # Programs append to these files, so that their positions do not matter. This is faster than `fstat`.
         sizes = os.lseek(out, 0, os.SEEK_END), os.lseek(err, 0, os.SEEK_END)
         before, self.written = self.written, sizes
         return (before[0], sizes[0]), (before[1], sizes[1])
+
+    def restore(self) -> None:
+        """Open the streams again if a call has closed or replaced them. The end of a replacement can close them."""
+        for descriptor, (name, stream) in enumerate(self.standard.items(), 1):
+            if getattr(sys, name) is not stream or stream.closed:
+                raw = io.FileIO(descriptor, "w", closefd=False)
+                errors = "backslashreplace"
+                self.standard[name] = io.TextIOWrapper(io.BufferedWriter(raw), "utf-8", errors, line_buffering=True)
+                setattr(sys, name, self.standard[name])
 
     def close(self) -> None:
         """Write everything to the task's streams."""
@@ -388,15 +399,53 @@ def load_arguments(call: bytes, head: Calls) -> Any:
     return _pickle.loads(call)
 
 
+class WithoutConstructor:
+    """Is loaded as an exception with the same type, arguments and attributes."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Call only `__new__` of the type."""
+        from operator import methodcaller  # noqa: PLC0415
+
+        kind = type(self.error)
+        return methodcaller("__new__", kind, *self.error.args), (kind,), vars(self.error)
+
+
+def loadable(error: BaseException) -> object:
+    """An exception in a form that can be loaded. `pickle` calls its constructor with the message alone."""
+    try:
+        reduced: Any = error.__reduce__()
+        reduced[0](*reduced[1])
+    except Exception:  # noqa: BLE001 - constructors raise anything
+        return WithoutConstructor(error)
+    return error
+
+
+def exit_of_child(value: object, text: str) -> NoReturn:
+    """End a process that a call has forked. It must not write a result, or run further calls."""
+    code = value.code if isinstance(value, SystemExit) else text or None
+    if code is not None and not isinstance(code, int):
+        print(code, file=sys.stderr)  # noqa: T201 - as Python does
+        code = 1
+    exit_now(code or 0, has_run_calls=False)
+
+
 def run(function: Callable[..., Any], call: bytes, head: Calls, result: IO[bytes], place: int) -> tuple[int, str]:
     """Run a call, and write its value or exception at `place`. Returns its length, and the traceback if it failed."""
     value: object
+    process = os.getpid()
     try:
         arguments, keywords = load_arguments(call, head)
         value, text = function(*arguments, **keywords), ""
     except BaseException as error:  # noqa: BLE001 - the caller gets all of them
         value = explained(error)
         text = shown(value)
+    if os.getpid() != process:
+        exit_of_child(value, text)
+    if isinstance(value, BaseException) and text:
+        value = loadable(value)
     try:
         return dump(value, result, place), text
     except Exception as error:  # noqa: BLE001 - objects raise anything when they are pickled
@@ -538,15 +587,23 @@ def exit_now(status: int, *, has_run_calls: bool) -> NoReturn:
         # Pools of `concurrent.futures` end their processes there, and the handler of `multiprocessing` waits for these.
         for handler in reversed(getattr(sys.modules.get("threading"), "_threading_atexits", [])):
             handler()
+        for child in children():
+            child.kill()
         atexit._run_exitfuncs()  # noqa: SLF001
     flush()
     os._exit(status)
 
 
+def children() -> list[Any]:
+    """The processes of `multiprocessing` that calls have left."""
+    module = sys.modules.get("multiprocessing")
+    return [child for child in module.active_children() if not child.daemon] if module else []
+
+
 def without_threads(status: int) -> int:
-    """End the process if calls have left threads. Python would wait for them, and the results with it."""
+    """End the process if calls have left threads or processes. Python would wait for them, and the results with it."""
     threading = sys.modules.get("threading")
-    if threading and sum(not thread.daemon for thread in threading.enumerate()) > 1:
+    if children() or (threading and sum(not thread.daemon for thread in threading.enumerate()) > 1):
         exit_now(status, has_run_calls=True)
     return status
 
