@@ -8,7 +8,7 @@ use grey_api::{BlobCreated, Client, ErrorCode, Trust};
 use tokio::sync::mpsc;
 
 use crate::leader;
-use crate::support::{finish, wait_until};
+use crate::support::{finish, kill, wait_until};
 use crate::test_cluster::TestCluster;
 
 /// Transfers leadership, and returns the previous leader.
@@ -134,4 +134,33 @@ fn piped_tasks_are_accepted_once_although_leader_is_killed() {
     assert!(ran.errors.contains(&said), "{}", ran.errors);
     let tasks = cluster.rows(&["job", "list"]).into_iter().rev().map(|job| job["tasks"].as_u64().unwrap());
     assert_eq!(tasks.collect::<Vec<_>>(), jobs);
+}
+
+#[test]
+fn task_keeps_running_when_the_leader_hangs() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    let starts = cluster.path("starts");
+    let file = cluster.task_file("long", &format!("echo >> '{}'; sleep 600", starts.display()));
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    let started = || std::fs::read(&starts).map_or(0, |lines| lines.len());
+    let survives = || {
+        wait_until("the task runs, and all servers have the same state", || {
+            let task = cluster.json(&["task", "status", "t1"]);
+            let runs = |task: serde_json::Value| task["state"] == "running" && task["attempt"] == started();
+            task.is_some_and(runs) && cluster.states_agree(3)
+        });
+        let (before, hung) = (started(), cluster.process_id(&leader(&cluster).unwrap()));
+        kill(hung, "STOP");
+        // The fault lasts for longer than the lease.
+        std::thread::sleep(std::time::Duration::from_secs(5));
+        kill(hung, "CONT");
+        // The worker runs another task only after it has reported on the first.
+        assert_eq!(cluster.grey(&["run", "--cpu", "0.01", "--", "true"]).status, 0);
+        let task = cluster.json(&["task", "status", "t1"]).unwrap();
+        task["state"] == "running" && task["attempt"] == before
+    };
+    // On a busy machine, an election can take longer than the lease.
+    assert!((0..3).any(|_| survives()), "{}", cluster.said("w1"));
+    assert!(cluster.said("w1").contains("the server is silent"), "{}", cluster.said("w1"));
 }

@@ -235,6 +235,12 @@ impl Servers {
         Ok(RenewalCall { issuer, appraisal_outdated: answer.appraisal_outdated })
     }
 
+    /// Whether a server says that it leads.
+    pub(crate) async fn leads(&self, place: &ServerPlace) -> io::Result<bool> {
+        let mut client = self.to(place).await?;
+        Ok(self.answered(place, client.servers(ServersRequest {})).await?.leader == place.number)
+    }
+
     /// The addresses from which workers are connected to a server.
     pub(crate) async fn worker_addresses(&self, place: &ServerPlace) -> io::Result<Vec<IpAddr>> {
         let mut client = self.to(place).await?;

@@ -23,6 +23,7 @@ use tonic::transport::Channel;
 
 use super::local_logs::LocalLogs;
 use super::programs::attend;
+use super::silence::Silence;
 use crate::membership::{RenewalCall, ServerPlace};
 use crate::messages::WorkerMessage;
 use crate::node_client::{Dialler, NotTaken, RemovalCheck, Servers, say};
@@ -132,8 +133,17 @@ pub(crate) async fn link_to_leader(
             tracing::error!("no server is known");
             return;
         };
-        let state = (&mut backoff, &mut log);
-        let ended = converse(&servers, cluster, &place, &places, &mut messages, &here, state).await;
+        let silence = Silence::new();
+        let state = (&mut backoff, &mut log, &silence);
+        let ended = tokio::select! {
+            ended = converse(&servers, cluster, &place, &places, &mut messages, &here, state) => ended,
+            successor = silence.successor(&servers, &place) => {
+                servers.failed(place.number);
+                tracing::info!(server = place.number, successor, "the server is silent, and another one leads");
+                gone = None;
+                Ended::Elsewhere(successor)
+            }
+        };
         // Messages in flight are lost; the worker announces itself again.
         if here.worker.send(WorkerMessage::Disconnected).is_err() {
             return;
@@ -240,7 +250,7 @@ async fn converse(
     places: &watch::Sender<Vec<ServerPlace>>,
     messages: &mut UnboundedReceiver<FromWorker>,
     here: &Here,
-    (backoff, log): (&mut Backoff, &mut LinkLog),
+    (backoff, log, silence): (&mut Backoff, &mut LinkLog, &Silence),
 ) -> Ended {
     let mut client = match servers.to(place).await {
         Ok(client) => client,
@@ -306,6 +316,7 @@ async fn converse(
                     return Ended::Elsewhere(leader);
                 }
                 backoff.reset();
+                silence.end();
                 log.connected(place.number);
                 if here.worker.send(WorkerMessage::FromLeader(told)).is_err() {
                     return Ended::Stopping;

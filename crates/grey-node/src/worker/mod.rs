@@ -11,6 +11,7 @@ mod mounts;
 mod outbox;
 mod programs;
 mod room_wait;
+mod silence;
 mod thread;
 mod trees;
 

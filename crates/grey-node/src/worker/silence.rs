@@ -1,0 +1,72 @@
+//! The search for a new leader while a worker's connection is open but silent.
+//!
+//! A server that is paused, or cut off from the network, closes no connection. The timeouts of the connection are
+//! longer than the lease, so the worker would stop its tasks although the other servers have elected a leader.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::membership::ServerPlace;
+use crate::node_client::Servers;
+
+/// The silence after which the worker asks the other servers. The leader answers a heartbeat every 500 ms.
+const MAX_SILENCE: Duration = Duration::from_millis(750);
+/// The pause between 2 requests to one server.
+const ASK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The time since a server's last message.
+pub(super) struct Silence {
+    since: Mutex<Instant>,
+}
+
+impl Silence {
+    pub(super) fn new() -> Silence {
+        Silence { since: Mutex::new(Instant::now()) }
+    }
+
+    /// Notes a message of the server.
+    pub(super) fn end(&self) {
+        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    fn too_long_at(&self) -> Instant {
+        *self.since.lock().unwrap_or_else(PoisonError::into_inner) + MAX_SILENCE
+    }
+
+    async fn until_too_long(&self) {
+        while Instant::now() < self.too_long_at() {
+            sleep_until(self.too_long_at()).await;
+        }
+    }
+
+    /// Returns the number of another server once it leads while `silent` is silent. A leader that is only slow keeps
+    /// its workers.
+    pub(super) async fn successor(&self, servers: &Servers, silent: &ServerPlace) -> u64 {
+        loop {
+            self.until_too_long().await;
+            let others = servers.places().into_iter().filter(|place| place.number != silent.number);
+            let mut searches: FuturesUnordered<_> = others.map(|place| self.ask(servers, place)).collect();
+            // The first end of a search ends all: a server that hangs must not delay those of the next silence.
+            match searches.next().await.flatten() {
+                Some(number) => return number,
+                None => sleep(ASK_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Asks a server until it leads, or until the silence ends.
+    async fn ask(&self, servers: &Servers, place: ServerPlace) -> Option<u64> {
+        let is_silent = || Instant::now() >= self.too_long_at();
+        while is_silent() {
+            if servers.leads(&place).await.unwrap_or(false) && is_silent() {
+                return Some(place.number);
+            }
+            sleep(ASK_INTERVAL).await;
+        }
+        None
+    }
+}
