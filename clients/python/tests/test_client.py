@@ -122,8 +122,14 @@ def test_types_describe_the_api_of_this_cluster(client):
     schemas = client.request("GET", "/openapi.json")["components"]["schemas"]
     declared = {name: one for name, one in vars(types).items() if hasattr(one, "__required_keys__") and name[0] != "_"}
     assert len(declared) > 40
+
+    def members(schema):
+        schema = schemas[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
+        return set(schema.get("properties", {})).union(*map(members, schema.get("allOf", ())))
+
     for name, declaration in declared.items():
-        unknown = set(declaration.__annotations__) - set(schemas[name].get("properties", {}))
+        assert declaration.__annotations__ or not members(schemas[name]), f"{name} is empty"
+        unknown = set(declaration.__annotations__) - members(schemas[name])
         assert not unknown, f"{name} has no {unknown}; run tools/api_types.py"
 
 

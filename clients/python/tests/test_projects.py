@@ -117,3 +117,23 @@ print(executor.submit(lambda: importlib.resources.files(own).joinpath("data.txt"
     assert [line.partition(". ")[0] for line in lines] == [
         "the worker has only the Python files of your project, and not `own/data.txt`"
     ] * 2
+
+
+def test_each_call_gets_its_own_copy_of_a_function_with_state(run_program):
+    assert run_program("""
+import functools, random
+class Model:
+    weight = 0
+    def fit(self, step):
+        self.weight += step
+        return self.weight
+def draw(generator, _):
+    return generator.random()
+def counter():
+    seen = []
+    return lambda one: seen.append(one) or len(seen)
+for function in (Model().fit, functools.partial(draw, random.Random(42)), counter(), [1].append):
+    singly = [executor.submit(function, 1).result() for _ in range(12)]
+    print(len({*singly, *executor.map(function, [1] * 200)}))
+print(*executor.map(Model().fit, [1] * 4, chunksize=2))
+""") == ["1", "1", "1", "1", "1 2 1 2"]

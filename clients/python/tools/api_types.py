@@ -104,6 +104,15 @@ def definition(name: str, schema: dict[str, Any], used: list[str]) -> str:
     return "\n".join([*always, f"class {name}(_{name}, total=False):", *docstring(text), *members[False]])
 
 
+def merged(schema: dict[str, Any], schemas: dict[str, Any]) -> dict[str, Any]:
+    """A schema with the members of all parts of its `allOf`."""
+    if "$ref" in schema:
+        return merged(schemas[schema["$ref"].removeprefix(REFERENCE)], schemas)
+    parts = [*(merged(part, schemas) for part in schema.get("allOf", ())), schema]
+    properties = {key: value for part in parts for key, value in part.get("properties", {}).items()}
+    return {**schema, "properties": properties, "required": [key for part in parts for key in part.get("required", ())]}
+
+
 def module(document: dict[str, Any]) -> str:
     """The module's text."""
     schemas = document["components"]["schemas"]
@@ -112,7 +121,7 @@ def module(document: dict[str, Any]) -> str:
         name = waiting.pop()
         if name not in done:
             done[name] = ""
-            done[name] = definition(name, schemas[name], waiting)
+            done[name] = definition(name, merged(schemas[name], schemas), waiting)
     # Names of strings come first, because class bodies use them.
     order = sorted(done, key=lambda name: (not done[name].startswith("#"), name))
     head = '''"""Types of the HTTP API's requests and responses.

@@ -1195,8 +1195,33 @@ class SecretsKeyStatus(_SecretsKeyStatus, total=False):
     remaining: int | None
 
 
-class ServerStatus(TypedDict, total=False):
+class _ServerStatus(TypedDict):
+    # Number of committed entries that it lacks. If it has not answered the current leader, only entries since the
+    # election count.
+    behind_entries: int
+    # `leads`; `in_step`; `behind`: it answers and lacks entries that were committed 2 s ago; `snapshot`: it receives
+    # a Raft snapshot, because the log starts after its last entry; `lost`: it has not answered for 2 s.
+    state: ReplicationName
+    # Whether it votes.
+    votes: bool
+    # Its name.
+    name: str
+    # Its number.
+    server: int
+
+
+class ServerStatus(_ServerStatus, total=False):
     """A server and its replication state."""
+
+    # Whether its disk is too full for new work.
+    disk_full: bool
+    # Start of this state, milliseconds since 1970, to the second; absent for the leader. A new leader counts from its
+    # election.
+    since_ms: int | None
+    # Whether it is a spare, which takes the place of a server that stays lost.
+    spare: bool
+    # Whether the trust policy refuses it, so that it cannot renew its certificate.
+    refused: bool
 
 
 class ServiceHalfLife(TypedDict):
@@ -1525,6 +1550,28 @@ class TenantList(TypedDict):
 class TenantQuota(TypedDict, total=False):
     """Quota of a tenant: the limits in force, which are its own or else the cluster's default."""
 
+    # Assigned and running tasks.
+    max_concurrent_tasks: int | None
+    # Thousandths of processor cores of the assigned and running tasks.
+    max_cpu_units: int | None
+    # Devices of the assigned and running tasks, by kind.
+    max_devices: dict[str, int]
+    # Memory in bytes of the assigned and running tasks.
+    max_memory_bytes: int | None
+    # Waiting tasks.
+    max_queued_tasks: int | None
+    # Bytes of stored content, and of the output that running tasks may still store.
+    max_storage_bytes: int | None
+    # Submitted tasks per second in the long run.
+    max_tasks_per_second: int | None
+    # Share relative to other tenants.
+    priority_weight: float
+    # The tenant's own limit of waiting tasks.
+    queued_tasks: int | None
+    rate: SubmissionRate | None
+    # The tenant's name.
+    tenant_id: str
+
 
 class _TenantRequest(TypedDict):
     # Unique name: 1 to 63 lower-case letters, digits and hyphens.
@@ -1597,8 +1644,32 @@ class TimeoutChanged(TypedDict):
     timeout_ms: int
 
 
-class TokenCreated(TypedDict, total=False):
+class _TokenCreated(TypedDict):
+    # Creation time, milliseconds since 1970.
+    created_at_ms: int
+    # The name of its creator.
+    created_by: str
+    # Whether it has expired.
+    expired: bool
+    # Expiry time, milliseconds since 1970.
+    expires_at_ms: int
+    # Digest of its secret. Requests to revoke the token name it.
+    id: str
+    # A name for people.
+    name: str
+    # The token's role; `auditor` where `exact_role` has another one.
+    role: Role
+    # The token itself. Only this answer shows it: the cluster keeps its digest.
+    token: str
+
+
+class TokenCreated(_TokenCreated, total=False):
     """A new token."""
+
+    # The token's role, if some clients do not know it, such as `audit-reader`.
+    exact_role: str | None
+    # The tenant, for a role within a tenant.
+    tenant: str | None
 
 
 class TokenList(TypedDict):

@@ -380,10 +380,51 @@ def dump(value: object, file: IO[bytes], place: int) -> int:
     return file.tell() - place
 
 
-def load_function() -> Callable[..., Any]:
-    """Load the function of the calls."""
-    with opened(FUNCTION) as file:
+def load_function(file: IO[bytes]) -> Callable[..., Any]:
+    """Load the function of calls. If that fails, each of them raises the reason."""
+    try:
         function: Callable[..., Any] = Loader(file).load()
+    except BaseException as error:  # noqa: BLE001 - the caller gets all of them
+        return Failing(error)
+    return function
+
+
+def is_constant(value: Any, depth: int = 8) -> bool:
+    """Whether a call cannot change a value. Variables of modules do not count: the calls of a process share them."""
+    kind = type(value)
+    if kind in PLAIN or isinstance(value, (type, type(sys), Failing)):
+        return True
+    if kind is type(is_constant):
+        try:
+            parts = [cell.cell_contents for cell in value.__closure__ or ()]
+        except ValueError:  # A variable has no value yet.
+            return False
+    elif kind is type(len):
+        parts = [value.__self__]
+    elif kind in (tuple, frozenset):
+        parts = value
+    elif (kind.__module__, kind.__name__) == ("functools", "partial"):
+        parts = [value.func, value.args, *value.keywords.values()]
+    else:
+        # The cache of a function is meant to be shared.
+        return kind.__name__ == "_lru_cache_wrapper"
+    return depth > 0 and all(part is value or is_constant(part, depth - 1) for part in parts)
+
+
+class SentFunction:
+    """Gives each call its own copy of a function with state, such as a method or a `partial` with a list."""
+
+    def __init__(self, content: bytes) -> None:
+        self.content = content
+        self.shared: Callable[..., Any] | None = None
+
+    def __call__(self) -> Callable[..., Any]:
+        """The function for the next call."""
+        if self.shared is not None:
+            return self.shared
+        function = load_function(io.BytesIO(self.content))
+        if is_constant(function):
+            self.shared, self.content = function, b""
         return function
 
 
@@ -460,12 +501,12 @@ def run(function: Callable[..., Any], call: bytes, head: Calls, result: IO[bytes
 
 def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
     """Run the calls, and write their results. Returns the exit status: 1 if one of them raised an exception."""
-    function: Callable[..., Any]
-    try:
-        function = load_function()
-    except BaseException as error:  # noqa: BLE001 - the caller gets all of them
-        function = Failing(error)
     is_shared = len(head.sizes) > 1
+    with opened(FUNCTION) as file:
+        # The calls of a chunk share their function, as with `ProcessPoolExecutor`.
+        has_one = not is_shared or head.budget is None
+        function = SentFunction(b"" if has_one else file.read())
+        function.shared = load_function(file) if has_one else None
     outcomes: list[tuple[Any, ...]] = []
     place, deadline = 0, None
     with open(out + PARTIAL, "wb") as result:  # noqa: PTH123
@@ -479,7 +520,7 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                 journals[1].note_time()
                 noted = started
             value = io.BytesIO()
-            length, text = run(function, calls.read(size), head, value if journals else result, 0)
+            length, text = run(function(), calls.read(size), head, value if journals else result, 0)
             parts = streams.parts()
             ended = time.monotonic()
             outcomes.append((not text, place, length, ended - started, text, parts))
@@ -648,7 +689,7 @@ def serve(out: str) -> None:
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     streams = Streams(2)
     os.rename(f"{LOCK}.new", LOCK)  # noqa: PTH104
-    functions: dict[str, Any] = {}
+    functions: dict[str, SentFunction] = {}
     place = 0
     with open(out + PARTIAL, "wb") as partial, open(out + INDEX, "wb") as index:  # noqa: PTH123
         index.write(bytes(HEAD_BYTES))
@@ -659,12 +700,9 @@ def serve(out: str) -> None:
             name, digest, content, arguments = request
             started = time.monotonic()
             if digest not in functions:
-                try:
-                    functions[digest] = Loader(io.BytesIO(content)).load()
-                except BaseException as error:  # noqa: BLE001 - the caller gets all of them
-                    functions[digest] = Failing(error)
+                functions[digest] = SentFunction(content)
             result = io.BytesIO()
-            length, text = run(functions[digest], arguments, Calls(name, [], None, []), result, 0)
+            length, text = run(functions[digest](), arguments, Calls(name, [], None, []), result, 0)
             value = result.getvalue()
             seconds = time.monotonic() - started
             outcome = _pickle.dumps((not text, place, length, seconds, text, streams.parts()), PROTOCOL)
