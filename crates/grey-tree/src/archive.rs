@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
 use grey_proof::StreamDigest;
-use tar::Archive;
+use tar::{Archive, Header};
 
 use crate::allowance::Allowance;
 use crate::compression::{decompressed, is_compressed};
@@ -101,6 +101,22 @@ pub(crate) fn plain_path(path: &[u8]) -> Result<PathBuf, TreeError> {
     Ok(plain)
 }
 
+/// Refuses an empty file, which the parser accepts, and names a volume label, which the parser takes for damage.
+fn check_beginning(reader: impl Read) -> Result<(), TreeError> {
+    let mut header = Vec::new();
+    reader.take(size_of::<Header>() as u64).read_to_end(&mut header).map_err(TreeError::parser)?;
+    if header.is_empty() {
+        return Err(TreeError::Refused("the archive is an empty file".to_owned()));
+    }
+    let is_label = |header: &Header| header.entry_type().as_byte() == b'V' && header.cksum().is_ok();
+    if header.len() == size_of::<Header>() && is_label(Header::from_byte_slice(&header)) {
+        return Err(TreeError::Refused(
+            "the archive has a volume label; write it without `--label`".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 /// Whether an archive begins as that of an image does. Only such an archive is searched for one.
 fn begins_as_image(reader: impl Read) -> Result<bool, TreeError> {
     let (reader, meter) = Metered::new(reader);
@@ -132,6 +148,7 @@ pub fn unpack_archive(
     let mut allowance = Allowance::new(reserve);
     let open = || File::open(archive).map_err(TreeError::io("open", "the archive"));
     let mut target = Target::new(root)?;
+    check_beginning(decompressed(open()?)?)?;
     if !begins_as_image(decompressed(open()?)?)? {
         target.unpack(decompressed(open()?)?, false, &mut allowance)?;
         return Ok((allowance.used_bytes(), None));

@@ -144,6 +144,8 @@ impl Target {
         let kind = match entry.header().entry_type() {
             // The earliest format marks a directory by its name only.
             EntryType::Regular if raw.ends_with(b"/") => EntryType::Directory,
+            // Incremental archives of GNU tar list the content of each directory.
+            kind if kind.as_byte() == b'D' => EntryType::Directory,
             kind => kind,
         };
         let is_kept = matches!(

@@ -170,6 +170,16 @@ fn bombs_and_damaged_archives_are_refused() {
     assert!(Unpacked::of("ubuntu:24.04\n".repeat(100).as_bytes()).refusal().contains("not a tar archive"));
 }
 
+#[test]
+fn directories_of_incremental_archives_stay_and_labels_and_empty_files_are_named() {
+    assert!(Unpacked::of(&tar(&[("empty/", EntryType::new(b'D'), "")])).path("empty").is_dir());
+    assert!(Unpacked::of(&tar(&[("monday", EntryType::new(b'V'), "")])).refusal().contains("volume label"));
+    for empty in [Vec::new(), gzip(b"")] {
+        assert_eq!(Unpacked::of(&empty).refusal(), "the archive is an empty file");
+    }
+    assert!(Unpacked::of(&tar(&[])).outcome.is_ok());
+}
+
 fn zstd(bytes: &[u8]) -> Vec<u8> {
     ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Uncompressed)
 }
