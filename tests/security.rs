@@ -314,6 +314,10 @@ fn test_trust_verification() {
         cluster.said("w1").matches("certificate renewal failed").count() > before + 1
     });
     assert!(!is_present(&cluster, "w1"), "{}", cluster.said("w1"));
+    wait_until("the audit log names the worker and the reason", || {
+        let records = cluster.rows(&["audit", "list", "--outcome", "refused", "--actor", "w1"]);
+        records.iter().any(|record| record.to_string().contains("renewal_refused"))
+    });
 }
 
 #[test]

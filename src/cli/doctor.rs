@@ -10,6 +10,9 @@ use super::servers;
 use super::session::{Target, runtime};
 use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated};
 
+/// The most names of workers in a finding.
+const NAMES_SHOWN: usize = 5;
+
 /// Result of one check.
 #[derive(serde::Serialize)]
 pub struct Finding {
@@ -54,11 +57,18 @@ fn workers(status: &ClusterStatus) -> Finding {
     // A cluster without work needs no workers.
     let is_well = present > 0 || (status.workers.is_empty() && status.jobs_live == 0);
     let mut says = format!("{present} present, {lost} lost{waiting}");
-    let mut closed = std::collections::BTreeMap::<&str, usize>::new();
-    for why in status.workers.iter().filter_map(takes_no_tasks) {
-        *closed.entry(why).or_default() += 1;
+    let mut closed = std::collections::BTreeMap::<&str, Vec<String>>::new();
+    for worker in &status.workers {
+        if let Some(why) = takes_no_tasks(worker) {
+            closed.entry(why).or_default().push(harmless(&worker.name));
+        }
     }
-    says.extend(closed.iter().map(|(why, count)| format!("; {count} without tasks: {why}")));
+    says.extend(closed.iter().map(|(why, names)| {
+        let shown = names.get(..NAMES_SHOWN).filter(|_| names.len() > NAMES_SHOWN);
+        let listed =
+            shown.map_or_else(|| names.join(", "), |shown| format!("{} and others", shown.join(", ")));
+        format!("; {} without tasks: {why} ({listed})", names.len())
+    }));
     finding("workers", is_well && closed.is_empty(), says)
 }
 

@@ -118,7 +118,7 @@ pub fn doing(node: &NodeStatus) -> String {
             Some("probation") => format!("{}, on probation", harmless(presence)),
             Some(health) => format!("{}, {}", harmless(presence), harmless(health)),
         },
-        (None, Some(_)) if node.leads => "leads".to_owned(),
+        (None, Some(_)) if node.leads && node.replication.is_none() => "leads".to_owned(),
         (None, Some(_)) => keeps_up(node.replication.as_ref()),
         (None, None) => "not announced".to_owned(),
     };

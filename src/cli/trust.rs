@@ -27,7 +27,7 @@ pub enum TrustCommand {
     /// Show, check and replace the trust policy: the evidence that nodes need
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Appraise a recorded quote of an SGX enclave or a TDX trust domain, offline
+    /// Appraise a recorded quote of an SGX enclave, a TDX trust domain or a TPM, offline
     #[command(hide = IS_ABSENT)]
     Appraise(AppraiseArguments),
 }

@@ -64,7 +64,8 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
         cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
     });
     let doctor = cluster.grey(&["doctor"]);
-    assert!(doctor.status == 1 && doctor.text.contains("1 without tasks: disk full"), "{}", doctor.text);
+    let finding = "1 without tasks: disk full or leaving (w1)";
+    assert!(doctor.status == 1 && doctor.text.contains(finding), "{}", doctor.text);
     cluster.start_worker("w2");
     let waited = cluster.grey(&["job", "wait", "j1"]);
     assert_eq!(waited.status, 0, "{}", waited.errors);

@@ -238,6 +238,27 @@ fn invalid_line_ends_task_stream_and_earlier_jobs_stay() {
 }
 
 #[test]
+fn task_above_the_quota_is_named_by_its_line_or_position() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    assert_eq!(home.grey(&["tenant", "quota", "red", "--max-memory", "512MiB"]).status, 0);
+    // Equal tasks are one group of the job.
+    let small = r#"{"executor":"noop"}"#;
+    let large = r#"{"executor":"noop","memory_bytes":1073741824}"#;
+    let refusal = |path: &str, media_type: &str, body: String| match home.lines(path, media_type, &body, None)
+    {
+        Err(ClientError::Refused(problem)) => problem,
+        other => panic!("{other:?}"),
+    };
+    let lines = format!("{small}\n{small}\n\n{small}\n{large}\n");
+    let problem = refusal("/v1/tasks/stream?tenant=red", "application/x-ndjson", lines);
+    assert!(problem.detail.starts_with("line 5: `memory"), "{}", problem.detail);
+    let job = format!(r#"{{"tenant":"red","tasks":[{small},{small},{small},{large}]}}"#);
+    let problem = refusal("/v1/jobs", "application/json", job);
+    assert!(problem.detail.starts_with("`tasks[3].memory_bytes`"), "{}", problem.detail);
+}
+
+#[test]
 fn invalid_worker_labels_or_devices_are_refused_at_start() {
     let home = Home::new();
     for (variable, value, said) in [

@@ -4,7 +4,7 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Answer, Command, JobId, State, TaskId};
+use grey_core::{Answer, Command, JobId, Rejection, State, TaskId};
 use grey_health::Level;
 use grey_replica::{Replica, ReplicaError};
 use grey_request::rejected;
@@ -30,16 +30,21 @@ pub(crate) struct ControlClient {
 impl ControlClient {
     /// Proposes a command, and waits for its answer.
     pub(crate) async fn propose(&self, command: Command) -> Result<Answer, Problem> {
-        Ok(self.propose_at_level(command).await?.0)
+        self.propose_at_level(command).await?.0.map_err(|rejection| rejected(&rejection))
     }
 
     /// Proposes a command. Also returns how full admission control is for its tenant after the command was applied.
-    pub(crate) async fn propose_at_level(&self, command: Command) -> Result<(Answer, Level), Problem> {
+    pub(crate) async fn propose_at_level(
+        &self,
+        command: Command,
+    ) -> Result<(Result<Answer, Rejection>, Level), Problem> {
         let (reply, answer) = oneshot::channel();
         self.sender.send(Message::Propose(attributed(command), Instant::now(), reply)).map_err(|_| gone())?;
         match answer.await {
-            Ok(ProposalOutcome::Applied(Ok(answer), level)) => Ok((answer, level)),
-            Ok(ProposalOutcome::Applied(Err(rejection), _)) => Err(rejected(&rejection)),
+            Ok(ProposalOutcome::Applied(answer, level)) => Ok((answer, level)),
+            Ok(ProposalOutcome::Refused(ReplicaError::Rejected(rejection))) => {
+                Ok((Err(rejection), Level::Normal))
+            }
             Ok(ProposalOutcome::Refused(error)) => Err(not_leading(&error)),
             Ok(ProposalOutcome::Unknown) | Err(_) => Err(Problem::new(
                 ErrorCode::OutcomeUnknown,

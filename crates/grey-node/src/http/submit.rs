@@ -261,8 +261,9 @@ pub(super) async fn propose_as(
         may_be_named(node, task).await?;
     }
     node.must_have_room()?;
+    let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
-    match answer {
+    match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
         Answer::Submitted { job, tasks, duplicate } => {
             let created = JobCreated {
                 job: job.to_string(),

@@ -60,6 +60,13 @@ struct Batch {
 }
 
 impl Batch {
+    /// The line of the task at a position. The first line of the batch is 1.
+    fn line_of(&self, position: usize) -> u64 {
+        let is_task = |(_, line): &(u64, &[u8])| !line.iter().all(u8::is_ascii_whitespace);
+        let mut tasks = (1..).zip(self.bytes.split(|byte| *byte == b'\n')).filter(is_task);
+        tasks.nth(position).map_or(1, |(number, _)| number)
+    }
+
     /// The lines without blank ones at both ends. Those belong to one batch or the next, depending on the time at which
     /// they came.
     fn core(&self) -> &[u8] {
@@ -304,9 +311,7 @@ impl Submitter {
         let before = self.end.lines;
         let (runs, listed) = lines(&batch.bytes).map_err(|refusal| moved(refusal.0, before))?;
         if let Some(run) = runs.iter().find(|run| is_linked(run)) {
-            let is_task = |(_, line): &(usize, &[u8])| !line.iter().all(u8::is_ascii_whitespace);
-            let mut tasks = batch.bytes.split(|byte| *byte == b'\n').enumerate().filter(is_task);
-            let number = before + tasks.nth(run.position).map_or(0, |(number, _)| number as u64) + 1;
+            let number = before + batch.line_of(run.position);
             let detail =
                 format!("line {number} waits for other tasks, and tasks of a stream cannot wait for others");
             return Err(Problem::new(ErrorCode::InvalidRequest, detail)
@@ -321,8 +326,15 @@ impl Submitter {
         let (created, level) =
             submit(&self.node, &self.behalf, key, heading, runs).await.map_err(|refusal| {
                 let mut problem = refusal.0;
-                problem.detail =
-                    format!("lines {} to {}: {}", before + 1, before + batch.lines, problem.detail);
+                let field = problem.field.as_deref().and_then(|field| field.strip_prefix("tasks["));
+                let position = field.and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
+                problem.detail = match position {
+                    Some(position) => {
+                        let detail = problem.detail.replace(&format!("tasks[{position}]."), "");
+                        format!("line {}: {detail}", before + batch.line_of(position))
+                    }
+                    None => format!("lines {} to {}: {}", before + 1, before + batch.lines, problem.detail),
+                };
                 problem
             })?;
         trace_job(&self.node, &self.headers, &created);

@@ -15,7 +15,7 @@ use grey_core::{
 use super::after_jobs;
 use super::estimate::{Basis, basis, estimate};
 use super::unfinished::unfinished;
-use super::waiting_reason::{prefetched_reason, secrets_reason, waiting_reason};
+use super::waiting_reason::{assigned_reason, secrets_reason, waiting_reason};
 use crate::auth;
 use crate::auth::Scope;
 use crate::node::Node;
@@ -280,7 +280,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
                 Phase::Backoff { .. } => ("pending", Some("it waits before its next attempt".to_owned())),
                 Phase::Assigned { worker } => {
                     let reason = secrets_reason(state, &spec);
-                    ("assigned", reason.or_else(|| prefetched_reason(state, task, worker)))
+                    ("assigned", reason.or_else(|| assigned_reason(state, task, worker)))
                 }
                 Phase::Running { .. } => ("running", None),
                 Phase::Stopping { .. } => return None,

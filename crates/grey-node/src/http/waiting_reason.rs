@@ -50,9 +50,15 @@ pub(super) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     quota.unwrap_or_else(|| no_room_reason(state, spec))
 }
 
-/// Why an assigned task has not started, if it is prefetched.
-pub(super) fn prefetched_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
-    let row = state.workers().get(&worker).filter(|_| state.is_prefetched(task))?;
+/// Why an assigned task has not started, if its worker is the reason.
+pub(super) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
+    let row = state.workers().get(&worker)?;
+    if row.slots == 0 {
+        return Some(format!("worker {worker} ({}) has a full disk or is leaving", row.name));
+    }
+    if !state.is_prefetched(task) {
+        return None;
+    }
     let running = state.running_on(worker);
     Some(format!(
         "it is next on worker {worker} ({}), where {running} task(s) run and leave no room",

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use grey_api::ErrorCode;
 use grey_core::{
     APPRAISAL_LEVEL, AdmitNode, Answer, AppraiseNode, Command, NewNode, NodeAppraisal, NodeRole,
-    NodeStanding, Presence, RenewNode, Requester, SPARE_LEVEL, SetSpare, State,
+    NodeStanding, Presence, RenewNode, Requester, SPARE_LEVEL, SetSpare, State, audit_text,
 };
 use grey_proof::{Digest, Envelope, RootClass, VerifyingKey};
 use grey_replica::{Replica, ReplicaError};
@@ -105,8 +105,7 @@ impl Admission {
                 Ok(accept) => Said::Accept(accept),
                 Err(reject) => {
                     if !matches!(reject.code, RejectCode::NotLeader | RejectCode::Unavailable) {
-                        let action = if renews { "renew a certificate" } else { "join" };
-                        self.refusals.count(requester(&connection, ""), action, ErrorCode::Unauthorized);
+                        self.record_refusal(&connection, renews, &reject);
                     }
                     tracing::info!(remote = %connection.remote, code = ?reject.code, detail = reject.detail, "a join request was refused");
                     Said::Reject(reject)
@@ -116,6 +115,22 @@ impl Admission {
             drop(sender.send(Ok(encode_message(&answer))).await);
         });
         ReceiverStream::new(receiver)
+    }
+
+    /// Refusals of the cluster's nodes have their own code, so that they share no record with those of strangers.
+    fn record_refusal(&self, connection: &Connection, renews: bool, reject: &Reject) {
+        let directory = self.directory.borrow().clone();
+        match connection.tls_key.and_then(|key| directory.node_of_key(&key)).filter(|_| renews) {
+            Some(row) => {
+                let action = format!("renew a certificate: {}", reject.detail);
+                let requester = requester(connection, audit_text(&row.name));
+                self.refusals.count_as(requester, audit_text(&action), "renewal_refused");
+            }
+            None => {
+                let action = if renews { "renew a certificate" } else { "join" };
+                self.refusals.count(requester(connection, ""), action, ErrorCode::Unauthorized);
+            }
+        }
     }
 
     async fn decide(
