@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import gc
 import itertools
 import logging
@@ -12,7 +13,7 @@ import threading
 import time
 import uuid
 import weakref
-from collections import Counter, OrderedDict, deque
+from collections import OrderedDict, deque
 from concurrent import futures
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 from . import pickling
 from .bundle import LAUNCHER, MODULES, Bundle
 from .client import Client, small_content
+from .dependencies import when_ready
 from .errors import BrokenConnectionError, CallError, GreyError, PickleError, RefusedError, UnreachableError
 from .futures import Call, Function, Future, Place
 from .mapped import MappedCall, Mapping
@@ -339,7 +341,7 @@ class Executor(futures.Executor):
                 self._sent.notify()
         for call in calls:
             if call.dependencies:
-                self._wait_for(call)
+                when_ready(call, functools.partial(self._queue, [call]))
 
     def forget(self, future: Future[Any] | MappedCall) -> None:
         """Count a call that has ended."""
@@ -360,28 +362,6 @@ class Executor(futures.Executor):
                     self._waiting.setdefault(call.function, deque()).append(call)
             if self._alone or any(function.packing.has_room for function in self._waiting):
                 self._changed.notify_all()
-
-    def _wait_for(self, call: Call) -> None:
-        """Queue a call when the calls among its arguments have ended."""
-        left = Counter(waiting=len(call.dependencies))
-
-        def one_ended(_: object) -> None:
-            with self._changed:
-                left["waiting"] -= 1
-                if left["waiting"]:
-                    return
-            if any(dependency.cancelled() for dependency in call.dependencies):
-                call.future.cancel_here()
-                return
-            errors = (dependency.exception() for dependency in call.dependencies)
-            if error := next(filter(None, errors), None):
-                call.future.end(error=error)
-            else:
-                call.add_small_results()
-                self._queue([call])
-
-        for dependency in call.dependencies:
-            dependency.add_done_callback(one_ended)
 
     # Submission
 

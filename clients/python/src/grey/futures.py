@@ -9,10 +9,9 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
-from .client import digest_of
 from .errors import CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
-from .worker import PROTOCOL, RESULT, WITH_RESULTS, Outcome, index_of, read_index
+from .worker import PROTOCOL, RESULT, WITH_RESULTS, Outcome, read_index
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -44,7 +43,7 @@ class Place(NamedTuple):
     position: int
     """The position of the call among those of its task."""
     content: bytes | None = None
-    """The result itself, if its task has not ended yet."""
+    """The pickled value itself, if its task has not ended yet."""
 
     @classmethod
     def of_file(cls, task: str, file: FileStatus, position: int) -> Place:
@@ -53,9 +52,8 @@ class Place(NamedTuple):
 
     @classmethod
     def of_value(cls, task: str, pickled: bytes) -> Place:
-        """A file of its own with one value."""
-        content = pickled + index_of([(True, 0, len(pickled), 0.0, "", ((0, None), (0, None)))])
-        return cls(task, digest_of(content), len(content), 0, content)
+        """A value that no file of the cluster has yet."""
+        return cls(task, "", len(pickled), 0, pickled)
 
 
 @dataclass(eq=False)

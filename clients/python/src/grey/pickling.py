@@ -80,7 +80,7 @@ class Pickler(FunctionPickler):
     def __init__(self, file: io.BytesIO, future: type[futures.Future[Any]]) -> None:
         super().__init__(file, PROTOCOL)
         self.future = future
-        self.found: list[Any] = []
+        self.found: dict[Any, int] = {}
 
     def persistent_id(self, value: object) -> int | None:
         """The position of a future."""
@@ -88,9 +88,7 @@ class Pickler(FunctionPickler):
             return None
         if not isinstance(value, self.future):
             raise PickleError("a future of another executor is among the arguments", "pass its `result()`")
-        if value not in self.found:
-            self.found.append(value)
-        return self.found.index(value)
+        return self.found.setdefault(value, len(self.found))
 
 
 class PickledFunction(NamedTuple):
@@ -175,7 +173,7 @@ def dump_arguments(
         kind = type(named.get(wrong)).__qualname__
         message = f"argument {wrong} of `{name}`, a `{kind}`, cannot be pickled: {error}"
         raise PickleError(message, "create such an object within the function") from error
-    return file.getvalue(), pickler.found
+    return file.getvalue(), list(pickler.found)
 
 
 def can_be_pickled(value: object) -> bool:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from . import bundle, environment
 from .archives import Archives
 from .client import digest_of
+from .dependencies import earlier_results
 from .errors import RefusedError
 from .worker import CALLS, FUNCTION, INLINE, RESULT, Calls
 
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from .client import Client
-    from .futures import Call, Function, Place
+    from .futures import Call, Function
     from .options import Options
     from .types import TaskRequest
 
@@ -101,9 +102,10 @@ class TaskBuilder:
         self._environment = None
         for task in tasks:
             task.function.surroundings = None
-            for place in places(task.calls[0]):
+            places = (dependency.place for dependency in task.calls[0].dependencies)
+            for earlier in {place.task for place in places if place and place.content is None}:
                 # Only files that a result has shown can be inputs.
-                self.client.result(place.task)
+                self.client.result(earlier)
 
     def surroundings(self, options: Options) -> Surroundings:
         """Upload the archives of a function."""
@@ -169,7 +171,8 @@ class TaskBuilder:
         uses = Counter(task.function.digest for task in tasks)
         requests = []
         for task in tasks:
-            function, calls = task.function, packed(task)
+            earlier = earlier_results(task.calls[0], self.client)
+            function, calls = task.function, packed(task, earlier.places)
             if function.surroundings is None or not self._is_current(function.surroundings):
                 function.surroundings = self.surroundings(function.options)
             python, members, variables, _ = function.surroundings
@@ -185,9 +188,7 @@ class TaskBuilder:
                 digest = function.digest if path == FUNCTION else digest_of(content)
                 blobs[digest] = content
                 inputs.append(entry(path, digest, len(content)))
-            for number, place in enumerate(places(task.calls[0])):
-                if place.content is not None:
-                    blobs[place.digest] = place.content
+            for number, place in enumerate(earlier.files):
                 inputs.append(entry(f"result-{number}", place.digest, place.size_bytes))
             own = {
                 "command": [python, bundle.LAUNCHER, function.name],
@@ -238,14 +239,8 @@ def timeout_of(task: Task, timeout_ms: int) -> int:
     return 2 * timeout_ms + round(1000 * budget)
 
 
-def packed(task: Task) -> bytes:
+def packed(task: Task, places: list[bytes | tuple[int, int]]) -> bytes:
     """The file with the calls of a task."""
     sizes = [len(call.arguments) for call in task.calls]
-    positions = [place.position for place in places(task.calls[0])]
-    head = Calls(task.function.name, sizes, budget_of(task), positions)
+    head = Calls(task.function.name, sizes, budget_of(task), places)
     return b"".join([head.dump(), *(call.arguments for call in task.calls)])
-
-
-def places(call: Call) -> list[Place]:
-    """Where the results among the arguments of a call are stored."""
-    return [cast("Place", dependency.place) for dependency in call.dependencies]

@@ -73,11 +73,13 @@ class Calls:
 
     __slots__ = ("budget", "name", "places", "sizes")
 
-    def __init__(self, name: str, sizes: list[int], budget: float | None, places: list[int]) -> None:
+    def __init__(
+        self, name: str, sizes: list[int], budget: float | None, places: list[bytes | tuple[int, int]]
+    ) -> None:
         """`budget`: no call starts later than this after the end of the first one, in seconds.
 
-        `places` has the positions of results of earlier calls in their files, which are the task's inputs `result-0`
-        and so on.
+        `places` has each result of an earlier call: pickled, or as the number of its file and its position there. The
+        files are the task's inputs `result-0` and so on.
         """
         self.name = name
         self.sizes = sizes
@@ -186,10 +188,10 @@ LIGHT = {
 class Loader(_pickle.Unpickler):
     """Loads functions and arguments. Futures among the arguments become the results of earlier calls."""
 
-    def __init__(self, file: IO[bytes], places: Sequence[int] = (), results: Sequence[bytes] = ()) -> None:
+    def __init__(self, file: IO[bytes], places: Sequence[bytes | tuple[int, int]] = ()) -> None:
         super().__init__(file)
         self.places = places
-        self.results = results
+        self.indexes: dict[int, Any] = {}
 
     def find_class(self, module: str, name: str) -> Any:
         """The object of this name, without an import of `cloudpickle` if possible."""
@@ -199,13 +201,17 @@ class Loader(_pickle.Unpickler):
 
     def persistent_load(self, number: int) -> object:
         """The result of an earlier call."""
-        if self.results:
-            return _pickle.loads(self.results[number])
-        with open(f"result-{number}", "rb") as file:  # noqa: PTH123 - the import of `pathlib` takes longer
-            file.seek(-LENGTH_BYTES, os.SEEK_END)
-            size = int.from_bytes(file.read(), "little")
-            file.seek(-LENGTH_BYTES - size, os.SEEK_END)
-            outcome = Outcome(*_pickle.load(file)[self.places[number]])
+        place = self.places[number]
+        if isinstance(place, bytes):
+            return _pickle.loads(place)
+        name, position = place
+        with open(f"result-{name}", "rb") as file:  # noqa: PTH123 - the import of `pathlib` takes longer
+            if name not in self.indexes:
+                file.seek(-LENGTH_BYTES, os.SEEK_END)
+                size = int.from_bytes(file.read(), "little")
+                file.seek(-LENGTH_BYTES - size, os.SEEK_END)
+                self.indexes[name] = _pickle.load(file)
+            outcome = Outcome(*self.indexes[name][position])
             file.seek(outcome.begin)
             return _pickle.load(file)
 
@@ -434,7 +440,7 @@ def load_arguments(call: bytes, head: Calls) -> Any:
         file = io.BytesIO(call)
         file.seek(len(WITH_RESULTS))
         results = _pickle.load(file)
-        return Loader(file, (), results).load()
+        return Loader(file, results).load()
     if head.places or b"cloudpickle" in call:
         return Loader(io.BytesIO(call), head.places).load()
     return _pickle.loads(call)

@@ -1,0 +1,52 @@
+"""Futures as arguments, in long chains and in large numbers."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+import grey
+from grey import dependencies
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_error_or_cancel_reaches_the_end_of_a_long_chain(executor, tmp_path, is_cancelled):
+    def start(go):
+        while not go.exists():
+            time.sleep(0.01)
+        raise KeyError
+
+    first = last = executor.submit(start, tmp_path / "go")
+    for _ in range(3000):
+        last = executor.submit(abs, last)
+    if is_cancelled:
+        assert first.cancel()
+        assert last.cancelled()
+    else:
+        (tmp_path / "go").touch()
+        assert isinstance(last.exception(30), KeyError)
+
+
+@pytest.mark.parametrize("size", [10, 5000])
+def test_reduce_gets_thousands_of_results_and_each_file_once(executor, size):
+    def reduce(parts):
+        from pathlib import Path
+
+        return [int(part) for part in parts], sum(file.stat().st_size for file in Path().glob("result-*"))
+
+    parts = executor.map_futures(lambda number: str(number).ljust(size), range(3000))
+    numbers, input_bytes = executor.submit(reduce, parts).result()
+    assert numbers == list(range(3000))
+    assert input_bytes < 2 * 3000 * size
+
+
+def test_results_beyond_the_most_files_go_through_the_program_up_to_a_limit(executor, monkeypatch):
+    monkeypatch.setattr(dependencies, "MAX_FILES", 2)
+    parts = executor.map_futures(lambda number: str(number).ljust(5000), range(12), chunksize=2)
+    assert executor.submit(lambda texts: list(map(int, texts)), parts).result() == list(range(12))
+    monkeypatch.setattr(dependencies, "MAX_RELAYED_BYTES", 10_000)
+    refused, other = executor.submit(len, parts), executor.submit(len, parts[:2])
+    with pytest.raises(grey.GreyError, match=r"large results of 6 tasks.*reduce in steps"):
+        refused.result()
+    assert other.result() == 2
