@@ -34,7 +34,7 @@ class Handler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         status, headers, body = answer
-        content = json.dumps(body).encode()
+        content = body if isinstance(body, bytes) else json.dumps(body).encode()
         self.send_response(status)
         for name, value in {**headers, "Content-Length": str(len(content))}.items():
             self.send_header(name, value)
@@ -113,3 +113,13 @@ def test_answer_of_another_program_is_no_refusal(server, client):
     server.answers = [(404, {}, "nothing here")]
     with pytest.raises(grey.GreyError, match="not from Grey"):
         client.cluster()
+
+
+def test_events_of_a_job_continue_after_a_stream_that_ends_before_the_job(server, client):
+    status = b'event: job\nid: 1.0\ndata: {"ended":false}\n\n'
+    server.answers = [(200, {}, status), (200, {}, b"event: job_ended\nid: 2.1\ndata: {}\n\n")]
+    assert [event["kind"] for event in client.events("j1")] == ["job_ended"]
+    assert server.requests[1][2]["Last-Event-ID"] == "1.0"
+    for answer in [(200, {}, status.replace(b"false", b"true")), (204, {}, b"")]:
+        server.answers = [answer]
+        assert not list(client.events("j1"))

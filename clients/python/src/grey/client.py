@@ -9,6 +9,7 @@ import json
 import re
 import time
 import uuid
+from http import HTTPStatus
 from os import PathLike
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, cast
@@ -260,10 +261,13 @@ class Client(Operations):
             try:
                 response = self._transport.request("GET", path, headers=headers)
                 response.wait_forever()
+                has_ended = response.status == HTTPStatus.NO_CONTENT
                 for kind, identity, data in server_sent(response):
                     failing_since = None
                     after = identity or after
-                    if kind != "job":  # It has the job's status, and no event.
+                    if kind == "job":  # It has the job's status, and no event.
+                        has_ended = bool(data.get("ended"))
+                    else:
                         yield cast("EventMessage", {"kind": kind, **data, "id": identity})
                     if kind == "job_ended" and job:
                         response.close()
@@ -274,8 +278,9 @@ class Client(Operations):
                     raise
                 time.sleep(RECONNECT_WAIT)
             else:
-                if job:
+                if has_ended:
                     return
+                time.sleep(RECONNECT_WAIT)  # A server that stops closes its streams without an error.
 
     # Results
 

@@ -17,6 +17,7 @@ from urllib.parse import quote, urlencode
 
 from . import local
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
+from .failover import Watchdog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from .types import Problem
 
 CONNECT_TIMEOUT = 10.0
+CONNECT_TIMEOUT_OF_SEVERAL = 4.0
 # A response may take the longest `wait_ms` of 60 s and the server's own deadline.
 ANSWER_TIMEOUT = 150.0
 # No retry begins later than this after the start of the request.
@@ -119,6 +121,8 @@ class Response:
     def _done(self) -> None:
         connection, self._connection = self._connection, None
         if connection:
+            # `read1` leaves a body of known length open, and the connection would refuse its next response.
+            self._response.close()
             self._transport.keep(connection)
 
     def _broken(self, error: Exception) -> BrokenConnectionError:
@@ -178,6 +182,9 @@ class Transport:
         self._lock = threading.Lock()
         self._start_lock = threading.Lock()
         self._tls: ssl.SSLContext | None = None
+        has_several = len(cluster.addresses) > 1
+        self._connect_timeout = CONNECT_TIMEOUT_OF_SEVERAL if has_several else CONNECT_TIMEOUT
+        self._watchdog = Watchdog(cluster.addresses, self._connection_to, self._leave) if has_several else None
         if cluster.ca:
             # The machine's certificate store is not loaded: only the cluster's roots count.
             self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -366,6 +373,8 @@ class Transport:
                 if address.scheme != "unix":
                     # A stream without a timeout notices a lost server.
                     connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                if self._watchdog:
+                    self._watchdog.watch(connection.sock, address)
                 return connection
         raise UnreachableError(f"no cluster answers at {'; '.join(reasons)}")
 
@@ -374,7 +383,7 @@ class Transport:
             return UnixConnection(address.path, CONNECT_TIMEOUT)
         if address.scheme == "https":
             return http.client.HTTPSConnection(
-                address.host, address.port, timeout=CONNECT_TIMEOUT, blocksize=PIECE_BYTES, context=self._tls
+                address.host, address.port, timeout=self._connect_timeout, blocksize=PIECE_BYTES, context=self._tls
             )
         return http.client.HTTPConnection(address.host, address.port, timeout=CONNECT_TIMEOUT, blocksize=PIECE_BYTES)
 
