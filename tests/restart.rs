@@ -319,7 +319,6 @@ fn terminated_worker_leaves_running_task_to_its_successor() {
     // When: a task runs, and the worker restarts as for an upgrade.
     let job = submit(&cluster, "long", &noting(&cluster, "go"));
     wait_until("the task runs", || runs(&cluster, &job) && !notes(&cluster).is_empty());
-    // It may have been placed on the worker that had ended just before.
     let attempt = only_task(&cluster, &job)["attempt"].clone();
     cluster.terminate("w1");
     cluster.restart_worker("w1");
@@ -330,4 +329,39 @@ fn terminated_worker_leaves_running_task_to_its_successor() {
     // A second worker on the same directory is refused, also while a shim is there.
     let second = support::Ran::of(cluster.worker_command("w1", None).output().unwrap());
     assert!(second.status == 1 && second.errors.contains("is in use by process"), "{}", second.errors);
+}
+
+#[test]
+fn waiting_task_keeps_its_retries_when_its_worker_restarts() {
+    let cluster = with_worker();
+    let go = cluster.path("go");
+    let script = format!("until test -e '{}'; do sleep 0.05; done", go.display());
+    // The tasks need more than the worker has, so some of them wait on it.
+    let count = std::thread::available_parallelism().unwrap().get() + 4;
+    let task = serde_json::json!({ "command": ["sh", "-c", script], "count": count, "retries": { "infrastructure": 0 } });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    let waits =
+        |task: &Value| task["reason"].as_str().is_some_and(|text| text.contains("it is next on worker"));
+    let tasks = || cluster.rows(&["task", "list", "--job", "j1", "--limit", "1000"]);
+    wait_until("a task waits on the worker", || tasks().iter().any(waits));
+    cluster.terminate("w1");
+    cluster.restart_worker("w1");
+    std::fs::write(&go, "").unwrap();
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0, "{:?}", tasks());
+}
+
+#[test]
+fn task_that_fails_with_its_worker_says_so() {
+    let cluster = with_worker();
+    let task = serde_json::json!({ "command": ["sleep", "600"], "retries": { "infrastructure": 0 } });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    wait_until("the task runs", || runs(&cluster, "j1"));
+    cluster.kill_9("w1");
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
+    let reason = "it lost its worker, and `retries.infrastructure` (0) allows no further attempt";
+    assert_eq!(only_task(&cluster, "j1")["reason"], reason);
 }

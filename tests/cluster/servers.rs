@@ -187,3 +187,26 @@ fn server_with_another_address_than_the_cluster_knows_logs_both() {
         })
     });
 }
+
+#[test]
+fn connected_worker_learns_of_servers_that_join() {
+    let cluster = TestCluster::founded(4);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    for number in 2..=4 {
+        cluster.start_new_server(number, &cluster.token("server"));
+        wait_until("the server votes", || cluster.voters() == number);
+    }
+    // The worker stores the servers for its next start.
+    let last = cluster.address(4).replace("https://", "");
+    let has_it = |entry: std::fs::DirEntry| {
+        std::fs::read(entry.path()).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&last))
+    };
+    wait_until("the worker knows the last server", || {
+        std::fs::read_dir(cluster.path("w1")).unwrap().flatten().any(has_it)
+    });
+    // When: the only server of the worker's connection is killed. Then: the worker finds the next leader.
+    cluster.kill_9("s1");
+    let ran = cluster.grey(&["run", "--", "echo", "on"]);
+    assert_eq!((ran.status, ran.text.as_str()), (0, "on\n"), "{}", ran.errors);
+}

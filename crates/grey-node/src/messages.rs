@@ -195,6 +195,8 @@ pub(crate) enum WorkerMessage {
     CollectMetrics(oneshot::Sender<WorkerSample>),
     /// Take no more tasks. Return those that have not ended after this time, and answer once nothing is left.
     Drain(Duration, oneshot::Sender<()>),
+    /// Take no more tasks. Return those that have not started, and answer once the leader has them.
+    Leave(oneshot::Sender<()>),
     /// The node ends.
     End,
 }

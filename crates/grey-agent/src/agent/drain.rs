@@ -32,7 +32,8 @@ impl Agent {
         self.give_back_where(|_| true);
     }
 
-    fn give_back_where(&mut self, is_meant: impl Fn(&AttemptId) -> bool) {
+    /// Like [`Agent::give_back`], for some attempts.
+    pub fn give_back_where(&mut self, is_meant: impl Fn(&AttemptId) -> bool) {
         for (attempt, held) in &mut self.held {
             if held.phase == HeldPhase::Running && is_meant(attempt) {
                 held.phase = HeldPhase::GivenBack;
@@ -64,10 +65,19 @@ impl Agent {
 
     /// Whether a draining worker holds nothing more, and the cluster has everything from it.
     pub fn is_drained(&self) -> bool {
+        self.held.is_empty() && self.holds_only_running()
+    }
+
+    /// Whether a draining worker holds only attempts that run, and the cluster has everything else from it.
+    pub fn holds_only_running(&self) -> bool {
+        let runs = |phase| matches!(phase, HeldPhase::Running | HeldPhase::Unwanted);
         let is_heard = |drain: &Drain| drain.is_heard || self.lease.is_none();
         let has_returned =
             self.drain.as_ref().is_some_and(|drain| drain.ended_early.is_empty() && is_heard(drain));
-        has_returned && self.is_registered() && self.held.is_empty() && self.is_reported()
+        has_returned
+            && self.is_registered()
+            && self.held.values().all(|held| runs(held.phase))
+            && self.is_reported()
     }
 
     /// Whether the leader has accepted all results.

@@ -165,11 +165,10 @@ impl Blobs {
         let places = servers.places();
         let needed = u32::try_from(places.len() / 2 + 1).unwrap_or(u32::MAX);
         let (mut have, mut reason, mut full) = (1, String::new(), Vec::new());
-        let others: Vec<ServerPlace> = places.into_iter().filter(|place| place.number != *own).collect();
-        for place in others {
-            if have >= needed {
-                break;
-            }
+        let mut untried: Vec<ServerPlace> = places.into_iter().filter(|place| place.number != *own).collect();
+        while have < needed
+            && let Some(place) = servers.next_to_try(&mut untried).await
+        {
             let stored = match content_of(&self.local, digest).await {
                 Ok(content) => servers.store_at(&place, *digest, content, false).await,
                 Err(error) => Err(error),

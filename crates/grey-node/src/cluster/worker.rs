@@ -265,8 +265,8 @@ async fn work(
     told.and(outcome)
 }
 
-/// Waits for the end of the worker's thread or a signal. After SIGTERM, the worker drains for at most
-/// `drain_on_term`, until a second signal.
+/// Waits for the end of the worker's thread or a signal. After a signal, the worker returns the tasks that have not
+/// started. After SIGTERM, it drains for at most `drain_on_term`. A second signal ends both.
 async fn told_to_end(
     ended: &Notify,
     worker: &Sender<WorkerMessage>,
@@ -276,17 +276,21 @@ async fn told_to_end(
     let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
     let drain_for = tokio::select! {
-        () = ended.notified() => None,
+        () = ended.notified() => return Ok(()),
         _ = terminated.recv() => drain_on_term,
         _ = interrupted.recv() => None,
     };
-    let Some(time) = drain_for else { return Ok(()) };
-    tracing::info!(
-        drain_for_s = time.as_secs(),
-        "draining before the end; a second signal ends the worker at once"
-    );
     let (drained, is_drained) = oneshot::channel();
-    drop(worker.send(WorkerMessage::Drain(time, drained)));
+    drop(worker.send(match drain_for {
+        None => WorkerMessage::Leave(drained),
+        Some(time) => {
+            tracing::info!(
+                drain_for_s = time.as_secs(),
+                "draining before the end; a second signal ends the worker at once"
+            );
+            WorkerMessage::Drain(time, drained)
+        }
+    }));
     tokio::select! {
         () = ended.notified() => {}
         _ = is_drained => {}

@@ -45,7 +45,7 @@ pub(crate) async fn renew(
     handle: IdentityHandle,
     joining: Joining,
     dialler: Dialler,
-    (places, mut call): (watch::Receiver<Vec<ServerPlace>>, watch::Receiver<RenewalCall>),
+    (mut places, mut call): (watch::Receiver<Vec<ServerPlace>>, watch::Receiver<RenewalCall>),
     renewed: impl Fn(&NodeCredentials) + Send + Sync + 'static,
 ) {
     let mut look = tokio::time::interval(CHECK_INTERVAL);
@@ -61,6 +61,7 @@ pub(crate) async fn renew(
         tokio::select! {
             _ = look.tick() => {}
             () = told => {}
+            Ok(()) = places.changed() => {}
         }
         let current = *call.borrow();
         let known = places.borrow().clone();

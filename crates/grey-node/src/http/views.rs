@@ -672,7 +672,13 @@ pub(super) fn status_and_attempt(
                     .map(|text| format!("it was cancelled; attempt {} had failed: {text}", result.attempt)),
                 None => message,
             };
-            (state, because.or(message), reached)
+            let lost = (state == "failed" && latest.is_none()).then(|| {
+                let retries = facts.spec.retries.infrastructure;
+                format!(
+                    "it lost its worker, and `retries.infrastructure` ({retries}) allows no further attempt"
+                )
+            });
+            (state, because.or(message).or(lost), reached)
         }
     };
     // A task of a rerun is no part of an array, and has its index as a variable.

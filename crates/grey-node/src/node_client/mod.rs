@@ -3,6 +3,7 @@
 mod dial;
 mod join;
 mod removal_check;
+mod responsive;
 mod send;
 mod servers;
 #[cfg(test)]

@@ -16,8 +16,8 @@ use grey_replica::StateHash;
 use grey_wire::{
     AuthorityRequest, BlobPiece, CosignReply, CosignRequest, FetchBlobRequest, GatherRequest,
     KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlaneClient, PIECE_BYTES, SecretsKeyRequest,
-    SecretsRequest, ServersRequest, SnapshotRequest, Standing, StandingRequest, StateHashesRequest,
-    WorkerAddressesRequest, decode_digest, encode_stage,
+    SecretsRequest, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingRequest,
+    StateHashesRequest, WorkerAddressesRequest, decode_digest, encode_stage,
 };
 use tokio::sync::mpsc::channel;
 use tokio::sync::watch;
@@ -26,6 +26,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::dial::{Dialler, root_of};
+use super::responsive::Responsive;
 use crate::error::GatherError;
 use crate::membership::{RenewalCall, ServerPlace};
 
@@ -74,6 +75,7 @@ pub(crate) struct Servers {
     dialler: Dialler,
     places: watch::Receiver<Vec<ServerPlace>>,
     connected: Mutex<Vec<(u64, NodePlaneClient<Channel>)>>,
+    responsive: Responsive,
 }
 
 /// The pieces that a server sends. A pause of more than `NEXT_PIECE` is an error.
@@ -103,7 +105,7 @@ fn is_of_the_connection(status: &tonic::Status) -> bool {
 
 impl Servers {
     pub(crate) fn new(dialler: Dialler, places: watch::Receiver<Vec<ServerPlace>>) -> Servers {
-        Servers { dialler, places, connected: Mutex::new(Vec::new()) }
+        Servers { dialler, places, connected: Mutex::new(Vec::new()), responsive: Responsive::default() }
     }
 
     /// The servers that are known here.
@@ -203,7 +205,8 @@ impl Servers {
     /// The secrets of an attempt that this worker holds, from the leader.
     pub(crate) async fn secrets(&self, attempt: AttemptId) -> Result<SecretValues, GatherError> {
         let mut last = "no server is known".to_owned();
-        for place in self.places() {
+        let mut untried = self.places();
+        while let Some(place) = self.next_to_try(&mut untried).await {
             let request = SecretsRequest { task: attempt.task.0, epoch: attempt.epoch.0 };
             let answer = match self.to(&place).await {
                 Ok(mut client) => self.answered(&place, client.secrets(request)).await,
@@ -229,16 +232,23 @@ impl Servers {
 
     /// The reasons for this node to renew its certificate, as a server knows them.
     pub(crate) async fn renewal_call(&self, place: &ServerPlace) -> io::Result<RenewalCall> {
-        let mut client = self.to(place).await?;
-        let answer = self.answered(place, client.servers(ServersRequest {})).await?;
+        let answer = self.membership(place).await?;
         let issuer = decode_digest(&answer.issuer).ok();
         Ok(RenewalCall { issuer, appraisal_outdated: answer.appraisal_outdated })
     }
 
-    /// Whether a server says that it leads.
-    pub(crate) async fn leads(&self, place: &ServerPlace) -> io::Result<bool> {
+    /// The servers and the leader, as a server knows them.
+    pub(crate) async fn membership(&self, place: &ServerPlace) -> io::Result<ServersReply> {
         let mut client = self.to(place).await?;
-        Ok(self.answered(place, client.servers(ServersRequest {})).await?.leader == place.number)
+        self.answered(place, client.servers(ServersRequest {})).await
+    }
+
+    /// Removes the server to try next from `untried`: one that answers now, if there is one. A request to a server
+    /// that hangs would fail only after seconds.
+    pub(crate) async fn next_to_try(&self, untried: &mut Vec<ServerPlace>) -> Option<ServerPlace> {
+        let answers = |place: ServerPlace| async move { self.membership(&place).await.is_ok() };
+        let position = self.responsive.choose(untried, answers).await?;
+        Some(untried.remove(position))
     }
 
     /// The addresses from which workers are connected to a server.
@@ -311,7 +321,8 @@ impl Servers {
     /// The content of a blob from the first server that has it. With `anywhere`, a server also asks the others.
     pub(crate) async fn fetch(&self, digest: &Digest, anywhere: bool) -> io::Result<Content> {
         let mut last = io::Error::new(io::ErrorKind::NotFound, "no server is known");
-        for place in self.places() {
+        let mut untried = self.places();
+        while let Some(place) = self.next_to_try(&mut untried).await {
             match self.fetch_from(&place, digest, anywhere).await {
                 Ok(pieces) => return Ok(pieces),
                 Err(error) => last = error,
@@ -348,7 +359,8 @@ impl Servers {
     /// Has a server store a blob on a majority of the servers.
     pub(crate) async fn store(&self, digest: Digest, local: &BlobStore) -> io::Result<()> {
         let mut last = io::Error::new(io::ErrorKind::NotFound, "no server is known");
-        for place in self.places() {
+        let mut untried = self.places();
+        while let Some(place) = self.next_to_try(&mut untried).await {
             match self.store_at(&place, digest, content_of(local, &digest).await?, true).await {
                 Ok(_) => return Ok(()),
                 Err(error) => last = error,
@@ -365,7 +377,8 @@ impl Servers {
         taken: &[String],
     ) -> Result<Vec<InputFile>, GatherError> {
         let mut last = "no server is known".to_owned();
-        for place in self.places() {
+        let mut untried = self.places();
+        while let Some(place) = self.next_to_try(&mut untried).await {
             let mut client = match self.to(&place).await {
                 Ok(client) => client,
                 Err(error) => {

@@ -13,8 +13,8 @@ use grey_exec::ProcessExecutor;
 use grey_health::{Backoff, BackoffOptions, Chance};
 use grey_proof::Digest;
 use grey_wire::{
-    ExecPiece, ExecRequest, NodePlaneClient, ServersRequest, StreamRequest, WorkReply, WorkRequest,
-    decode_to_worker, encode_from_worker, hello, work_request,
+    ExecPiece, ExecRequest, NodePlaneClient, StreamRequest, WorkReply, WorkRequest, decode_to_worker,
+    encode_from_worker, hello, work_request,
 };
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, channel};
 use tokio::sync::watch;
@@ -23,10 +23,11 @@ use tonic::transport::Channel;
 
 use super::local_logs::LocalLogs;
 use super::programs::attend;
+use super::server_list::{follow_servers, learn_servers};
 use super::silence::Silence;
 use crate::membership::{RenewalCall, ServerPlace};
 use crate::messages::WorkerMessage;
-use crate::node_client::{Dialler, NotTaken, RemovalCheck, Servers, say};
+use crate::node_client::{NotTaken, RemovalCheck, Servers, say};
 
 /// Messages that wait to be sent. A worker has few in flight at once.
 const QUEUE_LENGTH: usize = 256;
@@ -40,9 +41,6 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_WAIT_MS: u64 = 400;
 /// How long a server whose connection broke is not accepted as the leader that another server names.
 const GONE_FOR: Duration = Duration::from_secs(1);
-
-/// How often a worker tries the configured servers until one answers.
-const FIND_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval of log lines about a server whose connection ends for the same reason again and again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -137,7 +135,7 @@ pub(crate) async fn link_to_leader(
         let state = (&mut backoff, &mut log, &silence);
         let ended = tokio::select! {
             ended = converse(&servers, cluster, &place, &places, &mut messages, &here, state) => ended,
-            successor = silence.successor(&servers, &place) => {
+            successor = silence.successor(&servers, &place, &places) => {
                 servers.failed(place.number);
                 tracing::info!(server = place.number, successor, "the server is silent, and another one leads");
                 gone = None;
@@ -180,45 +178,6 @@ pub(crate) async fn link_to_leader(
                 message = messages.recv() => if message.is_none() { return },
             }
         }
-    }
-}
-
-/// Asks a server for all servers. Returns whether it has answered.
-async fn learn_servers(
-    client: &mut NodePlaneClient<Channel>,
-    places: &watch::Sender<Vec<ServerPlace>>,
-) -> bool {
-    let Ok(answer) = client.servers(ServersRequest {}).await else { return false };
-    let found: Vec<ServerPlace> = answer.into_inner().servers.into_iter().filter_map(place_of).collect();
-    if found.is_empty() {
-        return false;
-    }
-    places.send_if_modified(|known| {
-        let differs = *known != found;
-        if differs {
-            *known = found;
-        }
-        differs
-    });
-    true
-}
-
-/// Asks the configured servers for all servers until one answers: those that the worker knows from its last run may
-/// have other addresses now, or be gone.
-pub(crate) async fn find_servers(
-    configured: Vec<String>,
-    dialler: Dialler,
-    places: watch::Sender<Vec<ServerPlace>>,
-) {
-    while !places.is_closed() {
-        for address in &configured {
-            let Ok(mut dialled) = dialler.dial(address, None).await else { continue };
-            let asked = tokio::time::timeout(BEGIN_TIMEOUT, learn_servers(&mut dialled.client, &places));
-            if asked.await.unwrap_or(false) {
-                return;
-            }
-        }
-        tokio::time::sleep(FIND_INTERVAL).await;
     }
 }
 
@@ -278,8 +237,10 @@ async fn converse(
     if here.worker.send(WorkerMessage::Connected).is_err() {
         return Ended::Stopping;
     }
+    let mut following = core::pin::pin!(follow_servers(client.clone(), places));
     loop {
         tokio::select! {
+            never = &mut following => match never {},
             message = messages.recv() => {
                 let Some(message) = message else { return Ended::Stopping };
                 match say(&sender, encode_from_worker(&message)).await {
@@ -376,12 +337,6 @@ async fn run_program(mut client: NodePlaneClient<Channel>, programs: Arc<Process
     }
     // Dropping the answer would end the call before the leader has read the last frames.
     drop(tokio::time::timeout(BEGIN_TIMEOUT, fed).await);
-}
-
-/// The address and key of a server; none if the key cannot be read.
-pub(super) fn place_of(address: grey_wire::ServerAddress) -> Option<ServerPlace> {
-    let tls_key = grey_wire::decode_digest(&address.tls_key).ok()?;
-    Some(ServerPlace { number: address.number, address: address.address, tls_key })
 }
 
 #[cfg(test)]

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::server_list::adopt;
 use crate::membership::ServerPlace;
 use crate::node_client::Servers;
 
@@ -45,25 +47,48 @@ impl Silence {
 
     /// Returns the number of another server once it leads while `silent` is silent. A leader that is only slow keeps
     /// its workers.
-    pub(super) async fn successor(&self, servers: &Servers, silent: &ServerPlace) -> u64 {
+    pub(super) async fn successor(
+        &self,
+        servers: &Servers,
+        silent: &ServerPlace,
+        places: &watch::Sender<Vec<ServerPlace>>,
+    ) -> u64 {
         loop {
             self.until_too_long().await;
+            let mut changes = places.subscribe();
             let others = servers.places().into_iter().filter(|place| place.number != silent.number);
-            let mut searches: FuturesUnordered<_> = others.map(|place| self.ask(servers, place)).collect();
+            let mut searches: FuturesUnordered<_> =
+                others.map(|place| self.ask(servers, place, places)).collect();
             // The first end of a search ends all: a server that hangs must not delay those of the next silence.
-            match searches.next().await.flatten() {
-                Some(number) => return number,
-                None => sleep(ASK_INTERVAL).await,
+            tokio::select! {
+                biased;
+                found = searches.next() => match found.flatten() {
+                    Some(number) => return number,
+                    None => sleep(ASK_INTERVAL).await,
+                },
+                _ = changes.changed() => {}
             }
         }
     }
 
     /// Asks a server until it leads, or until the silence ends.
-    async fn ask(&self, servers: &Servers, place: ServerPlace) -> Option<u64> {
+    async fn ask(
+        &self,
+        servers: &Servers,
+        place: ServerPlace,
+        places: &watch::Sender<Vec<ServerPlace>>,
+    ) -> Option<u64> {
         let is_silent = || Instant::now() >= self.too_long_at();
         while is_silent() {
-            if servers.leads(&place).await.unwrap_or(false) && is_silent() {
-                return Some(place.number);
+            if let Ok(answer) = servers.membership(&place).await {
+                if answer.leader == place.number && is_silent() {
+                    return Some(place.number);
+                }
+                // The new leader may have joined a moment ago.
+                let is_known = |number| places.borrow().iter().any(|known| known.number == number);
+                if !is_known(answer.leader) && answer.servers.iter().any(|one| one.number == answer.leader) {
+                    adopt(answer, places);
+                }
             }
             sleep(ASK_INTERVAL).await;
         }

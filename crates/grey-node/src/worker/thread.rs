@@ -49,6 +49,8 @@ const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
 const SPREAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a draining worker waits for its ended tasks and for the leader, before it leaves its tasks to its lease.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a worker that ends without a drain waits for the leader to take back the tasks that have not started.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest that the thread sleeps.
 const MAX_SLEEP: Duration = Duration::from_millis(50);
 /// The most bytes of an attempt's files that travel inside its report; the rest goes to blobs.
@@ -91,6 +93,8 @@ struct Drain {
     give_back_at: Option<Instant>,
     /// When the worker leaves in any case.
     end_at: Instant,
+    /// Whether running attempts stay with the shim, for the next worker process.
+    keeps_running: bool,
     drained: oneshot::Sender<()>,
 }
 
@@ -173,7 +177,9 @@ impl Worker {
             tracing::info!(attempts = self.agent.held(), "returning the tasks that have not ended");
             self.agent.give_back();
         }
-        if self.agent.is_drained() || drain.end_at <= now {
+        let is_done =
+            if drain.keeps_running { self.agent.holds_only_running() } else { self.agent.is_drained() };
+        if is_done || drain.end_at <= now {
             let drain = self.drain.take();
             // The receiver is gone after a second signal.
             let _ = drain.map(|drain| drain.drained.send(()));
@@ -222,10 +228,18 @@ impl Worker {
             WorkerMessage::Drain(time, drained) => {
                 let give_back_at = Instant::now() + time;
                 let end_at = give_back_at + RETURN_TIMEOUT;
-                self.drain = Some(Drain { give_back_at: Some(give_back_at), end_at, drained });
+                self.drain =
+                    Some(Drain { give_back_at: Some(give_back_at), end_at, keeps_running: false, drained });
                 self.agent.drain();
             }
-            WorkerMessage::End => {}
+            // The next worker process would not know such tasks, and each would lose a retry.
+            WorkerMessage::Leave(drained) if self.connected => {
+                let end_at = Instant::now() + LEAVE_TIMEOUT;
+                self.drain = Some(Drain { give_back_at: None, end_at, keeps_running: true, drained });
+                self.agent.drain();
+                self.agent.give_back_where(|attempt| self.preparing.contains_key(attempt));
+            }
+            WorkerMessage::Leave(_) | WorkerMessage::End => {}
         }
     }
 

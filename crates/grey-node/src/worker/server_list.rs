@@ -1,0 +1,71 @@
+//! A worker's list of the servers. It must be current when the leader fails, because any server may lead next.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use grey_wire::{NodePlaneClient, ServersReply, ServersRequest};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use crate::membership::ServerPlace;
+use crate::node_client::Dialler;
+
+/// How often a worker tries the configured servers until one answers.
+const FIND_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a worker asks the leader for the servers.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Replaces the list with that of an answer. Returns false if the answer has no servers.
+pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace>>) -> bool {
+    let found: Vec<ServerPlace> = answer.servers.into_iter().filter_map(place_of).collect();
+    if found.is_empty() {
+        return false;
+    }
+    places.send_if_modified(|known| core::mem::replace(known, found) != *known);
+    true
+}
+
+/// Asks a server for all servers. Returns whether it has answered.
+pub(super) async fn learn_servers(
+    client: &mut NodePlaneClient<Channel>,
+    places: &watch::Sender<Vec<ServerPlace>>,
+) -> bool {
+    client.servers(ServersRequest {}).await.is_ok_and(|answer| adopt(answer.into_inner(), places))
+}
+
+/// Asks the leader for all servers at an interval.
+pub(super) async fn follow_servers(
+    mut leader: NodePlaneClient<Channel>,
+    places: &watch::Sender<Vec<ServerPlace>>,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        learn_servers(&mut leader, places).await;
+    }
+}
+
+/// Asks the configured servers for all servers until one answers: those that the worker knows from its last run may
+/// have other addresses now, or be gone.
+pub(crate) async fn find_servers(
+    configured: Vec<String>,
+    dialler: Dialler,
+    places: watch::Sender<Vec<ServerPlace>>,
+) {
+    while !places.is_closed() {
+        for address in &configured {
+            let Ok(mut dialled) = dialler.dial(address, None).await else { continue };
+            let asked = tokio::time::timeout(ANSWER_TIMEOUT, learn_servers(&mut dialled.client, &places));
+            if asked.await.unwrap_or(false) {
+                return;
+            }
+        }
+        tokio::time::sleep(FIND_INTERVAL).await;
+    }
+}
+
+/// The address and key of a server; none if the key cannot be read.
+fn place_of(address: grey_wire::ServerAddress) -> Option<ServerPlace> {
+    let tls_key = grey_wire::decode_digest(&address.tls_key).ok()?;
+    Some(ServerPlace { number: address.number, address: address.address, tls_key })
+}
