@@ -1,11 +1,13 @@
-//! `grey events`: prints the events of jobs as they occur.
+//! `grey events` and `grey job events`: print the events of jobs as they occur.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use grey_api::{Body, Client, ClientError, EventMessage};
+use grey_api::{Body, Client, ClientError, EventMessage, JobStatus};
 
 use super::error::CliError;
+use super::job::jobs_table;
 use super::output::{Output, harmless};
+use super::retry::again;
 use super::run::{connect, failure};
 use super::session::{Target, runtime};
 use super::system::interrupts;
@@ -15,36 +17,34 @@ Examples:
   grey events
   grey events --json | grep job_ended
 
-What happens while no server can be reached is not told afterwards; `grey job list` has what it came to.";
+After an interruption, the command continues after its last event. It says so if the servers no longer have some.";
 
 /// Timeout of a silent stream. Servers send a keep-alive every 15 s.
 const SILENT_FOR: Duration = Duration::from_secs(45);
 /// Retry interval for errors without one, in milliseconds.
 const DEFAULT_RETRY_MS: u64 = 500;
 
-/// Calls `show` with the data of each event, until the stream ends or the reader of stdout closes the pipe.
-pub async fn each(
-    body: &mut Body,
-    output: &Output,
-    show: impl FnMut(&str) -> Result<(), CliError>,
-) -> Result<(), CliError> {
-    each_after(&mut None, body, output, show).await
-}
-
-/// Like `each`, and keeps the id of the last event, after which another stream can continue.
-async fn each_after(
+/// Calls `show` with the data of each event, until the stream ends or the reader of stdout closes the pipe. `last` is
+/// the id of the last event, after which another stream can continue. Returns the error of a broken stream.
+async fn each(
+    client: &Client,
     last: &mut Option<String>,
     body: &mut Body,
     output: &Output,
     mut show: impl FnMut(&str) -> Result<(), CliError>,
-) -> Result<(), CliError> {
+) -> Result<Option<ClientError>, CliError> {
     let mut id = None;
     let mut unread = Vec::new();
     while !output.is_closed() {
-        let piece = tokio::time::timeout(SILENT_FOR, body.next()).await;
-        let silent =
-            |_| CliError::unreachable(format!("the server sent nothing for {} s", SILENT_FOR.as_secs()));
-        let Some(piece) = piece.map_err(silent)?? else { break };
+        let piece = match tokio::time::timeout(SILENT_FOR, body.next()).await {
+            Ok(Ok(Some(piece))) => piece,
+            Ok(Ok(None)) => break,
+            Ok(Err(error)) => return Ok(Some(error)),
+            Err(_) => {
+                let reason = format!("the server sent nothing for {} s", SILENT_FOR.as_secs());
+                return Ok(Some(interrupted(client, &reason)));
+            }
+        };
         unread.extend_from_slice(&piece);
         while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = unread.drain(..=end).collect();
@@ -57,7 +57,7 @@ async fn each_after(
             }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// An event in a few words, without its job.
@@ -119,8 +119,8 @@ async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
             Ok(mut body) => {
                 output.note(if lost { "listening again" } else { "listening until Ctrl-C" });
                 (listened, lost) = (true, false);
-                let ended = each_after(&mut last, &mut body, output, |data| show(data, output)).await;
-                ended.err().map_or_else(|| "the server closed it".to_owned(), |error| error.message)
+                let ended = each(client, &mut last, &mut body, output, |data| show(data, output)).await?;
+                ended.map_or_else(|| "the server closed it".to_owned(), |error| error.to_string())
             }
             // The cluster was restored from a backup, and does not know the event.
             Err(ClientError::Refused(problem)) if problem.field.as_deref() == Some("Last-Event-ID") => {
@@ -140,6 +140,49 @@ async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
         lost = true;
     }
     Ok(())
+}
+
+/// Prints an event of one job, or its status. Returns whether the job has ended.
+fn show_of_job(data: &str, output: &Output) -> Result<bool, CliError> {
+    if let Ok(event) = serde_json::from_str::<EventMessage>(data) {
+        output.item(&event, || format!("{}\n", told(&event)))?;
+        return Ok(event.kind == "job_ended");
+    }
+    let Ok(job) = serde_json::from_str::<JobStatus>(data) else { return show(data, output).map(|()| false) };
+    output.item(&job, || jobs_table(core::slice::from_ref(&job), output))?;
+    Ok(job.ended)
+}
+
+/// Prints the status and the events of a job until it ends. Reconnects to any server that answers.
+pub async fn of_job(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+    let path = format!("/v1/jobs/{job}/events");
+    let (mut last, mut tries, mut has_ended) = (None, 0, false);
+    loop {
+        let (before, begun) = (last.clone(), Instant::now());
+        let error = match client.stream_after(&path, last.as_deref()).await {
+            Ok(mut body) => {
+                let shown = |data: &str| show_of_job(data, output).map(|ended| has_ended |= ended);
+                let broken = each(client, &mut last, &mut body, output, shown).await?;
+                if has_ended || output.is_closed() {
+                    return Ok(0);
+                }
+                // A server that stops closes its streams without an error.
+                broken.unwrap_or_else(|| {
+                    interrupted(client, "the server closed the stream before the job's end")
+                })
+            }
+            Err(error) => error,
+        };
+        // A stream that lasted was no failed try, even if the job had no event.
+        if last != before || begun.elapsed() > SILENT_FOR * 2 {
+            tries = 0;
+        }
+        again(client, &mut tries, error, output).await?;
+    }
+}
+
+fn interrupted(client: &Client, reason: &str) -> ClientError {
+    ClientError::Broken { address: client.address().to_string(), reason: reason.to_owned() }
 }
 
 /// Prints the events of all jobs that the token may see, until an interrupt.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    CancelResponse, Client, ClientError, ContentDeleted, EventMessage, JobCreated, JobList, JobStatus,
-    TaskList, TaskStatus, percent_encoded,
+    CancelResponse, Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList,
+    TaskStatus, percent_encoded,
 };
 
 use super::destination::Destination;
@@ -217,7 +217,7 @@ pub fn jobs_rows(jobs: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
     jobs.iter().map(row).collect()
 }
 
-fn jobs_table(jobs: &[JobStatus], output: &Output) -> String {
+pub fn jobs_table(jobs: &[JobStatus], output: &Output) -> String {
     table(&jobs_header(output.is_wide()), &jobs_rows(jobs, output.is_wide()))
 }
 
@@ -308,7 +308,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(0)
             }
-            JobCommand::Events { job } => events(&client, segment(job)?, output).await,
+            JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
             JobCommand::Result { job, state, junit, results } => {
                 if let Some(path) = junit {
                     junit::write(&client, segment(job)?, path).await?;
@@ -405,24 +405,6 @@ fn progress(status: &JobStatus, done: u64, rate_per_s: u64, reason: Option<&str>
         line.push_str(&format!(", {rate_per_s}/s, about {left_s} s left"));
     }
     line
-}
-
-/// Prints the events of a job, one per line.
-async fn events(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
-    let mut body = client.stream(&format!("/v1/jobs/{job}/events")).await?;
-    events::each(&mut body, output, |data| event_line(data, output)).await?;
-    Ok(0)
-}
-
-fn event_line(data: &str, output: &Output) -> Result<(), CliError> {
-    let Ok(event) = serde_json::from_str::<EventMessage>(data) else {
-        // The first message is the job's status.
-        return match serde_json::from_str::<JobStatus>(data) {
-            Ok(job) => output.item(&job, || jobs_table(core::slice::from_ref(&job), output)),
-            Err(_) => output.line(&harmless(data)),
-        };
-    };
-    output.item(&event, || format!("{}\n", events::told(&event)))
 }
 
 async fn proofs(

@@ -8,7 +8,7 @@ use grey_api::{BlobCreated, Client, ErrorCode, Trust};
 use tokio::sync::mpsc;
 
 use crate::leader;
-use crate::support::{finish, kill, wait_until};
+use crate::support::{finish, wait_until};
 use crate::test_cluster::TestCluster;
 
 /// Transfers leadership, and returns the previous leader.
@@ -137,30 +137,23 @@ fn piped_tasks_are_accepted_once_although_leader_is_killed() {
 }
 
 #[test]
-fn task_keeps_running_when_the_leader_hangs() {
+fn job_events_continue_when_servers_stop() {
     let cluster = TestCluster::of_three();
-    cluster.start_worker("w1");
-    let starts = cluster.path("starts");
-    let file = cluster.task_file("long", &format!("echo >> '{}'; sleep 600", starts.display()));
+    let file = cluster.task_file("waits", "true");
     assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
-    let started = || std::fs::read(&starts).map_or(0, |lines| lines.len());
-    let survives = || {
-        wait_until("the task runs, and all servers have the same state", || {
-            let task = cluster.json(&["task", "status", "t1"]);
-            let runs = |task: serde_json::Value| task["state"] == "running" && task["attempt"] == started();
-            task.is_some_and(runs) && cluster.states_agree(3)
-        });
-        let (before, hung) = (started(), cluster.process_id(&leader(&cluster).unwrap()));
-        kill(hung, "STOP");
-        // The fault lasts for longer than the lease.
-        std::thread::sleep(std::time::Duration::from_secs(5));
-        kill(hung, "CONT");
-        // The worker runs another task only after it has reported on the first.
-        assert_eq!(cluster.grey(&["run", "--cpu", "0.01", "--", "true"]).status, 0);
-        let task = cluster.json(&["task", "status", "t1"]).unwrap();
-        task["state"] == "running" && task["attempt"] == before
-    };
-    // On a busy machine, an election can take longer than the lease.
-    assert!((0..3).any(|_| survives()), "{}", cluster.said("w1"));
-    assert!(cluster.said("w1").contains("the server is silent"), "{}", cluster.said("w1"));
+    let mut command = cluster.command(&["job", "events", "j1", "-o", "jsonl"]);
+    let mut following = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().contains(r#""id":"j1""#));
+    // When: the leader stops, and then the server of the client's connection is killed.
+    let first = leader(&cluster).unwrap();
+    cluster.terminate(&first);
+    cluster.start_server(&first);
+    wait_until("all servers have the same state", || cluster.states_agree(3));
+    cluster.kill_9(if first == "s1" { "s2" } else { "s1" });
+    cluster.start_worker("w1");
+    // Then: the client prints the job's end.
+    let rest: Vec<String> = lines.collect();
+    assert!(rest.last().is_some_and(|line| line.contains("job_ended")), "{rest:?}");
+    assert!(following.wait().unwrap().success());
 }

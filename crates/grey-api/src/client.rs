@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 
 use crate::address::Address;
 use crate::connect;
+use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions};
 use crate::slow_response::{Observer, SlowResponse, quiet};
@@ -119,11 +120,12 @@ struct Open<B> {
     number: usize,
 }
 
-async fn handshake<B: SendableBody>(
-    address: &Address,
-    trust: Option<&Trust>,
-) -> Result<SendRequest<B>, String> {
-    let stream = connect::connect(address, trust).await.map_err(|error| error.to_string())?;
+async fn handshake<B: SendableBody>(to: Alternatives) -> Result<SendRequest<B>, String> {
+    let mut stream =
+        connect::connect(&to.connected, to.trust.as_ref()).await.map_err(|error| error.to_string())?;
+    if !to.others.is_empty() {
+        stream = Box::new(Watched::new(stream, to));
+    }
     let opened = hyper::client::conn::http1::handshake(stream).await;
     let (sender, connection) = opened.map_err(|error| error.to_string())?;
     // The connection ends when the sender is dropped. The sender reports its errors.
@@ -243,9 +245,11 @@ impl Client {
         loop {
             let next = waiting.next();
             if let Some(number) = next {
-                let (address, trust) = (self.at(number).clone(), self.trust.clone());
+                let others = (0..count).filter(|other| *other != number).map(|other| self.at(other).clone());
+                let (connected, trust) = (self.at(number).clone(), self.trust.clone());
+                let to = Alternatives { connected, others: others.collect(), trust };
                 trying.spawn(async move {
-                    let opened = tokio::time::timeout(within, handshake(&address, trust.as_ref())).await;
+                    let opened = tokio::time::timeout(within, handshake(to)).await;
                     let late = || Err(format!("no answer within {} s", within.as_secs()));
                     (number, opened.unwrap_or_else(|_| late()))
                 });
@@ -602,11 +606,17 @@ impl Client {
         body: &B,
         key: Option<&str>,
     ) -> Result<T, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| {
-            let problem = Problem::new(ErrorCode::InvalidRequest, error.to_string());
-            ClientError::Refused(Box::new(problem))
-        })?;
-        self.post_bytes(path, "application/json", body.into(), key).await
+        self.post_bytes(path, "application/json", json(body)?, key).await
+    }
+
+    /// Sends a document to an endpoint that changes nothing, so that the request is repeated as a read is.
+    pub async fn query<B: Serialize, T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &B,
+    ) -> Result<T, ClientError> {
+        let headers = [("content-type", "application/json")];
+        self.read(&self.answered(Method::POST, path, &headers, json(body)?, Repeat::Always).await?)
     }
 
     /// Sends bytes of a media type, under an idempotency key where one is given.
@@ -624,6 +634,12 @@ impl Client {
         let repeat = if key.is_some() { Repeat::Always } else { Repeat::Refused };
         self.read(&self.answered(Method::POST, path, &headers, body, repeat).await?)
     }
+}
+
+fn json(body: &impl Serialize) -> Result<Bytes, ClientError> {
+    serde_json::to_vec(body).map(Bytes::from).map_err(|error| {
+        ClientError::Refused(Box::new(Problem::new(ErrorCode::InvalidRequest, error.to_string())))
+    })
 }
 
 /// Whether another node may answer the failed request.

@@ -9,6 +9,7 @@ mod description;
 mod endpoints;
 mod exec;
 mod expired;
+mod failover;
 mod form;
 mod parameters;
 mod problem;

@@ -21,6 +21,7 @@ use crate::retention::Class;
 
 /// The path of uploads, whose body may be as large as an output.
 pub(crate) const PATH: &str = "/v1/blobs";
+pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
 /// The most digests in a request.
 const DIGESTS: usize = 1_000;
 

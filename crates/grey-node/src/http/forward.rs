@@ -86,7 +86,8 @@ impl Forwarder {
             Err(problem) => return Refusal(problem).into_response(),
         };
         let is_content = request.uri().path() == blobs::PATH;
-        let may_be_repeated = is_content || request.method().is_safe();
+        let may_be_repeated =
+            is_content || request.method().is_safe() || request.uri().path() == blobs::MISSING_PATH;
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {
             let why = leads_no_longer(node.role.clone(), role.leader).await;

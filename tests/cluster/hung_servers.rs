@@ -1,0 +1,85 @@
+//! Servers that hang: their connections stay open, and nothing answers.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+
+use crate::leader;
+use crate::support::{finish, kill, wait_until};
+use crate::test_cluster::TestCluster;
+
+#[test]
+fn task_keeps_running_when_the_leader_hangs() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    let starts = cluster.path("starts");
+    let file = cluster.task_file("long", &format!("echo >> '{}'; sleep 600", starts.display()));
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    let started = || std::fs::read(&starts).map_or(0, |lines| lines.len());
+    let survives = || {
+        wait_until("the task runs, and all servers have the same state", || {
+            let task = cluster.json(&["task", "status", "t1"]);
+            let runs = |task: serde_json::Value| task["state"] == "running" && task["attempt"] == started();
+            task.is_some_and(runs) && cluster.states_agree(3)
+        });
+        let (before, hung) = (started(), cluster.process_id(&leader(&cluster).unwrap()));
+        kill(hung, "STOP");
+        // The fault lasts for longer than the lease.
+        std::thread::sleep(std::time::Duration::from_secs(5));
+        kill(hung, "CONT");
+        // The worker runs another task only after it has reported on the first.
+        assert_eq!(cluster.grey(&["run", "--cpu", "0.01", "--", "true"]).status, 0);
+        let task = cluster.json(&["task", "status", "t1"]).unwrap();
+        task["state"] == "running" && task["attempt"] == before
+    };
+    // On a busy machine, an election can take longer than the lease.
+    assert!((0..3).any(|_| survives()), "{}", cluster.said("w1"));
+    assert!(cluster.said("w1").contains("the server is silent"), "{}", cluster.said("w1"));
+}
+
+#[test]
+fn connected_clients_leave_a_server_that_hangs() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    let go = cluster.path("go");
+    let script = format!("echo begun; until test -e '{}'; do sleep 0.05; done; echo over", go.display());
+    let file = cluster.task_file("long", &script);
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    let start = |arguments: &[&str]| {
+        let mut command = cluster.command(arguments);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let (waiting, mut following) = (start(&["job", "wait", "j1"]), start(&["job", "logs", "j1", "--follow"]));
+    let mut submitting = start(&["submit", "-", "-o", "jsonl"]);
+    let mut input = submitting.stdin.take().unwrap();
+    writeln!(input, r#"{{"executor":"noop"}}"#).unwrap();
+    let mut jobs = BufReader::new(submitting.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(jobs.next().is_some() && lines.next().unwrap().ends_with("begun"));
+    // When: the first server of the clients hangs until they have ended.
+    kill(cluster.process_id("s1"), "STOP");
+    std::fs::write(&go, "").unwrap();
+    writeln!(input, r#"{{"executor":"noop"}}"#).unwrap();
+    drop(input);
+    for client in [waiting, following, submitting] {
+        let ran = finish(client);
+        assert_eq!(ran.status, 0, "{}", ran.errors);
+    }
+    assert_eq!(jobs.count(), 1);
+    assert!(lines.last().unwrap().ends_with("over"));
+    kill(cluster.process_id("s1"), "CONT");
+}
+
+#[test]
+fn files_reach_a_task_while_the_leader_hangs() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    wait_until("a follower is the first server of the client", || {
+        cluster.grey(&["cluster", "transfer", "s3"]);
+        leader(&cluster).as_deref() == Some("s3") && cluster.workers() == 1 && cluster.states_agree(3)
+    });
+    std::fs::write(cluster.path("input"), "x".repeat(300_000)).unwrap();
+    kill(cluster.process_id("s3"), "STOP");
+    let ran = cluster.grey(&["run", "--in", "input", "--", "cat", "input", "input"]);
+    kill(cluster.process_id("s3"), "CONT");
+    assert_eq!((ran.status, ran.text.len()), (0, 600_000), "{}", ran.errors);
+}
