@@ -172,3 +172,14 @@ fn task_cancelled_in_its_retry_tells_its_attempts_apart() {
     let unknown = home.grey(&["job", "wait", "j9"]).errors;
     assert!(unknown.contains("no job j9") && !unknown.contains("continues"), "{unknown}");
 }
+
+#[test]
+fn verification_names_a_missing_empty_directory() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--out", "**", "--", "sh", "-c", "mkdir $GREY_OUT/e"]).status, 0);
+    assert_eq!(home.grey(&["job", "result", "j1", "--results", "r"]).status, 0);
+    let verify = || home.grey(&["verify", "--results", "r/t1/out", "r/t1/proof.json"]);
+    assert_eq!(verify().status, 0);
+    std::fs::remove_dir(home.path("r/t1/out/e")).unwrap();
+    assert!(verify().text.contains("the empty directory `e` is missing"), "{}", verify().text);
+}

@@ -218,3 +218,22 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     assert!(wrong.errors.contains("did you mean `red`?"), "{}", wrong.errors);
     assert_eq!(home.json(&["tenant", "show", "red", "--json"])["weight_milli"], 1000);
 }
+
+#[test]
+fn cancelled_tasks_that_waited_on_their_worker_do_not_count() {
+    let home = Home::new();
+    let job = serde_json::json!({ "version": 1, "task": [{ "command": ["sleep", "600"], "count": 1000 }] });
+    fs::write(home.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    let mut running = Value::Null;
+    wait_until("a task waits on its worker for the room of those that run", || {
+        let counts = home.json(&["job", "status", "j1", "--json"])["counts"].clone();
+        running = counts["running"].clone();
+        let next = format!("t{}", running.as_u64().unwrap() + 1);
+        running != 0 && home.grey(&["task", "status", &next]).text.contains("it is next on worker")
+    });
+    home.grey(&["job", "cancel", "j1"]);
+    home.grey(&["job", "wait", "j1"]);
+    wait_until("the report has the attempts", || !rows(&home, &[]).is_empty());
+    assert_eq!(rows(&home, &[])[0]["cancelled"], running);
+}

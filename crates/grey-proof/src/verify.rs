@@ -1,5 +1,7 @@
 //! The offline check of a proof: every link from the verifier's root down to the bytes of the result.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::bundle::{BundledLog, ProofBundle};
@@ -12,7 +14,7 @@ use crate::error::ProofError;
 use crate::keys::VerifyingKey;
 use crate::merkle::{leaf_hash, verify_inclusion};
 use crate::report::{ReportHeader, report_digest};
-use crate::result::ResultManifest;
+use crate::result::{DIRECTORY_MARK, ResultManifest};
 use crate::root::{RootClass, RootFile};
 
 /// One output file that the verifier has.
@@ -334,15 +336,23 @@ fn compare_evidence(verification: &mut Verification, result: &ResultManifest, ev
 
 fn compare_files(result: &ResultManifest, given: &[EvidenceFile]) -> Result<(), String> {
     let shown = |path: &[u8]| String::from_utf8_lossy(path).into_owned();
+    let mark = format!("/{DIRECTORY_MARK}");
+    let mut unmatched: BTreeMap<&[u8], &EvidenceFile> =
+        given.iter().map(|file| (&*file.path, file)).collect();
     for file in &result.files {
-        let found = given.iter().find(|given| given.path == file.path);
-        let found = found.ok_or_else(|| format!("`{}` is missing", shown(&file.path)))?;
+        let found =
+            unmatched.remove(&*file.path).ok_or_else(|| match file.path.strip_suffix(mark.as_bytes()) {
+                Some(directory) => {
+                    format!("the empty directory `{}` is missing, or has entries", shown(directory))
+                }
+                None => format!("`{}` is missing", shown(&file.path)),
+            })?;
         let same = (found.size_bytes, found.digest) == (file.size_bytes, file.digest);
         ensure(same, &format!("the content of `{}` differs from the signed one", shown(&file.path)))?;
         let same = found.executable == file.executable;
         ensure(same, &format!("only one of `{}` and the signed file is executable", shown(&file.path)))?;
     }
-    let extra = given.iter().find(|given| result.files.iter().all(|file| file.path != given.path));
+    let extra = unmatched.into_values().next();
     extra.map_or(Ok(()), |extra| Err(format!("`{}` is not part of the signed result", shown(&extra.path))))
 }
 

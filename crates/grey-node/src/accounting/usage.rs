@@ -78,9 +78,9 @@ struct Sum {
 
 impl Sum {
     fn add(&mut self, attempt: &ReportedAttempt<'_>, job: Option<&JobFacts>, is_first: bool) {
-        // No proof has its result, so the tenant does not pay for it.
+        // No proof has its result, so the tenant does not pay for it. One without a duration never started.
         if attempt.is_cancelled {
-            self.cancelled += 1;
+            self.cancelled += u64::from(attempt.usage.duration_us > 0);
             return;
         }
         let (result, usage) = (&attempt.finished.result, attempt.usage);

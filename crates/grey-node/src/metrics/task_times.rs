@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use grey_core::{ExecutorKind, JobId, ReportRecord, TaskId};
+use grey_core::{ExecutorKind, JobId, Outcome, ReportRecord, TaskId};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
@@ -65,6 +65,10 @@ impl TaskTimes {
             };
             let submitted = submitted(context.job);
             for (task, usage) in run.finished.tasks.tasks().zip(&run.finished.usage) {
+                // The task was cancelled while it waited on its worker.
+                if run.finished.result.outcome == Outcome::Cancelled && usage.duration_us == 0 {
+                    continue;
+                }
                 self.runs.add(usage.duration_us / 1_000);
                 let is_first = match run.finished.result.outcome.is_success() {
                     true => !self.failed.remove(&task),
