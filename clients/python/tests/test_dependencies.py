@@ -50,3 +50,27 @@ def test_results_beyond_the_most_files_go_through_the_program_up_to_a_limit(exec
     with pytest.raises(grey.GreyError, match=r"large results of 6 tasks.*reduce in steps"):
         refused.result()
     assert other.result() == 2
+
+
+def test_call_gets_its_own_argument_and_not_the_file_of_a_shared_task(executor):
+    def use(part):
+        from pathlib import Path
+
+        return int(part), len(list(Path().glob("result-*")))
+
+    parts = executor.map_futures(lambda number: str(number).ljust(50_000), range(100), chunksize=50)
+    assert list(executor.map(use, parts[48:52])) == [(48, 0), (49, 0), (50, 0), (51, 0)]
+
+
+def test_large_result_waits_for_a_cluster_that_restarts(executor, monkeypatch):
+    large = executor.submit(bytes, 2 << 20)
+    large.exception()
+    output, errors = executor.client.output, [grey.UnreachableError("it restarts")]
+
+    def fails_once(*arguments):
+        if errors:
+            raise errors.pop()
+        return output(*arguments)
+
+    monkeypatch.setattr(executor.client, "output", fails_once)
+    assert (len(large.result()), errors) == (2 << 20, [])

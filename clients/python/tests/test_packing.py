@@ -60,7 +60,8 @@ def test_calls_that_were_given_back_are_sent_singly():
     packing.measured(0.001)
     packing.take(100)
     packing.ended([0.001, 1.0], 1.1, is_cut=True)
-    assert packing.take(3) == [1, 1, 1]
+    assert set(packing.take(10_000)) == {1}
+    assert packing.in_flight == FIRST_TASKS
 
 
 def test_calls_that_are_slow_only_at_first_are_worth_a_waiting_process():
@@ -82,7 +83,7 @@ def test_calls_share_tasks_again_after_a_slow_one():
     packing = Packing()
     packing.measured(0.001)
     packing.slow(10.0)
-    assert packing.take(3) == [1, 1, 1]
+    assert packing.take(10_000) == [1] * FIRST_TASKS
     for _ in range(30):
         packing.ended([0.001])
         packing.take(1)

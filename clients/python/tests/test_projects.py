@@ -137,3 +137,31 @@ for function in (Model().fit, functools.partial(draw, random.Random(42)), counte
     print(len({*singly, *executor.map(function, [1] * 200)}))
 print(*executor.map(Model().fit, [1] * 4, chunksize=2))
 """) == ["1", "1", "1", "1", "1 2 1 2"]
+
+
+def test_function_sees_names_that_are_defined_after_its_first_call(run_program):
+    assert run_program("""
+def scaled(x):
+    return round(x * SCALE)
+print(type(executor.submit(scaled, 1).exception()).__name__)
+SCALE = 2.7
+print(executor.submit(scaled, 1).result())
+round = int
+print(executor.submit(scaled, 1).result())
+""") == ["NameError", "3", "2"]
+
+
+def test_cancelled_asynchronous_stream_does_not_block_the_exit(run_program):
+    assert run_program("""
+import asyncio, grey
+async def main():
+    async with grey.AsyncClient() as client:
+        async def watch():
+            async for _ in client.events():
+                pass
+        try:
+            await asyncio.wait_for(watch(), 0.5)
+        except asyncio.TimeoutError:
+            print("cancelled")
+asyncio.run(main())
+""") == ["cancelled"]

@@ -130,3 +130,15 @@ def test_program_inside_of_a_task_gets_its_input_and_returns_its_output(client):
     client.wait_job(created["job"], 60)
     with pytest.raises(grey.GreyError, match="does not run"):
         client.exec(created["first_task"], ["true"])
+
+
+def test_calls_behind_a_slow_one_share_tasks_again(executor):
+    def call(number):
+        import time
+
+        time.sleep(2 if number == 100 else 0)
+        return number
+
+    calls = executor.map_futures(call, range(3000))
+    assert [one.result() for one in calls] == list(range(3000))
+    assert len({one.task for one in calls}) < 300

@@ -123,3 +123,31 @@ def test_events_of_a_job_continue_after_a_stream_that_ends_before_the_job(server
     for answer in [(200, {}, status.replace(b"false", b"true")), (204, {}, b"")]:
         server.answers = [answer]
         assert not list(client.events("j1"))
+
+
+def test_upload_sends_whole_views_and_repeats_a_file_from_its_offset(server, client):
+    import array
+    import io
+
+    server.answers = [(200, {}, {}), None, (200, {}, {})]
+    client.upload(memoryview(array.array("d", [0.0] * 10)))
+    file = io.BytesIO(b"head\nrows\n")
+    file.readline()
+    client.upload(file)
+    assert [body for *_, body in server.requests] == [bytes(80), b"rows\n", b"rows\n"]
+
+
+def test_time_of_a_held_poll_does_not_count_against_its_retries(server, client, monkeypatch):
+    import time
+
+    from grey import transport
+
+    class Held(list):
+        def pop(self, position):
+            time.sleep(0.6 if len(self) == 2 else 0)
+            return super().pop(position)
+
+    monkeypatch.setattr(transport, "HELD_AFTER", 0.1)
+    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
+    server.answers = Held([refusal("unavailable"), (200, {}, {"ended": True})])
+    assert client.wait_job("j1")["ended"]

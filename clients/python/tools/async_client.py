@@ -12,7 +12,9 @@ HEAD = '''"""The HTTP API as coroutines. `tools/async_client.py` writes this fil
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
+import threading
+import weakref
+from concurrent.futures import Future
 from typing import IO, TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar
 
 from .client import Client, ProgramResult, Stream
@@ -48,7 +50,7 @@ class AsyncClient:
     ) -> None:
         """Select the cluster as `Client` does."""
         self.client = Client(address, token=token, ca=ca, context=context, data_dir=data_dir)
-        self._threads = ThreadPoolExecutor(MAX_REQUESTS, "grey-async")
+        self._room = weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore]()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -58,11 +60,22 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Close the connections."""
-        self._threads.shutdown(wait=False)
         self.client.close()
 
     async def _run(self, method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._threads, lambda: method(*args, **kwargs))
+        answer = Future[T]()
+
+        def run() -> None:
+            if answer.set_running_or_notify_cancel():
+                try:
+                    answer.set_result(method(*args, **kwargs))
+                except BaseException as error:  # noqa: BLE001 - the caller gets all of them
+                    answer.set_exception(error)
+
+        async with self._room.setdefault(asyncio.get_running_loop(), asyncio.Semaphore(MAX_REQUESTS)):
+            # The thread of a cancelled wait goes on, and must not keep the program from ending.
+            threading.Thread(target=run, name="grey-async", daemon=True).start()
+            return await asyncio.wrap_future(answer)
 
     async def _iterate(self, method: Callable[P, Iterator[T]], *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
         iterator = await self._run(method, *args, **kwargs)

@@ -150,7 +150,7 @@ class Client(Operations):
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
         """Upload bytes, the file of a path, or an open binary file, for `inputs` and `stdin` of tasks."""
         if isinstance(content, (bytes, bytearray, memoryview)):
-            return self._upload(io.BytesIO(content), len(content))
+            return self._upload(io.BytesIO(content), memoryview(content).nbytes)
         if not isinstance(content, (str, PathLike)):
             begin = content.tell()
             size = content.seek(0, io.SEEK_END) - begin

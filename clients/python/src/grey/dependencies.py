@@ -5,11 +5,11 @@ from __future__ import annotations
 import functools
 import itertools
 import threading
-from collections import deque
+from collections import Counter, deque
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from .errors import GreyError
-from .worker import RESULT, read_index
+from .worker import RESULT, Outcome, read_index
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 MAX_FILES = 512
 # The most bytes of further files, which go through the program.
 MAX_RELAYED_BYTES = 256 << 20
+# A file of a shared task is an input if it is at most so many times as large as the values that the call uses.
+MAX_WASTE = 4
 
 _thread = threading.local()
 
@@ -40,10 +42,14 @@ def _in_turn(step: Callable[[], object]) -> None:
 
 
 def _result_files(call: Call) -> list[Place]:
-    """The files with the results that the program does not have pickled, the largest first."""
-    places = (dependency.place for dependency in call.dependencies if dependency.pickled is None)
-    stored = {place.digest: place for place in places if place and place.content is None}
-    return sorted(stored.values(), key=lambda place: -place.size_bytes)
+    """The result files that are worth being inputs of a call, the largest first."""
+    stored, used = dict[str, "Place"](), Counter[str]()
+    for dependency in call.dependencies:
+        if (place := dependency.place) and place.content is None and dependency.pickled is None:
+            stored[place.digest] = place
+            used[place.digest] += place.value_bytes
+    files = (place for place in stored.values() if place.size_bytes <= MAX_WASTE * used[place.digest])
+    return sorted(files, key=lambda place: -place.size_bytes)
 
 
 def _refusal(call: Call) -> GreyError | None:
@@ -89,19 +95,30 @@ class EarlierResults(NamedTuple):
     """The result files that become inputs, each once."""
 
 
-def earlier_results(call: Call, client: Client) -> EarlierResults:
+def file_reader(client: Client) -> Callable[[str], tuple[bytes, list[Outcome]]]:
+    """A function that returns the result file of a task with its index. Calls in a row often need the same one."""
+
+    @functools.lru_cache(maxsize=2)
+    def read(task: str) -> tuple[bytes, list[Outcome]]:
+        content = client.output(task, RESULT)
+        return content, read_index(content)
+
+    return read
+
+
+def earlier_results(call: Call, read: Callable[[str], tuple[bytes, list[Outcome]]]) -> EarlierResults:
     """Decide for each result whether it travels with the call or as an input of its task."""
-    files = _result_files(call)
-    files, others = files[:MAX_FILES], files[MAX_FILES:]
+    files = _result_files(call)[:MAX_FILES]
     numbers = {place.digest: number for number, place in enumerate(files)}
-    contents = {place.digest: client.output(place.task, RESULT) for place in others}
-    indexes = {digest: read_index(content) for digest, content in contents.items()}
 
     def way(place: Place) -> bytes | tuple[int, int]:
         if place.digest in numbers:
             return numbers[place.digest], place.position
-        outcome = indexes[place.digest][place.position]
-        return contents[place.digest][outcome.begin : outcome.begin + outcome.size]
+        content, index = read(place.task)
+        outcome = index[place.position]
+        return content[outcome.begin : outcome.begin + outcome.size]
 
-    found = ((dependency.pickled, cast("Place", dependency.place)) for dependency in call.dependencies)
-    return EarlierResults([small or place.content or way(place) for small, place in found], files)
+    found = [(dependency.pickled, cast("Place", dependency.place)) for dependency in call.dependencies]
+    by_task = sorted(enumerate(found), key=lambda one: one[1][1].task)
+    ways = {number: small or place.content or way(place) for number, (small, place) in by_task}
+    return EarlierResults([ways[number] for number in range(len(found))], files)

@@ -23,7 +23,7 @@ from .bundle import LAUNCHER, MODULES, Bundle
 from .client import Client, small_content
 from .dependencies import when_ready
 from .errors import BrokenConnectionError, CallError, GreyError, PickleError, RefusedError, UnreachableError
-from .futures import Call, Function, Future, Place
+from .futures import Call, Function, Future, Place, Stored
 from .mapped import MappedCall, Mapping
 from .options import Options
 from .packing import Packing
@@ -672,7 +672,8 @@ class Executor(futures.Executor):
             self._settle(task, entry["id"], file, small_content(inline), result["exit_code"])
         elif len(task.calls) == 1 and result["exit_code"] == 0 and file["size_bytes"] > STORED_BYTES:
             self._left(task)
-            task.calls[0].future.settle_stored(self.client, Place.of_file(entry["id"], file, 0))
+            stored = Stored(lambda: self._patiently(lambda: self.client.output(entry["id"], RESULT)))
+            task.calls[0].future.settle_stored(stored, Place.of_file(entry["id"], file, 0))
         else:
             self._transfers.submit(self._download, task, entry["id"], file, result["exit_code"])
 
@@ -695,7 +696,7 @@ class Executor(futures.Executor):
         digest, size = file["digest"], file["size_bytes"]
         with without_collection():
             for position, (call, outcome) in enumerate(zip(task.calls, outcomes, strict=False)):
-                call.future.settle(outcome, view, Place(identity, digest, size, position))
+                call.future.settle(outcome, view, Place(identity, digest, size, position, outcome.size))
 
     def _ended_without_result(self, task: Task, entry: EndedTask) -> None:
         result = entry.get("result")

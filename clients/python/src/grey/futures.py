@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from .errors import CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
-from .worker import PROTOCOL, RESULT, WITH_RESULTS, Outcome, read_index
+from .worker import PROTOCOL, WITH_RESULTS, Outcome, read_index
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-    from .client import Client, Stream
+    from .client import Stream
     from .executor import Executor
     from .mapped import MappedCall
     from .options import Options
@@ -42,26 +42,27 @@ class Place(NamedTuple):
     size_bytes: int
     position: int
     """The position of the call among those of its task."""
+    value_bytes: int
+    """The part of the file that is the call's value."""
     content: bytes | None = None
     """The pickled value itself, if its task has not ended yet."""
 
     @classmethod
     def of_file(cls, task: str, file: FileStatus, position: int) -> Place:
         """The place in the result file of an ended task."""
-        return cls(task, file["digest"], file["size_bytes"], position)
+        return cls(task, file["digest"], file["size_bytes"], position, file["size_bytes"])
 
     @classmethod
     def of_value(cls, task: str, pickled: bytes) -> Place:
         """A value that no file of the cluster has yet."""
-        return cls(task, "", len(pickled), 0, pickled)
+        return cls(task, "", len(pickled), 0, len(pickled), pickled)
 
 
 @dataclass(eq=False)
 class Stored:
     """A large value that stays in the cluster until somebody reads it."""
 
-    client: Client
-    task: str
+    download: Callable[[], bytes]
     lock: threading.Lock = field(default_factory=threading.Lock)
     values: list[Any] = field(default_factory=list)
 
@@ -69,7 +70,7 @@ class Stored:
         """Download the value once."""
         with self.lock:
             if not self.values:
-                content = memoryview(self.client.output(self.task, RESULT))
+                content = memoryview(self.download())
                 outcome = read_index(content)[0]
                 self.values.append(pickle.loads(content[outcome.begin : outcome.begin + outcome.size]))
             return self.values[0]
@@ -195,10 +196,10 @@ class Future(futures.Future[T]):
             self.pickled = bytes(pickled)
         self.end(value, error)
 
-    def settle_stored(self, client: Client, place: Place) -> None:
+    def settle_stored(self, stored: Stored, place: Place) -> None:
         """Set a value that is downloaded when somebody asks for it."""
         self.place = place
-        self.end(Stored(client, place.task))
+        self.end(stored)
 
     def end(self, value: object = None, error: BaseException | None = None) -> None:
         """Set the end of the call, unless it was cancelled or has ended."""

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 from .futures import Stored, load_outcome
 
 if TYPE_CHECKING:
-    from .client import Client
     from .executor import Executor
     from .futures import Place
     from .worker import Outcome
@@ -87,9 +86,9 @@ class MappedCall:
         pickled = content[outcome.begin : outcome.begin + outcome.size]
         self._end(*load_outcome(self._name, outcome, pickled, place.task))
 
-    def settle_stored(self, client: Client, place: Place) -> None:
+    def settle_stored(self, stored: Stored, _: Place) -> None:
         """Set a value that is downloaded when its turn comes."""
-        self._end(Stored(client, place.task), None)
+        self._end(stored, None)
 
     def end(self, value: object = None, error: BaseException | None = None) -> None:
         """Set the end of the call, unless it was cancelled or has ended."""

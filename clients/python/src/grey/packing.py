@@ -28,6 +28,8 @@ SHORT_SECONDS = 0.05
 MAX_FIRST_SECONDS = 5.0
 # The weight of the latest task in an average.
 LATEST = 0.3
+# After a slow call, so many tasks end before more are sent than can start. The average has forgotten the call by then.
+DOUBT_TASKS = 30
 
 
 @dataclass
@@ -45,6 +47,8 @@ class Packing:
     """The average duration of further calls."""
     _window: int = FIRST_TASKS
     _is_probing: bool = False
+    _doubt: int = 0
+    """The tasks that have to end before `_later` is trusted again."""
 
     @property
     def target(self) -> float:
@@ -54,7 +58,7 @@ class Packing:
     @property
     def is_known(self) -> bool:
         """Whether the sizes of tasks are known, so that more tasks are sent than can start."""
-        return self.fixed is not None or self._later is not None
+        return self.fixed is not None or (self._later is not None and not self._doubt)
 
     @property
     def has_room(self) -> bool:
@@ -100,7 +104,13 @@ class Packing:
 
     def slow(self, seconds: float) -> None:
         """Expect calls to take at least so long: one of a task does."""
-        self._later = max(self._later or 0.0, seconds)
+        self._expect(max(self._later or 0.0, seconds))
+
+    def _expect(self, seconds: float) -> None:
+        """Replace the average by a duration that may be that of one unusual call."""
+        if self._later is not None and self._later <= self.target and not self._doubt:
+            self._window = FIRST_TASKS
+        self._later, self._doubt = seconds, DOUBT_TASKS
 
     def ended(self, seconds: Sequence[float] = (), task_seconds: float = 0.0, *, is_cut: bool = False) -> None:
         """Count the end of a task, with the durations of its calls and its own.
@@ -108,11 +118,12 @@ class Packing:
         `is_cut` says that it has given calls back, because they took longer than expected.
         """
         self.in_flight -= 1
+        self._doubt = max(0, self._doubt - 1)
         if seconds:
             self._first = average(self._first, seconds[0])
             self._start = average(self._start or None, max(0.0, task_seconds - sum(seconds)))
         if is_cut and seconds:
-            self._later = sum(seconds) / len(seconds)
+            self._expect(sum(seconds) / len(seconds))
         elif seconds[1:]:
             self._later = average(self._later, sum(seconds[1:]) / len(seconds[1:]))
         elif seconds and self._later is not None:

@@ -91,6 +91,10 @@ class Pickler(FunctionPickler):
         return self.found.setdefault(value, len(self.found))
 
 
+# The value of a name that a module does not have. The program can define it later.
+ABSENT = object()
+
+
 class PickledFunction(NamedTuple):
     """A pickled function with its digest."""
 
@@ -101,7 +105,7 @@ class PickledFunction(NamedTuple):
 
     def is_current(self) -> bool:
         """Whether the function would be pickled in the same way now."""
-        return all(module.get(name) is value for module, name, value in self.variables)
+        return all(module.get(name, ABSENT) is value for module, name, value in self.variables)
 
 
 # Programs submit the same function many times, and pickling it takes longer than everything else.
@@ -142,6 +146,7 @@ def used_variables(function: FunctionType) -> list[tuple[dict[str, Any], str, ob
             code = codes.pop()
             names.update(code.co_names)
             codes += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
+        found += [(one.__globals__, name, ABSENT) for name in names - one.__globals__.keys()]
         for name in names & one.__globals__.keys():
             value = one.__globals__[name]
             if isinstance(value, FunctionType):

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from . import bundle, environment
 from .archives import Archives
 from .client import digest_of
-from .dependencies import earlier_results
+from .dependencies import earlier_results, file_reader
 from .errors import RefusedError
 from .worker import CALLS, FUNCTION, INLINE, RESULT, Calls
 
@@ -169,9 +169,9 @@ class TaskBuilder:
         files = self.bundle.files()
         blobs = {file.digest: file.content for file in files}
         uses = Counter(task.function.digest for task in tasks)
-        requests = []
+        requests, read = [], file_reader(self.client)
         for task in tasks:
-            earlier = earlier_results(task.calls[0], self.client)
+            earlier = earlier_results(task.calls[0], read)
             function, calls = task.function, packed(task, earlier.places)
             if function.surroundings is None or not self._is_current(function.surroundings):
                 function.surroundings = self.surroundings(function.options)

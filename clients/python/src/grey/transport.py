@@ -31,6 +31,8 @@ CONNECT_TIMEOUT_OF_SEVERAL = 4.0
 ANSWER_TIMEOUT = 150.0
 # No retry begins later than this after the start of the request.
 RETRY_DEADLINE = 60.0
+# A long poll that fails later than this had been accepted.
+HELD_AFTER = 5.0
 FIRST_WAIT = 0.1
 MAX_RETRY_WAIT = 5.0
 PIECE_BYTES = 256 * 1024
@@ -78,6 +80,7 @@ class Response:
         self._connection: http.client.HTTPConnection | None = connection
         self._response = connection.getresponse()
         self.status = self._response.status
+        self._address = transport.address_of(connection)
 
     def header(self, name: str) -> str | None:
         """A header's value."""
@@ -127,7 +130,7 @@ class Response:
 
     def _broken(self, error: Exception) -> BrokenConnectionError:
         self.close()
-        return BrokenConnectionError(f"the connection to {self._transport.address} broke: {error or type(error)}")
+        return BrokenConnectionError(f"the connection to {self._address} broke: {error or type(error)}")
 
 
 class Exchange:
@@ -198,6 +201,11 @@ class Transport:
         """The address that is tried first."""
         return self.cluster.addresses[self._current]
 
+    def address_of(self, connection: http.client.HTTPConnection) -> Address:
+        """The address of a connection. Another one may be tried first by now."""
+        place = connection.host, connection.port
+        return next((one for one in self.cluster.addresses if (one.host, one.port) == place), self.address)
+
     def close(self) -> None:
         """Close idle connections. Later requests open new ones."""
         with self._lock:
@@ -236,9 +244,17 @@ class Transport:
         if repeatable is None:
             repeatable = method == "GET" or "Idempotency-Key" in sent
         begun, ceiling = time.monotonic(), FIRST_WAIT
+        offset = 0 if body is None or isinstance(body, bytes) else body.tell()
+        poll_seconds = float(str(given.get("wait_ms", 0))) / 1000
         while True:
+            attempted = time.monotonic()
             try:
-                return self._attempt(method, target, body, sent)
+                try:
+                    return self._attempt(method, target, body, sent)
+                finally:
+                    # A server has held the poll as it was asked to, so that time was no outage.
+                    if poll_seconds and HELD_AFTER < time.monotonic() - attempted < poll_seconds + 2 * HELD_AFTER:
+                        begun = time.monotonic()
             except RefusedError as error:
                 asked = error.retry_after
                 retried = error.code in RETRIED_REFUSALS or (repeatable and error.code == "outcome_unknown")
@@ -254,7 +270,7 @@ class Transport:
             time.sleep(wait)
             ceiling = min(2 * ceiling, MAX_RETRY_WAIT)
             if body is not None and not isinstance(body, bytes):
-                body.seek(0)
+                body.seek(offset)
 
     def json(
         self,
@@ -312,7 +328,7 @@ class Transport:
             response = Response(self, connection)
         except BROKEN as error:
             connection.close()
-            address = self.address
+            address = self.address_of(connection)
             self._leave(address)
             raise BrokenConnectionError(
                 f"the connection to {address} broke: {error or type(error).__name__}"
