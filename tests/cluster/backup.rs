@@ -159,8 +159,10 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    // A new cluster proposes its retention times only after a moment, and no blob is required before.
-    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "30d"]).status, 0);
+    // A new cluster gets retention times only after a moment, and no blob is required before.
+    wait_until("the cluster has retention times", || {
+        cluster.grey(&["cluster", "retention", "--logs", "30d"]).status == 0
+    });
     let log_of = |count: &str, task: &str| {
         assert_eq!(cluster.grey(&["run", "--", "seq", count]).status, 0);
         let result = cluster.json(&["task", "result", task]).unwrap();
