@@ -5,11 +5,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use grey_api::Body;
+use grey_api::{Body, Client};
 
 use super::atomic_file::write_one_of_many;
-use super::error::CliError;
+use super::error::{CliError, UNREACHABLE};
 use super::object_storage::{Bucket, Location};
+use super::retry::BROKEN_RETRIES;
 use super::system::make_executable;
 
 /// A directory, or a prefix.
@@ -99,6 +100,23 @@ impl Destination {
                 let mut upload = bucket.write(&prefix.below(path), content.len() as u64)?;
                 upload.put(content).await?;
                 upload.finish().await
+            }
+        }
+    }
+
+    /// Saves the body at `source`. After a broken connection, the file is written again from its beginning.
+    pub async fn download(
+        &self,
+        path: &Path,
+        size_bytes: u64,
+        executable: bool,
+        (client, source): (&Client, &str),
+    ) -> Result<(), CliError> {
+        let mut retries = 0..BROKEN_RETRIES;
+        loop {
+            match self.receive(path, size_bytes, executable, client.download(source).await?).await {
+                Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
+                other => return other,
             }
         }
     }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    CancelResponse, Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList,
-    TaskStatus, percent_encoded,
+    Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList, TaskStatus,
+    percent_encoded,
 };
 
 use super::destination::Destination;
@@ -21,7 +21,7 @@ use super::retry::again;
 use super::run::{connect, fresh_key, outcome};
 use super::session::{Target, runtime};
 use super::system::interrupts;
-use super::task::{cancelled, change_timeout, segment, tasks_table};
+use super::task::{cancel, change_timeout, segment, tasks_table};
 use super::units;
 
 /// Subcommands of `grey job`.
@@ -365,8 +365,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Cancel { job } => {
                 let path = format!("/v1/jobs/{}/cancel", segment(job)?);
-                let response: CancelResponse = client.post(&path, &serde_json::json!({}), None).await?;
-                cancelled(job, &response, output)
+                cancel(&client, &path, job, output).await
             }
             JobCommand::Timeout { job, time } => change_timeout(&client, "jobs", job, *time, output).await,
         }

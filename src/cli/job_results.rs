@@ -87,7 +87,7 @@ async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bo
             continue;
         }
         let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
-        place.receive(Path::new(stream), content.size_bytes, false, client.stream(&source).await?).await?;
+        place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await?;
     }
     if !result.files.is_empty() {
         save_outputs(client, result, &place.below("out")).await?;
@@ -104,7 +104,7 @@ async fn save_cancelled(client: &Client, task: &TaskStatus, place: &Destination)
         return Ok(false);
     }
     for stream in ["stdout", "stderr"] {
-        match client.stream(&format!("/v1/tasks/{}/logs?stream={stream}", task.id)).await {
+        match client.download(&format!("/v1/tasks/{}/logs?stream={stream}", task.id)).await {
             Ok(body) => place.receive(Path::new(stream), 0, false, body).await?,
             Err(error) => {
                 let code = error.problem().map(|problem| problem.code);

@@ -6,6 +6,7 @@ use grey_api::{Client, ClientError, ErrorCode, TaskList, TaskStatus};
 
 use super::error::CliError;
 use super::output::Output;
+use super::retry::BROKEN_RETRIES;
 use super::system::interrupts;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,9 +64,20 @@ pub async fn print(
         if let Some(attempt) = attempt {
             path.push_str(&format!("&attempt={attempt}"));
         }
-        let mut body = client.stream(&path).await?;
-        while let Some(piece) = body.next().await? {
-            route.print(&piece, output)?;
+        let (mut body, mut tries_left) = (client.download(&path).await?, BROKEN_RETRIES);
+        loop {
+            match body.next().await {
+                Ok(None) => break,
+                Ok(Some(piece)) => {
+                    // Printed bytes cannot be taken back, and a server also ends a response at damaged content.
+                    tries_left = 0;
+                    route.print(&piece, output)?;
+                }
+                Err(_) if tries_left > 0 => {
+                    (body, tries_left) = (client.download(&path).await?, tries_left - 1)
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
     }
     Ok(())

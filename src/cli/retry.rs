@@ -16,6 +16,9 @@ const SILENT_RETRIES: u32 = 4;
 /// Maximum retries after the local cluster has ended: it does not start again by itself.
 const RETRIES_WHEN_ENDED: u32 = 3;
 
+/// Retries of a download whose body broke.
+pub const BROKEN_RETRIES: u32 = 3;
+
 /// Whether the local cluster behind a client has ended: no process holds its directory.
 pub fn has_ended(client: &Client) -> bool {
     match client.address() {

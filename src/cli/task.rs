@@ -159,8 +159,7 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
             continue;
         }
         let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
-        let body = client.stream(&source).await?;
-        to.receive(&path, file.size_bytes, file.executable, body).await?;
+        to.download(&path, file.size_bytes, file.executable, (client, &source)).await?;
     }
     Ok(())
 }
@@ -367,8 +366,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
             TaskCommand::Cancel { task } => {
                 let path = format!("/v1/tasks/{}/cancel", segment(task)?);
-                let response: CancelResponse = client.post(&path, &serde_json::json!({}), None).await?;
-                cancelled(task, &response, output)
+                cancel(&client, &path, task, output).await
             }
             TaskCommand::Timeout { task, time } => {
                 change_timeout(&client, "tasks", task, *time, output).await
@@ -393,11 +391,21 @@ pub async fn change_timeout(
     Ok(0)
 }
 
-/// Prints the result of a cancellation. Returns exit status 1 if there was nothing to cancel.
-pub fn cancelled(id: &str, response: &CancelResponse, output: &Output) -> Result<u8, CliError> {
+/// Cancels a job or task, and prints the result. Returns exit status 1 if there was nothing to cancel.
+pub async fn cancel(client: &Client, path: &str, id: &str, output: &Output) -> Result<u8, CliError> {
+    let nothing = serde_json::json!({});
+    let is_unknown = |error: &grey_api::ClientError| match error.problem() {
+        Some(problem) => problem.code == grey_api::ErrorCode::OutcomeUnknown,
+        None => matches!(error, grey_api::ClientError::Broken { .. }),
+    };
+    let (response, is_repeated): (CancelResponse, bool) = match client.post(path, &nothing, None).await {
+        Err(error) if is_unknown(&error) => (client.query(path, &nothing).await?, true),
+        answer => (answer?, false),
+    };
     let text = format!("{} cancelled, {} had ended before\n", response.cancelled, response.already_ended);
-    output.result(&About::new(id, response), || text)?;
-    Ok(if response.cancelled == 0 { ANSWER_IS_NO } else { 0 })
+    output.result(&About::new(id, &response), || text)?;
+    // The first request may have cancelled the tasks.
+    Ok(if response.cancelled == 0 && !is_repeated { ANSWER_IS_NO } else { 0 })
 }
 
 async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {

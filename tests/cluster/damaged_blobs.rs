@@ -30,9 +30,10 @@ fn worker_and_server_replace_damaged_copies() {
     assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
     let leader = crate::leader(&cluster).unwrap();
     std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
-    // The read that finds the damage fails, and leaves no part of the file.
+    // The read that finds the damage fails, and its retry gets the replaced copy.
     let results = cluster.path("results");
-    let broken = cluster.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
-    assert!(broken.status != 0 && !results.join("t1/stdout").exists(), "{}", broken.errors);
+    let saved = cluster.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
+    assert_eq!(saved.status, 0, "{}", saved.errors);
+    assert!(std::fs::read_to_string(results.join("t1/stdout")).unwrap() == content);
     assert!(cluster.grey(&["task", "logs", "t1"]).text == content);
 }

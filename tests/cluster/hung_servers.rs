@@ -70,7 +70,7 @@ fn connected_clients_leave_a_server_that_hangs() {
 }
 
 #[test]
-fn files_reach_a_task_while_the_leader_hangs() {
+fn uploads_downloads_and_cancels_are_repeated_when_the_leader_hangs() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("a follower is the first server of the client", || {
@@ -78,8 +78,23 @@ fn files_reach_a_task_while_the_leader_hangs() {
         leader(&cluster).as_deref() == Some("s3") && cluster.workers() == 1 && cluster.states_agree(3)
     });
     std::fs::write(cluster.path("input"), "x".repeat(300_000)).unwrap();
+    assert_eq!(cluster.grey(&["run", "--", "seq", "50000"]).status, 0);
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
     kill(cluster.process_id("s3"), "STOP");
-    let ran = cluster.grey(&["run", "--in", "input", "--", "cat", "input", "input"]);
+    let commands: [&[&str]; 4] = [
+        &["run", "--cpu", "0.01", "--in", "input", "--", "cat", "input", "input"],
+        &["job", "logs", "j1"],
+        &["job", "result", "j1", "--results", "results"],
+        &["job", "cancel", "j2"],
+    ];
+    let ran = std::thread::scope(|scope| {
+        let cluster = &cluster;
+        commands.map(|arguments| scope.spawn(move || cluster.grey(arguments))).map(|ran| ran.join().unwrap())
+    });
     kill(cluster.process_id("s3"), "CONT");
-    assert_eq!((ran.status, ran.text.len()), (0, 600_000), "{}", ran.errors);
+    for (arguments, ran) in commands.iter().zip(&ran) {
+        assert_eq!(ran.status, 0, "{arguments:?}: {}", ran.errors);
+    }
+    assert_eq!((ran[0].text.len(), ran[1].text.lines().count()), (600_000, 50_000));
+    assert!(std::fs::read_to_string(cluster.path("results/t1/stdout")).unwrap().ends_with("\n50000\n"));
 }

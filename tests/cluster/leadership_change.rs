@@ -157,3 +157,31 @@ fn job_events_continue_when_servers_stop() {
     assert!(rest.last().is_some_and(|line| line.contains("job_ended")), "{rest:?}");
     assert!(following.wait().unwrap().success());
 }
+
+#[test]
+fn worker_that_ends_during_an_election_returns_its_waiting_tasks() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    let count = std::thread::available_parallelism().unwrap().get() + 4;
+    let task = serde_json::json!({ "command": ["sleep", "600"], "count": count });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    let assigned = || cluster.json(&["job", "status", "j1"]).map(|job| job["counts"]["assigned"] != 0);
+    let returns = || {
+        wait_until("a task waits on the worker", || assigned() == Some(true) && cluster.states_agree(3));
+        let killed = leader(&cluster).unwrap();
+        let ended = || cluster.said("w1").matches("the connection to a server ended").count();
+        let before = ended();
+        cluster.kill_9(&killed);
+        wait_until("the worker has no leader", || ended() > before);
+        cluster.terminate("w1");
+        // The lease has not ended yet, so only the worker can have returned the tasks.
+        let has_returned = assigned() == Some(false);
+        cluster.start_server(&killed);
+        cluster.restart_worker("w1");
+        has_returned
+    };
+    // On a busy machine, an election can take longer than the worker waits.
+    assert!((0..3).any(|_| returns()), "{}", cluster.said("w1"));
+}

@@ -24,7 +24,7 @@ use crate::connect;
 use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions};
-use crate::slow_response::{Observer, SlowResponse, quiet};
+use crate::slow_response::{Observer, SlowResponse, quiet, was_held};
 use crate::system::read_exact_at;
 use crate::trust::Trust;
 
@@ -208,7 +208,8 @@ impl Client {
         let tried_for = self.retries.deadline();
         let delay = |waited| {
             let said = self.retries.said();
-            let is_told = from_the_first || said.is_some();
+            let has_recovered = self.retries.since_failure().is_some_and(|time| was_held(path, time));
+            let is_told = (from_the_first || said.is_some()) && !has_recovered;
             // Name the node that failed: `current` may already be the next one.
             let asked = if said.is_some() { &self.asked } else { &self.current };
             let address = self.at(asked.load(Ordering::Relaxed)).to_string();
@@ -441,6 +442,9 @@ impl Client {
                     return Ok(answer);
                 }
                 Err(error) => {
+                    if was_held(path, begun.elapsed()) {
+                        attempts = self.retries.begin();
+                    }
                     if !self.wait_to_repeat(&mut attempts, &error, repeat).await {
                         return Err(error);
                     }
@@ -483,6 +487,20 @@ impl Client {
     /// the next request goes there.
     pub async fn stream(&self, path: &str) -> Result<Body, ClientError> {
         self.stream_after(path, None).await
+    }
+
+    /// Like [`Client::stream`], with retries until the body begins.
+    pub async fn download(&self, path: &str) -> Result<Body, ClientError> {
+        let opened = async {
+            let mut attempts = self.retries.begin();
+            loop {
+                match self.open_stream(path, &[]).await {
+                    Err(error) if self.wait_to_repeat(&mut attempts, &error, Repeat::Always).await => {}
+                    other => return other,
+                }
+            }
+        };
+        self.observed(path, true, opened).await
     }
 
     /// Continues a stream of events after the one with this id, as [`Client::stream`] begins one.
@@ -609,7 +627,7 @@ impl Client {
         self.post_bytes(path, "application/json", json(body)?, key).await
     }
 
-    /// Sends a document to an endpoint that changes nothing, so that the request is repeated as a read is.
+    /// Sends a document to an endpoint at which a repetition is harmless, so that it is retried as a read is.
     pub async fn query<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,

@@ -59,6 +59,8 @@ struct State {
     slow_until: Option<Instant>,
     /// The error of the last attempt, if a retry follows.
     said: Option<String>,
+    /// The time of the last failure that was retried.
+    failed_at: Option<Instant>,
 }
 
 /// The retry budget and the random state of a client.
@@ -79,7 +81,10 @@ impl Retries {
         // The standard library's hasher has its own seed in each process, which is enough for jitter.
         let random = RandomState::new().hash_one(std::process::id());
         let left_milli = options.map_or(0, |options| options.tokens.saturating_mul(RETRY_MILLI));
-        Retries { options, state: Mutex::new(State { left_milli, random, slow_until: None, said: None }) }
+        Retries {
+            options,
+            state: Mutex::new(State { left_milli, random, slow_until: None, said: None, failed_at: None }),
+        }
     }
 
     pub(crate) fn begin(&self) -> Attempts {
@@ -103,13 +108,18 @@ impl Retries {
         }
         state.left_milli = state.left_milli.checked_sub(RETRY_MILLI)?;
         attempts.ceiling = attempts.ceiling.saturating_mul(2).min(options.longest_wait);
-        state.said = Some(error.to_string());
+        (state.said, state.failed_at) = (Some(error.to_string()), Some(Instant::now()));
         Some(wait)
     }
 
     /// The retry deadline of a request; `None` without retries.
     pub(crate) fn deadline(&self) -> Option<Duration> {
         self.options.map(|options| options.deadline)
+    }
+
+    /// The time since the last failure that was retried.
+    pub(crate) fn since_failure(&self) -> Option<Duration> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).failed_at.map(|at| at.elapsed())
     }
 
     /// Forgets the error of the previous request.

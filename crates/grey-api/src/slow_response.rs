@@ -93,11 +93,31 @@ pub(crate) fn quiet(path: &str) -> Duration {
     QUIET.saturating_add(Duration::from_millis(waits_ms.unwrap_or(0)))
 }
 
+/// More than the longest pause between 2 attempts.
+const HELD_AFTER: Duration = Duration::from_secs(7);
+
+/// Whether a node has been waiting as a long poll asked it to, if the poll is unanswered after this time. Such a time is
+/// no part of an outage.
+pub(crate) fn was_held(path: &str, time: Duration) -> bool {
+    let asked = quiet(path);
+    asked > QUIET && (HELD_AFTER..asked.saturating_add(HELD_AFTER)).contains(&time)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
     use std::sync::Mutex;
+
+    #[test]
+    fn long_poll_is_held_for_its_own_wait_only() {
+        let held = |path, time_s| was_held(path, Duration::from_secs(time_s));
+        assert_eq!(
+            [1, 20, 32, 150].map(|time_s| held("/j?wait_ms=30000", time_s)),
+            [false, true, true, false]
+        );
+        assert!(!held("/j", 8));
+    }
 
     type Heard = Arc<Mutex<Vec<Option<Duration>>>>;
 

@@ -232,8 +232,9 @@ impl Worker {
                     Some(Drain { give_back_at: Some(give_back_at), end_at, keeps_running: false, drained });
                 self.agent.drain();
             }
-            // The next worker process would not know such tasks, and each would lose a retry.
-            WorkerMessage::Leave(drained) if self.connected => {
+            // The next worker process would not know such tasks, and each would lose a retry. Without a connection, an
+            // election may be under way.
+            WorkerMessage::Leave(drained) if self.connected || self.agent.held() > 0 => {
                 let end_at = Instant::now() + LEAVE_TIMEOUT;
                 self.drain = Some(Drain { give_back_at: None, end_at, keeps_running: true, drained });
                 self.agent.drain();
