@@ -41,10 +41,11 @@ type Client struct {
 	// current is the position of the server that responded last.
 	current atomic.Int64
 	// inTouch is set once a server has responded. Only then is an unreachable cluster worth a retry.
-	inTouch atomic.Bool
-	token   string
-	http    []*http.Client
-	retries *retries
+	inTouch  atomic.Bool
+	token    string
+	http     []*http.Client
+	retries  *retries
+	watchdog *watchdog
 }
 
 // New creates a client. It opens no connection.
@@ -79,9 +80,20 @@ func New(options Options) (*Client, error) {
 		policy = *options.Retries
 	}
 	client := &Client{addresses: addresses, token: token, retries: newRetries(policy)}
-	for _, each := range addresses {
+	client.watchdog = &watchdog{
+		addresses: addresses,
+		trust:     trust,
+		interval:  probeInterval,
+		prefer:    func(server int) { client.current.Store(int64(server)) },
+		open:      map[*watchedConn]int{},
+	}
+	for number, each := range addresses {
+		connections := transport(each, trust)
+		if len(addresses) > 1 && each.isHTTPS() {
+			connections.DialContext = client.watchdog.watching(number, connections.DialContext)
+		}
 		client.http = append(client.http, &http.Client{
-			Transport: transport(each, trust),
+			Transport: connections,
 			// Grey never redirects. A redirect would take the token elsewhere.
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		})

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"net/http"
 	"net/url"
@@ -68,7 +69,19 @@ func (c *Client) Upload(ctx context.Context, content io.ReadSeeker) (*Content, e
 // Output opens an output file by its number in the result. attempt counts from 1; 0 means the latest one.
 func (c *Client) Output(ctx context.Context, task string, number, attempt uint32) (io.ReadCloser, error) {
 	path := taskPath(task, "/outputs/"+strconv.FormatUint(uint64(number), 10))
-	return c.content(ctx, path, attemptQuery(attempt))
+	expected := func() (string, error) {
+		result, err := c.Result(ctx, task, attempt)
+		if err != nil {
+			return "", err
+		}
+		for _, file := range result.Files {
+			if file.Number == number {
+				return file.Digest, nil
+			}
+		}
+		return "", errChanged
+	}
+	return c.content(ctx, path, attemptQuery(attempt), expected)
 }
 
 // Logs opens the output of an attempt, or of a running attempt what it has written so far. attempt counts from 1; 0
@@ -76,11 +89,13 @@ func (c *Client) Output(ctx context.Context, task string, number, attempt uint32
 func (c *Client) Logs(ctx context.Context, task string, stream Stream, attempt uint32) (io.ReadCloser, error) {
 	query := attemptQuery(attempt)
 	query.Set("stream", string(stream))
-	return c.content(ctx, taskPath(task, "/logs"), query)
+	return c.content(ctx, taskPath(task, "/logs"), query, nil)
 }
 
-func (c *Client) content(ctx context.Context, path string, query url.Values) (io.ReadCloser, error) {
-	reader := &contentReader{client: c, ctx: ctx, path: path, query: query}
+func (c *Client) content(
+	ctx context.Context, path string, query url.Values, expected func() (string, error),
+) (io.ReadCloser, error) {
+	reader := &contentReader{client: c, ctx: ctx, path: path, query: query, hash: sha256.New(), expected: expected}
 	if err := reader.reopen(); err != nil {
 		return nil, err
 	}
@@ -98,6 +113,30 @@ type contentReader struct {
 	from     address
 	offset   uint64
 	attempts *attempts
+	// ofAttempt is the header that names the attempt of the bytes that were read.
+	ofAttempt string
+	isResumed bool
+	hash      hash.Hash
+	// expected returns the digest of the content. It is nil for logs, which the server verifies before it sends them.
+	expected func() (string, error)
+}
+
+var errChanged = errors.New("grey: the content was damaged or changed while it was read; read it again")
+
+// end returns io.EOF, unless resumed content differs from its digest: a server also ends a response at damaged content.
+func (r *contentReader) end() error {
+	if !r.isResumed || r.expected == nil {
+		return io.EOF
+	}
+	digest, err := r.expected()
+	if err != nil {
+		return err
+	}
+	if digest != hex.EncodeToString(r.hash.Sum(nil)) {
+		return errChanged
+	}
+	r.isResumed = false
+	return io.EOF
 }
 
 // reopen requests the rest of the content.
@@ -109,7 +148,12 @@ func (r *contentReader) reopen() error {
 	for {
 		response, from, err := r.client.open(r.ctx, get(r.path, r.query))
 		if err == nil {
-			r.body, r.from = response.Body, from
+			ofAttempt := response.Header.Get("Grey-Attempt")
+			if r.isResumed = r.offset > 0; r.isResumed && ofAttempt != r.ofAttempt {
+				response.Body.Close()
+				return errChanged
+			}
+			r.body, r.from, r.ofAttempt = response.Body, from, ofAttempt
 			return nil
 		}
 		if err := r.attempts.wait(r.ctx, err, r.client.inTouch.Load()); err != nil {
@@ -125,16 +169,17 @@ func (r *contentReader) Read(buffer []byte) (int, error) {
 		}
 		count, err := r.body.Read(buffer)
 		r.offset += uint64(count)
+		r.hash.Write(buffer[:count])
+		if err == io.EOF {
+			return count, r.end()
+		}
 		if count > 0 {
 			// Only retries without new data count for the deadline.
 			r.attempts = nil
-			if err != io.EOF {
-				err = nil
-			}
-			return count, err
+			return count, nil
 		}
-		if err == nil || err == io.EOF {
-			return 0, err
+		if err == nil {
+			return 0, nil
 		}
 		if r.attempts == nil {
 			r.attempts = r.client.retries.begin()

@@ -1,6 +1,8 @@
 package grey
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -98,7 +100,8 @@ func TestUploadSendsOnlyMissingContentAndRepeatsIt(t *testing.T) {
 }
 
 func TestOutputContinuesAfterABrokenConnection(t *testing.T) {
-	server, client := serve(t, breaking(nil, "abc"), breaking(nil, ""), answering("def"), answering("log"))
+	server, client := serve(t, breaking(nil, "abc"), breaking(nil, ""), answering("def"), resultWithFile("abcdef"),
+		answering("log"))
 	output, err := client.Output(within(t), "t1", 2, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +110,7 @@ func TestOutputContinuesAfterABrokenConnection(t *testing.T) {
 	if text, err := io.ReadAll(output); err != nil || string(text) != "abcdef" {
 		t.Fatalf("%q %v", text, err)
 	}
-	if offset := server.seen(t, 3)[2].query["offset"]; !reflect.DeepEqual(offset, []string{"3"}) {
+	if offset := server.seen(t, 4)[2].query["offset"]; !reflect.DeepEqual(offset, []string{"3"}) {
 		t.Error(offset)
 	}
 	logs, err := client.Logs(within(t), "t1", Stderr, 0)
@@ -125,6 +128,29 @@ func TestOutputContinuesAfterABrokenConnection(t *testing.T) {
 	}
 	if _, err := client.Logs(within(t), "t1", Stdout, 0); !IsRefused(err, CodeInvalidRequest) {
 		t.Error(err)
+	}
+}
+
+// resultWithFile is a result whose file number 2 has this content.
+func resultWithFile(content string) answer {
+	return answering(fmt.Sprintf(`{"files": [{"number": 2, "digest": "%x"}]}`, sha256.Sum256([]byte(content))))
+}
+
+func TestResumedContentFailsIfItsBeginningWasDamagedOrOfAnotherAttempt(t *testing.T) {
+	_, client := serve(t, breaking(nil, "xxx"), answering("def"), resultWithFile("abcdef"),
+		breaking(attempt("1"), "abc"), logging("2", "def"))
+	for _, open := range []func() (io.ReadCloser, error){
+		func() (io.ReadCloser, error) { return client.Output(within(t), "t1", 2, 1) },
+		func() (io.ReadCloser, error) { return client.Logs(within(t), "t1", Stdout, 0) },
+	} {
+		content, err := open()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if text, err := io.ReadAll(content); err != errChanged {
+			t.Errorf("%q %v", text, err)
+		}
+		content.Close()
 	}
 }
 
