@@ -64,17 +64,21 @@ pub async fn print(
         if let Some(attempt) = attempt {
             path.push_str(&format!("&attempt={attempt}"));
         }
-        let (mut body, mut tries_left) = (client.download(&path).await?, BROKEN_RETRIES);
+        let (mut body, mut offset, mut retries) = (client.download(&path).await?, 0, 0..BROKEN_RETRIES);
         loop {
             match body.next().await {
                 Ok(None) => break,
                 Ok(Some(piece)) => {
-                    // Printed bytes cannot be taken back, and a server also ends a response at damaged content.
-                    tries_left = 0;
                     route.print(&piece, output)?;
+                    offset += piece.len() as u64;
                 }
-                Err(_) if tries_left > 0 => {
-                    (body, tries_left) = (client.download(&path).await?, tries_left - 1)
+                Err(error) if retries.next().is_some() => {
+                    let rest = client.download(&format!("{path}&offset={offset}")).await?;
+                    // The printed bytes belong to one attempt.
+                    if offset > 0 && rest.attempt() != body.attempt() {
+                        return Err(error.into());
+                    }
+                    body = rest;
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -30,7 +30,9 @@ fn worker_and_server_replace_damaged_copies() {
     assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
     let leader = crate::leader(&cluster).unwrap();
     std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
-    // The read that finds the damage fails, and its retry gets the replaced copy.
+    let followed = cluster.grey(&["task", "logs", "t1", "--follow"]);
+    assert!(followed.status == 0 && followed.text == content, "{}", followed.errors);
+    std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
     let results = cluster.path("results");
     let saved = cluster.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
     assert_eq!(saved.status, 0, "{}", saved.errors);

@@ -185,3 +185,19 @@ fn worker_that_ends_during_an_election_returns_its_waiting_tasks() {
     // On a busy machine, an election can take longer than the worker waits.
     assert!((0..3).any(|_| returns()), "{}", cluster.said("w1"));
 }
+
+#[test]
+fn logs_continue_after_their_server_is_killed() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    // The buffers of the connection hold less than this log.
+    let file = cluster.task_file("long", "seq 4000000");
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap(), "--wait"]).status, 0);
+    let mut logs = cluster.command(&["task", "logs", "t1"]);
+    let mut logs = logs.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(logs.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().as_deref(), Some("1"));
+    cluster.kill_9("s1");
+    assert!(lines.eq((2..=4_000_000).map(|number| number.to_string())), "{}", finish(logs).errors);
+    assert_eq!(finish(logs).status, 0);
+}

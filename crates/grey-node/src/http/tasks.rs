@@ -9,8 +9,9 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskResources};
+use grey_blob::BlobError;
 use grey_core::{Content, StatementVersion, Target, TaskId, TaskSpec};
-use grey_proof::{LeafSalts, Proof};
+use grey_proof::{Digest, LeafSalts, Proof};
 
 use super::jobs::{Parameters, cancel_target, change_timeout, has_ended, page, task_page, task_state, wait};
 use super::outputs::note_shown;
@@ -117,6 +118,19 @@ pub(crate) async fn output(
     serve(&node, &facts, Class::Results, &file.content, offset).await
 }
 
+/// Clients print a log while it arrives, and resume it after a broken connection. So a log is verified before its
+/// first byte is sent, unless that would take longer than clients wait.
+const MAX_VERIFIED_AHEAD_BYTES: u64 = 4 << 30;
+
+/// Verifies this server's copy of a blob. A copy of another server replaces a damaged one.
+async fn verify_or_replace(node: &Node, digest: &Digest) -> Result<(), BlobError> {
+    if node.blobs.local.verified_path(digest).await.is_ok() {
+        return Ok(());
+    }
+    drop(node.blobs.ensure(digest).await);
+    node.blobs.local.verified_path(digest).await.map(drop)
+}
+
 /// The content of a stream or a file of a task.
 pub(super) async fn serve(
     node: &Node,
@@ -140,13 +154,17 @@ pub(super) async fn serve(
         Content::Blob(blob) => {
             // Another server may have the blob. If no server has it, opening it fails below.
             drop(node.blobs.ensure(&blob.digest).await);
-            let opened = node.blobs.local.reader(&blob.digest, offset).await;
-            let (_, pieces) = opened.map_err(|error| {
+            let opened = async {
+                if class == Class::Logs && blob.size_bytes <= MAX_VERIFIED_AHEAD_BYTES {
+                    verify_or_replace(node, &blob.digest).await?;
+                }
+                node.blobs.local.reader(&blob.digest, offset).await
+            };
+            let (_, pieces) = opened.await.map_err(|error| {
                 tracing::error!(%error, "reading a blob failed");
                 Refusal(Problem::new(ErrorCode::Internal, error.to_string()))
             })?;
-            // A blob that turns out damaged ends the response early: the client sees a broken connection, never
-            // different bytes.
+            // A blob that turns out damaged ends the response early, so the client sees a broken connection.
             let open = node.activity.enter();
             let pieces = pieces.map(move |piece| {
                 // An open response keeps the node from being idle.
