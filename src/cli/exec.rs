@@ -7,7 +7,7 @@ use bytes::Bytes;
 use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::error::{CliError, RUN_FAILED};
+use super::error::CliError;
 use super::output::{Output, harmless};
 use super::system::{InputMode, window_size};
 
@@ -131,9 +131,10 @@ pub async fn exec(
             }
         }
         tokio::select! {
-            piece = body.next() => match piece? {
-                Some(piece) => frames.push(&piece),
-                None => return Err(CliError { exit_status: RUN_FAILED, ..broken() }),
+            piece = body.next() => match piece {
+                Ok(Some(piece)) => frames.push(&piece),
+                Ok(None) => return Err(broken().in_run()),
+                Err(error) => return Err(CliError::failed(format!("the program's end is unknown: {error}")).in_run()),
             },
             () = tokio::time::sleep(RESIZE_POLL_INTERVAL), if size.is_some() => {
                 let now = terminal();

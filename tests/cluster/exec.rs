@@ -1,8 +1,11 @@
 //! Programs inside of tasks that run on another machine than the server.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use serde_json::Value;
 
-use crate::support::wait_until;
+use crate::support::{finish, wait_until};
 use crate::test_cluster::TestCluster;
 
 /// Starts a task that runs until it is cancelled, and returns its id.
@@ -45,4 +48,18 @@ fn program_inside_of_a_task_has_its_files_and_leaves_audit_records() {
     assert_eq!(cluster.grey(&["task", "cancel", &task]).status, 0);
     let ran = cluster.grey(&["task", "exec", &task, "--", "true"]);
     assert!(ran.status != 0 && ran.errors.contains("does not run"), "{}", ran.errors);
+}
+
+#[test]
+fn exec_exits_with_125_when_its_server_is_killed() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let task = begun(&cluster);
+    let mut exec = cluster.command(&["task", "exec", &task, "--", "sh", "-c", "echo begun; sleep 300"]);
+    let mut exec = exec.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(exec.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "begun");
+    cluster.kill_9("s1");
+    let ran = finish(exec);
+    assert_eq!(ran.status, 125, "{}", ran.errors);
 }
