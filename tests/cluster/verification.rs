@@ -59,9 +59,14 @@ fn verified_tasks_run_again_on_other_workers_also_after_kill_of_leader() {
     // The deletion of the job's content covers the copies that its re-executions wrote.
     let copy = verification(&cluster, &first)["results"][1]["task"].as_str().unwrap().to_owned();
     assert_eq!(cluster.grey(&["task", "logs", &copy]).text, "0 a\n");
+    assert_eq!(cluster.grey(&["task", "verify", &first, "--wait"]).status, 0);
+    let later = verification(&cluster, &first)["results"][1]["task"].as_str().unwrap().to_owned();
+    assert_ne!(later, copy);
     assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
-    let deleted = cluster.grey(&["task", "logs", &copy]);
-    assert!(deleted.text.is_empty() && deleted.errors.contains("is deleted"), "{}", deleted.errors);
+    for copy in [copy, later] {
+        let deleted = cluster.grey(&["task", "logs", &copy]);
+        assert!(deleted.text.is_empty() && deleted.errors.contains("is deleted"), "{}", deleted.errors);
+    }
 
     // The server is killed while the re-executions run, and the next process has the verdict.
     let slow = serde_json::json!({ "command": ["sh", "-c", "sleep 1; echo 42"] });

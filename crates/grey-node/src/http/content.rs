@@ -7,19 +7,24 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use grey_api::{ContentDeleted, ErrorCode, Problem};
 use grey_core::{
-    BlobReference, Command, DeleteContent, Flow, Items, JobId, JobRecord, Rejection, StoredBytes, TaskId,
-    TaskRange,
+    BlobReference, Command, DeleteContent, Flow, Items, JobId, JobInfo, JobRecord, Rejection, StoredBytes,
+    TaskId, TaskRange,
 };
 use grey_request::rejected;
 
+use super::job_filter::{JobFilter, LabelFilter};
 use super::reply::{Refusal, blocking, json, value};
+use super::verification::{VERIFIES_LABEL, reexecution_name};
 use super::views::{self, TASKS_READ};
+use crate::auth::Scope;
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::records::Records;
 
 /// Re-executions whose content is deleted at the same time.
 const CONCURRENT_DELETIONS: usize = 16;
+/// Re-executions that are read at once.
+const JOBS_READ: usize = 1_000;
 
 /// `DELETE /v1/jobs/{id}/content`.
 pub(crate) async fn delete(
@@ -27,10 +32,10 @@ pub(crate) async fn delete(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
-    let (tasks, mut deleted_bytes) = delete_of_job(&node, job).await?;
+    let (info, mut deleted_bytes) = delete_of_job(&node, job).await?;
     // A re-execution has written the same output. A repeated request finds those that have ended since.
     let deleting =
-        stream::iter(ended_reexecutions(&node, job, tasks).await?).map(|job| delete_of_job(&node, job));
+        stream::iter(ended_reexecutions(&node, job, &info).await?).map(|job| delete_of_job(&node, job));
     let mut deleting = deleting.buffer_unordered(CONCURRENT_DELETIONS);
     while let Some(deleted) = deleting.next().await {
         match deleted {
@@ -42,38 +47,61 @@ pub(crate) async fn delete(
     json(&ContentDeleted { job: job.to_string(), deleted_bytes })
 }
 
-/// Deletes the content of an ended job. Returns its tasks, and the bytes for which its tenant was charged.
-async fn delete_of_job(node: &Node, job: JobId) -> Result<(TaskRange, u64), Refusal> {
+/// Deletes the content of an ended job. Returns its facts, and the bytes for which its tenant was charged.
+async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusal> {
     let is_live = node.control.find_live(move |state| state.jobs().contains_key(&job).then_some(())).await?;
     if is_live.is_some() {
         return Err(Refusal(rejected(&Rejection::ContentInUse { job, by: job })));
     }
     let record = views::ended_job(node, job).await?;
-    let (tenant, tasks, ended_at_ms) = (record.info.tenant, record.info.tasks, record.ended_at_ms);
+    let (info, ended_at_ms) = (record.info.clone(), record.ended_at_ms);
     if node.keeping.applied.is_deleted(job) {
-        return Ok((tasks, 0));
+        return Ok((info, 0));
     }
     let flow = views::flow(node, job).await?;
     let records = node.records.clone();
     let stored = blocking(move || stored_by(&records, job, &record, flow.as_ref())).await?;
     let deleted_bytes = stored.total();
-    let command = DeleteContent { tenant, job, tasks, ended_at_ms, stored };
+    let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored };
     node.control.propose(Command::DeleteContent(command)).await?;
-    Ok((tasks, deleted_bytes))
+    Ok((info, deleted_bytes))
 }
 
-/// The ended jobs of the latest verification of each task of a job.
-async fn ended_reexecutions(node: &Node, job: JobId, tasks: TaskRange) -> Result<Vec<JobId>, Problem> {
-    let mut found = Vec::new();
+/// The job before which all re-executions of a job's tasks were submitted. `None` if no task was verified.
+async fn end_of_reexecutions(node: &Node, job: JobId, tasks: TaskRange) -> Result<Option<JobId>, Problem> {
+    let mut end = None;
     for first in (tasks.first.0..tasks.end().0).step_by(TASKS_READ) {
         let read = node.control.read_with_history(move |state| {
             state.verdicts_of(job)?;
             let part = (first..tasks.end().0).take(TASKS_READ).map(TaskId);
-            let started = part.filter_map(|task| state.verification(task)?.started);
-            Some(started.filter(|job| !state.jobs().contains_key(job)).collect::<Vec<JobId>>())
+            // A verification that has not started may have replaced one that has.
+            let ends = part.filter_map(|task| state.verification(task)).map(|verification| {
+                JobId(verification.started.map_or(u64::MAX, |started| started.0.saturating_add(1)))
+            });
+            Some(ends.max())
         });
-        let Some(ended) = read.await? else { break };
-        found.extend(ended);
+        let Some(of_part) = read.await? else { break };
+        end = end.max(of_part);
+    }
+    Ok(end)
+}
+
+/// The ended jobs of all verifications of a job's tasks. The state has only the latest verification of each task, so
+/// their labels identify them.
+async fn ended_reexecutions(node: &Node, job: JobId, info: &JobInfo) -> Result<Vec<JobId>, Refusal> {
+    let (mut found, mut before) = (Vec::new(), end_of_reexecutions(node, job, info.tasks).await?);
+    while let Some(end) = before.filter(|end| *end > job) {
+        let (scope, labels) = (Scope::Only(info.tenant), vec![LabelFilter::of(VERIFIES_LABEL)?]);
+        let filter = JobFilter { scope, name: None, labels, state: None, search: None };
+        let (page, next) = filter.page(node, end, JOBS_READ).await?;
+        for other in page.iter().filter(|other| other.ended) {
+            let task = other.labels.get(VERIFIES_LABEL).and_then(|task| task.parse::<TaskId>().ok());
+            // Users can set the label, too.
+            if task.is_some_and(|task| info.tasks.contains(task) && other.name == reexecution_name(task)) {
+                found.push(value("id", &other.id)?);
+            }
+        }
+        before = next;
     }
     Ok(found)
 }

@@ -35,6 +35,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that are read at once.
 const EVENTS_READ: usize = 256;
 
+/// The label of a re-execution's job. Its value is the verified task.
+pub(super) const VERIFIES_LABEL: &str = "verifies";
+
+/// The name of the job that runs a task again.
+pub(super) fn reexecution_name(task: TaskId) -> String {
+    format!("verify {task}")
+}
+
 /// A verification as the API shows it.
 fn shown(task: TaskId, row: &Verification) -> TaskVerification {
     let result = |result: &ComparedResult| VerifiedResult {
@@ -319,8 +327,8 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
     Ok(Submit {
         tenant: facts.info.tenant,
         submitter: if submitter.is_empty() { facts.info.submitter.clone() } else { submitter },
-        name: format!("verify {task}"),
-        labels: vec![("verifies".to_owned(), task.to_string())],
+        name: reexecution_name(task),
+        labels: vec![(VERIFIES_LABEL.to_owned(), task.to_string())],
         key: None,
         groups: vec![GroupSubmission { spec, count: 1 }],
         flow: flow.map(|flow| flow::again(&flow, &[task])).unwrap_or_default(),
