@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 
@@ -20,17 +21,18 @@ fn request(address: &str, ca_file: &Path) -> Ran {
     Ran::of(Command::new("python3").args(["-c", REQUEST, address]).arg(ca_file).output().unwrap())
 }
 
-/// Writes a certificate for this machine, and returns its text.
-fn certificate(cluster: &TestCluster) -> String {
+/// Writes a certificate for this machine that is valid for so many days.
+fn certificate(cluster: &TestCluster, days: u64) {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     // A certificate that signs itself is an authority for strict clients.
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature, rcgen::KeyUsagePurpose::KeyCertSign];
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + now + Duration::from_secs(days * 24 * 3_600);
     let certificate = params.self_signed(&key).unwrap().pem();
     std::fs::write(cluster.path("own.pem"), &certificate).unwrap();
     std::fs::write(cluster.path("own.key"), key.serialize_pem()).unwrap();
-    certificate
 }
 
 #[test]
@@ -46,7 +48,7 @@ fn strict_clients_accept_the_clusters_certificate_or_the_operators() {
     assert_eq!(ran.text, "200\n", "{}", ran.errors);
 
     // When: it starts with a certificate of its operator's.
-    certificate(&cluster);
+    certificate(&cluster, 8);
     cluster.terminate("s1");
     let mut command = cluster.server_command(1, None);
     command.env("GREY_CERTIFICATE", cluster.path("own.pem"));
@@ -61,6 +63,9 @@ fn strict_clients_accept_the_clusters_certificate_or_the_operators() {
     wait_until("the worker has joined", || cluster.workers() == 1);
 
     // When: the certificate is renewed, then: the server shows the new one without a restart.
-    certificate(&cluster);
+    let warns = || cluster.said("s1").contains("the certificate for clients expires within 7 days");
+    assert!(!warns());
+    certificate(&cluster, 6);
     wait_until("the new certificate is shown", || request(&address, &cluster.path("own.pem")).status == 0);
+    wait_until("the server warns of its end", warns);
 }

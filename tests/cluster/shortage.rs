@@ -145,6 +145,30 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
 }
 
 #[test]
+fn node_list_names_the_full_disk_of_a_leader_without_successor() {
+    let cluster = TestCluster::founded(2);
+    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
+        println!("no disk of its own can be mounted here");
+        return;
+    };
+    let mut command = cluster.server_command(2, Some(&cluster.token("server")));
+    command.env("GREY_DATA", cluster.path("disk/data"));
+    cluster.spawn("s2", disk.enter(&command));
+    wait_until("the new server leads", || {
+        cluster.grey(&["cluster", "transfer", "s2"]);
+        leader(&cluster).as_deref() == Some("s2")
+    });
+    wait_until("it is the only server", || {
+        cluster.grey(&["node", "remove", "s1"]);
+        cluster.voters() == 1
+    });
+    assert!(!cluster.grey(&["node", "list"]).text.contains("disk full"));
+    disk.fill_except(3 << 20);
+    wait_until("the list names the disk", || cluster.grey(&["node", "list"]).text.contains("disk full"));
+    cluster.terminate("s2");
+}
+
+#[test]
 fn a_worker_with_few_descriptors_runs_many_short_tasks_and_none_fails() {
     let cluster = TestCluster::founded(1);
     let token = cluster.token("worker");

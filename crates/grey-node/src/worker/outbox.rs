@@ -28,7 +28,7 @@ impl Outbox {
     /// failure.
     pub(crate) fn start(journal: Journal, worker: Sender<WorkerMessage>) -> Result<Outbox, NodeError> {
         let (changes, asked) = channel();
-        let thread = spawn("outbox", move || write(journal, &asked, &worker))?;
+        let thread = spawn("outbox", move || write(journal, &asked, &worker, COMPACTION_INTERVAL))?;
         Ok(Outbox { changes, thread })
     }
 
@@ -49,14 +49,15 @@ fn write(
     mut journal: Journal,
     asked: &Receiver<Changes>,
     worker: &Sender<WorkerMessage>,
+    compaction_interval: Duration,
 ) -> Result<(), NodeError> {
     let mut compacted = Instant::now();
     loop {
-        if compacted.elapsed() >= COMPACTION_INTERVAL {
+        if compacted.elapsed() >= compaction_interval {
             compacted = Instant::now();
             journal.compact().inspect_err(|_| drop(worker.send(WorkerMessage::End)))?;
         }
-        let changes = match asked.recv_timeout(COMPACTION_INTERVAL.saturating_sub(compacted.elapsed())) {
+        let changes = match asked.recv_timeout(compaction_interval.saturating_sub(compacted.elapsed())) {
             Ok(changes) => changes,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -79,5 +80,38 @@ fn write(
         // A worker that has ended needs no answer.
         drop(worker.send(told));
         durable?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use grey_store::DirectoryDisk;
+
+    use super::*;
+
+    #[test]
+    fn idle_outbox_drops_the_output_of_accepted_results() {
+        const OUTPUT: &[u8] = b"a password in a log";
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal::open(Arc::new(DirectoryDisk::open(directory.path()).unwrap())).unwrap();
+        journal.change(vec![(1, Some(OUTPUT.to_vec()))]).unwrap();
+        journal.change(vec![(1, None)]).unwrap();
+        let has_output = || {
+            let bytes = std::fs::read(directory.path().join("outbox.journal")).unwrap();
+            bytes.windows(OUTPUT.len()).any(|window| window == OUTPUT)
+        };
+        assert!(has_output());
+        let ((changes, asked), (worker, _told)) = (channel(), channel());
+        let interval = Duration::from_millis(20);
+        let thread = std::thread::spawn(move || write(journal, &asked, &worker, interval));
+        let begun = Instant::now();
+        while has_output() {
+            assert!(begun.elapsed() < Duration::from_secs(60), "the output stays");
+            std::thread::sleep(interval);
+        }
+        drop(changes);
+        thread.join().unwrap().unwrap();
     }
 }
