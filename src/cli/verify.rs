@@ -1,5 +1,6 @@
 //! `grey verify`: the offline check of a proof.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -81,16 +82,14 @@ fn own_path(proof: &Path, results: Option<&Path>) -> Option<Vec<u8>> {
     proof.strip_prefix(results).ok().map(bytes_of)
 }
 
-/// Every file below a directory, by its path from there. A mark stands for an empty directory, as in results.
-fn files_below(directory: &Path) -> Result<Vec<EvidenceFile>, CliError> {
+/// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
+fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, CliError> {
     let mut files = Vec::new();
     let mut folders = vec![directory.to_path_buf()];
     let relative = |path: &Path| bytes_of(path.strip_prefix(directory).unwrap_or(path));
     while let Some(folder) = folders.pop() {
-        let mut is_empty = folder != directory;
         for entry in std::fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))? {
             let path = entry.map_err(|error| unreadable(&folder, &error))?.path();
-            is_empty = false;
             let facts = path.symlink_metadata().map_err(|error| unreadable(&path, &error))?;
             if facts.is_dir() {
                 folders.push(path);
@@ -110,9 +109,10 @@ fn files_below(directory: &Path) -> Result<Vec<EvidenceFile>, CliError> {
             let executable = is_executable(&facts);
             files.push(EvidenceFile { path, executable, size_bytes, digest });
         }
-        if is_empty {
-            let (path, digest) = (relative(&folder.join(DIRECTORY_MARK)), Digest::of(&[]));
-            files.push(EvidenceFile { path, executable: false, size_bytes: 0, digest });
+        let mark = folder.join(DIRECTORY_MARK);
+        let path = relative(&mark);
+        if signed.contains(path.as_slice()) && !mark.exists() {
+            files.push(EvidenceFile { path, executable: false, size_bytes: 0, digest: Digest::of(&[]) });
         }
     }
     Ok(files)
@@ -199,17 +199,11 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
         let message = format!("{}: {error}", arguments.proof.display());
         CliError { code: Some("proof_unreadable"), ..CliError::failed(message) }
     })?;
-    let mut files = arguments.results.as_deref().map(files_below).transpose()?;
+    let signed: BTreeSet<&[u8]> = proof.result().files.iter().map(|file| file.path.as_slice()).collect();
+    let mut files = arguments.results.as_deref().map(|results| files_below(results, &signed)).transpose()?;
     if let Some(files) = &mut files {
-        // An empty directory that the task did not leave is no file, and proves nothing.
-        let is_signed = |path: &[u8]| proof.result().files.iter().any(|file| file.path == path);
-        let mark = format!("/{DIRECTORY_MARK}");
-        let is_mark = |file: &EvidenceFile| file.size_bytes == 0 && file.path.ends_with(mark.as_bytes());
         let proof_path = own_path(&arguments.proof, arguments.results.as_deref());
-        files.retain(|file| {
-            let is_evidence = !is_mark(file) && Some(&file.path) != proof_path.as_ref();
-            is_evidence || is_signed(&file.path)
-        });
+        files.retain(|file| Some(&file.path) != proof_path.as_ref() || signed.contains(file.path.as_slice()));
     }
     let evidence = Evidence {
         stdout: arguments.stdout.as_deref().map(digest_of).transpose()?,

@@ -183,3 +183,25 @@ fn verification_names_a_missing_empty_directory() {
     std::fs::remove_dir(home.path("r/t1/out/e")).unwrap();
     assert!(verify().text.contains("the empty directory `e` is missing"), "{}", verify().text);
 }
+
+#[test]
+fn verification_tells_directory_marks_from_added_files() {
+    let home = Home::new();
+    let script = "cd $GREY_OUT; mkdir a d empty; touch .grey-directory a/.grey-directory a/f d/f";
+    let ran =
+        home.grey(&["run", "--proof", "p.json", "--out", "**", "--results", "r", "--", "sh", "-c", script]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    let verify = || home.grey(&["verify", "--results", "r", "p.json"]);
+    std::fs::create_dir(home.path("r/empty/unnamed")).unwrap();
+    assert_eq!(verify().status, 0, "{}", verify().text);
+    for added in ["d/.grey-directory", "empty/f"] {
+        let path = home.path("r").join(added);
+        std::fs::write(&path, "").unwrap();
+        assert!(
+            verify().text.contains(&format!("`{added}` is not part of the signed result")),
+            "{}",
+            verify().text
+        );
+        std::fs::remove_file(path).unwrap();
+    }
+}

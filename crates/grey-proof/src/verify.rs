@@ -343,7 +343,7 @@ fn compare_files(result: &ResultManifest, given: &[EvidenceFile]) -> Result<(), 
         let found =
             unmatched.remove(&*file.path).ok_or_else(|| match file.path.strip_suffix(mark.as_bytes()) {
                 Some(directory) => {
-                    format!("the empty directory `{}` is missing, or has entries", shown(directory))
+                    format!("the empty directory `{}` is missing", shown(directory))
                 }
                 None => format!("`{}` is missing", shown(&file.path)),
             })?;
