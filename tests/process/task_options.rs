@@ -275,3 +275,14 @@ fn invalid_worker_labels_or_devices_are_refused_at_start() {
     }
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
 }
+
+#[test]
+fn task_stream_takes_keys_of_128_bytes() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    for (last, jobs) in [('a', 2), ('a', 2), ('b', 3)] {
+        let key = format!("{}{last}", "k".repeat(127));
+        home.lines("/v1/tasks/stream", "application/x-ndjson", r#"{"executor":"noop"}"#, Some(&key)).unwrap();
+        assert_eq!(home.grey(&["job", "list", "--output", "name"]).text.lines().count(), jobs);
+    }
+}

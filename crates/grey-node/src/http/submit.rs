@@ -401,12 +401,13 @@ pub(super) fn key(
     name: &str,
     body: &[u8],
 ) -> Result<Option<IdempotencyKey>, Refusal> {
-    let given = given_key(headers, limits::KEY_BYTES)?;
+    let given = given_key(headers)?;
     Ok(given.map(|key| IdempotencyKey { key, body: body_digest(tenant, name, body) }))
 }
 
-/// The request's idempotency key, of at most `most_bytes`.
-pub(super) fn given_key(headers: &HeaderMap, most_bytes: usize) -> Result<Option<String>, Refusal> {
+/// The request's idempotency key.
+pub(super) fn given_key(headers: &HeaderMap) -> Result<Option<String>, Refusal> {
+    let most_bytes = limits::KEY_BYTES;
     let Some(given) = headers.get("idempotency-key") else { return Ok(None) };
     let key = given.to_str().ok().filter(|key| (1..=most_bytes).contains(&key.len()));
     let key = key.ok_or_else(|| {

@@ -19,6 +19,7 @@ use futures_util::StreamExt;
 use grey_api::{ErrorCode, Problem, StreamEnd, StreamedJob};
 use grey_core::{IdempotencyKey, TenantId, limits};
 use grey_health::{Advice, Backpressure};
+use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_request::{Heading, Run};
 use tokio::sync::mpsc;
@@ -44,8 +45,8 @@ const MAX_SENDERS_PAUSE: Duration = Duration::from_secs(300);
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The longest time for which the first line of a job waits for further lines.
 const GATHER_TIME: Duration = Duration::from_millis(500);
-/// The most bytes of an idempotency key. Each job's key is the stream's key with `/` and a number appended.
-const KEY_BYTES: usize = limits::KEY_BYTES - 21;
+/// Each job's idempotency key is the stream's key with `/` and a number appended. The digest replaces a longer key.
+const MAX_PLAIN_KEY_BYTES: usize = limits::KEY_BYTES - 21;
 /// The largest `lines_before` and `jobs_before`.
 const MAX_BEFORE: u64 = 1 << 53;
 /// Responses that are queued for a slow reader.
@@ -410,7 +411,9 @@ pub(crate) async fn stream(
     Query(mut query): Query<HashMap<String, String>>,
     request: Request,
 ) -> Result<Response, Refusal> {
-    let key = given_key(request.headers(), KEY_BYTES)?;
+    let key = given_key(request.headers())?.map(|key| {
+        if key.len() > MAX_PLAIN_KEY_BYTES { Digest::of(key.as_bytes()).to_string() } else { key }
+    });
     let behalf = auth::behalf(&node.directory(), &principal, query.get("tenant").map(String::as_str))?;
     let name = query.remove("name").unwrap_or_default();
     let (lines, jobs) = before(&query, key.is_some()).map_err(Refusal)?;
