@@ -130,7 +130,8 @@ pub struct RunArguments {
     /// Secret of the tenant for the file of the same name in $GREY_SECRETS; may be repeated
     #[arg(long = "secret-file", value_name = "NAME")]
     secret_files: Vec<String>,
-    /// File, directory or s3:// object to copy into the task's working directory; may be repeated
+    /// File, directory or s3:// object to copy into the task's working directory, where a/b becomes b; may be
+    /// repeated
     #[arg(long = "in", value_name = "PATH")]
     inputs: Vec<PathBuf>,
     /// Standard input of the task: a file or s3:// object, or `-` for standard input of this command [default: empty]

@@ -71,15 +71,19 @@ pub fn advice(command: &[String], inputs: &[InputRequest], result: &TaskResult) 
     if let Some(input) = relative(word).and_then(|path| sent_elsewhere(&path, inputs)) {
         return Some(format!("`{word}` is `{input}` in the task's working directory"));
     }
-    Some(format!(
-        "`{word}` is a file on this machine that the task does not have; --in {} sends it",
-        shell_word(word)
-    ))
+    // Only the first directory of a path gives the file the same path in the task.
+    let path = relative(word)?;
+    let first = shell_word(&path.iter().next()?.to_string_lossy());
+    Some(format!("`{word}` is a file on this machine that the task does not have; --in {first} sends it"))
 }
 
-/// The input with this path below a directory that was sent.
+/// The input with this path below a directory that was sent, or with the end of this path: `--in` keeps only the last
+/// name.
 fn sent_elsewhere<'a>(path: &Path, inputs: &'a [InputRequest]) -> Option<&'a str> {
-    inputs.iter().map(|input| input.path.as_str()).find(|input| Path::new(input).ends_with(path))
+    inputs
+        .iter()
+        .map(|input| input.path.as_str())
+        .find(|input| Path::new(input).ends_with(path) || path.ends_with(input))
 }
 
 /// Advice for the program of a schedule that is a file on this machine: nothing sends it.
@@ -113,8 +117,7 @@ fn not_found(program: &str, arguments: &[String], inputs: &[InputRequest]) -> Op
     }
     let path = relative(program)?;
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let sent = inputs.iter().map(|input| input.path.as_str()).find(|input| *input == name);
-    if let Some(input) = sent.or_else(|| sent_elsewhere(&path, inputs)) {
+    if let Some(input) = sent_elsewhere(&path, inputs) {
         return Some(format!("the input is `./{input}` in the task's working directory"));
     }
     if !path.is_file() {
@@ -145,13 +148,13 @@ mod tests {
 
     #[test]
     fn advice_names_the_cause_that_the_worker_cannot_know() {
-        let sent = ["tool.sh", "main/LICENSE"].map(|path| InputRequest {
+        let sent = ["tool.sh", "main/LICENSE", "main.rs"].map(|path| InputRequest {
             path: path.to_owned(),
             digest: String::new(),
             size_bytes: 0,
             executable: true,
         });
-        let [sent, below] = sent.map(|input| [input]);
+        let [sent, below, above] = sent.map(|input| [input]);
         // Tests run in the root of the package.
         for (command, inputs, outcome, expected) in [
             (&["echo hi"][..], &[][..], "command_not_found", Some("grey run -- echo hi")),
@@ -161,6 +164,8 @@ mod tests {
             (&["bin/tool.sh"], &sent, "command_not_found", Some("`./tool.sh`")),
             (&["./LICENSE"], &below, "command_not_found", Some("`./main/LICENSE`")),
             (&["sh", "LICENSE"], &below, "exited", Some("`LICENSE` is `main/LICENSE`")),
+            (&["sh", "src/main.rs"], &above, "exited", Some("`src/main.rs` is `main.rs`")),
+            (&["sh", "src/main.rs"], &[], "exited", Some("--in src sends it")),
             (&["nothing"], &[], "command_not_found", None),
             (&["\u{2013}memory"], &[], "command_not_found", Some("a long dash")),
             (&["sh", "LICENSE"], &[], "exited", Some("--in LICENSE")),

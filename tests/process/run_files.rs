@@ -213,3 +213,20 @@ fn reading_slow_inputs_shows_progress_at_terminal() {
         terminal.finish();
     }
 }
+
+#[test]
+fn run_reads_stdin_from_a_pipe_and_other_inputs_refuse_one() {
+    let home = Home::new();
+    let pipe = home.path("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['cat']\nstdin = 'pipe'\n")
+        .unwrap();
+    for arguments in [&["submit", "job.toml"][..], &["run", "--in", "pipe", "--", "true"]] {
+        let ran = home.grey(arguments);
+        assert!(ran.status == 2 && ran.errors.contains("is a pipe"), "{arguments:?}: {}", ran.errors);
+    }
+    let writer = std::thread::spawn(move || std::fs::write(pipe, "only once"));
+    let ran = home.grey(&["run", "--stdin", "pipe", "--", "cat"]);
+    assert_eq!((ran.status, ran.text.as_str()), (0, "only once"), "{}", ran.errors);
+    writer.join().unwrap().unwrap();
+}

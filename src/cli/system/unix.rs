@@ -5,7 +5,7 @@ use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, IsTerminal};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -69,6 +69,11 @@ pub fn is_open_to_others(facts: &Metadata) -> bool {
 /// Whether its owner may execute a file.
 pub fn is_executable(facts: &Metadata) -> bool {
     facts.permissions().mode() & 0o100 != 0
+}
+
+/// Whether a path names a pipe, which can be read only once.
+pub fn is_pipe(path: &Path) -> bool {
+    path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
 }
 
 pub fn make_executable(path: &Path) -> io::Result<()> {

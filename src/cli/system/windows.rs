@@ -58,6 +58,11 @@ pub fn is_executable(_facts: &Metadata) -> bool {
     false
 }
 
+/// Whether a path names a pipe, which can be read only once.
+pub fn is_pipe(path: &Path) -> bool {
+    path.to_string_lossy().starts_with(r"\\.\pipe\")
+}
+
 pub fn make_executable(_path: &Path) -> io::Result<()> {
     Ok(())
 }
