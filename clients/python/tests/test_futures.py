@@ -39,6 +39,16 @@ def test_logs_never_fail_or_shrink_from_submission_to_end(client):
             assert set(seen) == {"", "begin\n", "begin\nend\n"} or set(seen) == {"", "begin\nend\n"}
 
 
+def test_logs_have_printed_lines_while_a_call_runs(client):
+    with grey.Executor(client) as executor:
+        call, deadline = executor.submit(nap, 600), time.monotonic() + 30
+        while not call.logs() and time.monotonic() < deadline:
+            time.sleep(0.01)
+        printed = call.logs()
+        assert call.cancel()
+        assert printed == "nap of 600 s\n"
+
+
 def test_follow_logs_waits_for_a_call_that_has_no_task_yet(client):
     with grey.Executor(client) as executor:
         first = executor.submit(nap, 1)

@@ -229,6 +229,9 @@ class Streams:
         self.files: list[tuple[int, int, int]] = []
         self.written = (0, 0)
         self.standard = {"stdout": sys.stdout, "stderr": sys.stderr}
+        # A line in the buffer would be missing in the logs of a running call, and lost when the call is killed.
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(line_buffering=True)
         for descriptor in (1, 2) if count > 1 else ():
             file = os.open(output_file(descriptor), os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
             self.files.append((descriptor, os.dup(descriptor), file))
