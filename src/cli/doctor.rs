@@ -53,23 +53,28 @@ pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8,
 fn workers(status: &ClusterStatus) -> Finding {
     let present = status.workers.iter().filter(|worker| worker.presence == "present").count();
     let lost = status.workers.len() - present;
-    let waiting = if present == 0 && status.jobs_live > 0 { "; unfinished jobs wait for one" } else { "" };
-    // A cluster without work needs no workers.
-    let is_well = present > 0 || (status.workers.is_empty() && status.jobs_live == 0);
-    let mut says = format!("{present} present, {lost} lost{waiting}");
-    let mut closed = std::collections::BTreeMap::<&str, Vec<String>>::new();
+    let mut closed = std::collections::BTreeMap::<(&str, bool), Vec<String>>::new();
     for worker in &status.workers {
         if let Some(why) = takes_no_tasks(worker) {
             closed.entry(why).or_default().push(harmless(&worker.name));
         }
     }
-    says.extend(closed.iter().map(|(why, names)| {
+    let is_stuck = status.jobs_live > 0 && closed.values().map(Vec::len).sum::<usize>() == present;
+    let waiting = match (is_stuck, present) {
+        (false, _) => "",
+        (true, 0) => "; unfinished jobs wait for one",
+        (true, _) => "; jobs are unfinished, and no worker takes tasks",
+    };
+    // A cluster without work needs no workers.
+    let is_well = !is_stuck && (present > 0 || status.workers.is_empty());
+    let mut says = format!("{present} present, {lost} lost{waiting}");
+    says.extend(closed.iter().map(|((why, _), names)| {
         let shown = names.get(..NAMES_SHOWN).filter(|_| names.len() > NAMES_SHOWN);
         let listed =
             shown.map_or_else(|| names.join(", "), |shown| format!("{} and others", shown.join(", ")));
         format!("; {} without tasks: {why} ({listed})", names.len())
     }));
-    finding("workers", is_well && closed.is_empty(), says)
+    finding("workers", is_well && closed.keys().all(|(_, is_fault)| !is_fault), says)
 }
 
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
@@ -85,7 +90,9 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
         if let Some(warning) = status.issuing_key.as_ref().and_then(|key| key.warning.clone()) {
             findings.push(finding("issuing", false, warning));
         }
-        if let Some((well, says)) = status.secrets.as_ref().map(secrets_key) {
+        if let Some((well, says)) =
+            status.secrets.as_ref().map(|key| secrets_key(key, status.leader.is_some()))
+        {
             findings.push(finding("secrets", well, says));
         }
         if let Some(warning) = unisolated(status) {

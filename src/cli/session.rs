@@ -217,6 +217,10 @@ fn first<T>(
 
 fn environment_token() -> Result<Option<String>, CliError> {
     let Ok(given) = std::env::var("GREY_TOKEN") else { return Ok(None) };
+    // An empty value is often that of a failed `$(cat FILE)`. The token of a context must not replace it unnoticed.
+    if given.trim().is_empty() {
+        return Err(CliError::usage("GREY_TOKEN is empty; set it to a token, or unset it"));
+    }
     let well_formed = contexts::well_formed(given.trim());
     well_formed
         .map(Some)

@@ -204,12 +204,15 @@ pub fn faded(half_life_ms: Option<u64>) -> String {
     }
 }
 
-/// The reason why a present worker gets no tasks, if the operator has not ordered it.
-pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<&'static str> {
+/// The reason why a present worker gets no tasks, and whether that is a fault. A cordon is an operator's order, and a
+/// quarantine ends by itself.
+pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, bool)> {
     match worker {
         _ if worker.presence != "present" => None,
-        _ if worker.tier == "none" => Some("refused by the trust policy"),
-        _ => (worker.slots == 0).then_some("disk full or leaving"),
+        _ if worker.tier == "none" => Some(("refused by the trust policy", true)),
+        _ if worker.slots == 0 => Some(("disk full or leaving", true)),
+        _ if worker.cordoned => Some(("cordoned", false)),
+        _ => worker.quarantined.then_some(("quarantined", false)),
     }
 }
 
@@ -223,7 +226,7 @@ pub fn unisolated(status: &ClusterStatus) -> Option<String> {
 }
 
 /// Whether the servers have the key of the secrets, and the words for it.
-pub fn secrets_key(key: &SecretsKeyStatus) -> (bool, String) {
+pub fn secrets_key(key: &SecretsKeyStatus, has_leader: bool) -> (bool, String) {
     let problem =
         key.problem.as_deref().map(|problem| format!("; {}", harmless(problem))).unwrap_or_default();
     if key.locked {
@@ -232,7 +235,8 @@ pub fn secrets_key(key: &SecretsKeyStatus) -> (bool, String) {
     }
     let left = key.remaining.map(|left| format!("; {left} of them wait for the next key"));
     let left = left.unwrap_or_default();
-    (key.problem.is_none(), format!("{} secret(s), and the leader has their key{left}{problem}", key.secrets))
+    let holder = if has_leader { ", and the leader has their key" } else { "" };
+    (key.problem.is_none(), format!("{} secret(s){holder}{left}{problem}", key.secrets))
 }
 
 fn text(shown: &Shown) -> String {
@@ -276,7 +280,7 @@ fn text(shown: &Shown) -> String {
         text.push_str(&format!("issuing   key {}\n", issuing_key(key)));
     }
     if let Some(key) = &status.secrets {
-        text.push_str(&format!("secrets   {}\n", secrets_key(key).1));
+        text.push_str(&format!("secrets   {}\n", secrets_key(key, status.leader.is_some()).1));
     }
     if let Some(backup) = &status.backup {
         text.push_str(&format!("backup    {}\n", backup::shown(backup)));
@@ -292,7 +296,7 @@ fn text(shown: &Shown) -> String {
                 worker.id.clone(),
                 harmless(&worker.name),
                 takes_no_tasks(worker)
-                    .map_or_else(|| worker.presence.clone(), |why| format!("present, {why}")),
+                    .map_or_else(|| worker.presence.clone(), |(why, _)| format!("present, {why}")),
                 worker.sandbox.clone(),
                 worker.running.unwrap_or(worker.held).to_string(),
                 format!("{}m", worker.cpu_millicores),

@@ -27,7 +27,7 @@ pub enum TenantCommand {
         /// Name of the tenant
         name: String,
     },
-    /// Change a tenant's quota and weight. Omitted values stay
+    /// Change a tenant's quota and weight. Omitted values stay, but --rate also sets the burst
     #[command(after_help = QUOTA_EXAMPLES)]
     Quota(QuotaArguments),
     /// Show the usage of tenants: tasks, processor time, memory, output, waiting time and cost
@@ -129,8 +129,7 @@ fn described(tenant: &TenantStatus) -> String {
         harmless(&tenant.name),
         standing(tenant),
         tenant.weight_milli,
-        limits_text(&tenant.quota.limits)
-            + &tenant.quota.rate.map(|rate| format!("; {} at once", rate.burst_tasks)).unwrap_or_default(),
+        limits_text(&tenant.quota.limits),
         tenant.queued_tasks,
         tenant.running_tasks.unwrap_or(tenant.held_tasks),
         tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores),

@@ -91,10 +91,10 @@ pub struct LimitArguments {
     /// Maximum waiting tasks; `none` for the cluster's default
     #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
     queued: Option<Limit>,
-    /// Sustained submission rate, in tasks per second; `none` for the cluster's default
+    /// Sustained submission rate, in tasks per second; `none` for the cluster's default. It also sets the burst
     #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
     rate: Option<Limit>,
-    /// Maximum burst, in tasks [default: the tasks of one second]
+    /// Maximum burst, in tasks; it is set only together with --rate [default: the tasks of one second]
     #[arg(long, requires = "rate", value_name = "TASKS")]
     burst: Option<u64>,
 }
@@ -158,6 +158,7 @@ pub fn limits_text(limits: &QuotaLimits) -> String {
     let queued = limits.max_queued_tasks.filter(|queued| *queued < MAX_QUEUED_TASKS);
     said.extend(queued.map(|queued| format!("{queued} task(s) may wait")));
     said.extend(limits.max_tasks_per_second.map(|rate| format!("{rate} task(s) a second")));
+    said.extend(limits.max_burst_tasks.map(|burst| format!("{burst} at once")));
     if said.is_empty() { "no limits".to_owned() } else { said.join("; ") }
 }
 
@@ -189,5 +190,11 @@ mod tests {
         };
         assert_eq!(limits_text(&limits), "8 task(s) may run; 2 gpu");
         assert_eq!(limits_text(&QuotaLimits::default()), "no limits");
+        let rate = QuotaLimits {
+            max_tasks_per_second: Some(5),
+            max_burst_tasks: Some(50),
+            ..QuotaLimits::default()
+        };
+        assert_eq!(limits_text(&rate), "5 task(s) a second; 50 at once");
     }
 }

@@ -287,7 +287,7 @@ fn fair(report: &FairnessReport) -> String {
     let rows: Vec<Vec<String>> = report.tenants.iter().map(row).collect();
     let header = ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT", "", "OWED GiB h", "GOT"];
     let index = report.fairness_index.map_or_else(
-        || "no tenant had work in this period".to_owned(),
+        || "no share was owed: tenants had no work in this period, or no worker takes tasks now".to_owned(),
         |index| format!("Jain's index: {index:.3}"),
     );
     format!("{}\n{index}\n", table(&header, &rows))

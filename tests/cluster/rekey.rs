@@ -118,7 +118,11 @@ fn rekey_renews_certificates_of_all_nodes_and_old_proofs_stay_valid() {
     wait_until("it is gone", || cluster.node("s4").is_none());
     cluster.kill_9("s4");
     let status = cluster.grey(&["cluster", "status"]);
-    assert!(status.text.contains("1 former server(s) know the issuing key"), "{}", status.text);
+    assert!(
+        status.text.contains("1 removal(s) or block(s) of servers that know the issuing key"),
+        "{}",
+        status.text
+    );
     assert_eq!(issuing_key(&cluster)["servers_left"], 1);
     rekeyed(&cluster, 3);
     wait_for_next(&cluster, &["s1", "s2", "s3", "w1", "w2"], &second);

@@ -38,3 +38,24 @@ fn unplaceable_task_shows_reason_while_it_waits() {
     let doctor = cluster.grey(&["doctor"]).text;
     assert!(doctor.contains("BAD  workers   0 present, 1 lost; unfinished jobs wait for one"), "{doctor}");
 }
+
+#[test]
+fn status_and_doctor_name_cordoned_and_quarantined_workers() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    cluster.start_worker("w2");
+    wait_until("the workers are there", || cluster.workers() == 2);
+    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+    assert_eq!(cluster.grey(&["node", "quarantine", "w2"]).status, 0);
+    let status = cluster.grey(&["cluster", "status"]).text;
+    assert!(status.contains("present, cordoned") && status.contains("present, quarantined"), "{status}");
+    let finding = || {
+        let doctor = cluster.grey(&["doctor"]).text;
+        doctor.lines().find(|line| line.contains(" workers ")).unwrap().to_owned()
+    };
+    assert!(finding().starts_with("ok") && finding().contains("cordoned (w1)"), "{}", finding());
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("waits", "true").to_str().unwrap()]).status, 0);
+    assert!(finding().starts_with("BAD") && finding().contains("no worker takes tasks"), "{}", finding());
+    let fairness = cluster.grey(&["tenant", "fairness", "--over", "1h"]).text;
+    assert!(!fairness.contains("no tenant had work"), "{fairness}");
+}

@@ -56,7 +56,8 @@ fn refused_commands_say_what_to_write_instead() {
     for (arguments, status, said) in [
         (&["rerun", "j1"][..], 1, "grey job rerun j1 --all"),
         (&["tenant", "remove", "a"], 2, "grey tenant suspend"),
-        (&["cluster", "retention", "--history", "1s"], 3, "the option --logs"),
+        (&["cluster", "retention", "--history", "1s"], 3, "--history, --logs and --results together"),
+        (&["cluster", "retention", "--logs", "1ms"], 3, "the option --logs"),
         (&["cluster", "snapshot", "."], 1, "not a regular file"),
         (&["cluster", "snapshot", "socket"], 1, "not a regular file"),
         (&["verify", "."], 2, "-name proof.json"),
@@ -65,4 +66,12 @@ fn refused_commands_say_what_to_write_instead() {
         let refused = home.grey(arguments);
         assert!(refused.status == status && refused.errors.contains(said), "{}", refused.errors);
     }
+}
+
+#[test]
+fn empty_token_variable_is_named() {
+    let home = Home::new();
+    let mut list = home.command(&["--addr", "unix:absent.sock", "job", "list"]);
+    let ran = crate::support::Ran::of(list.env("GREY_TOKEN", "").output().unwrap());
+    assert!(ran.status == 2 && ran.errors.contains("GREY_TOKEN is empty"), "{}", ran.errors);
 }

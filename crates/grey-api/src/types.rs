@@ -634,6 +634,12 @@ pub struct WorkerStatus {
     #[serde(default)]
     #[schema(value_type = PresenceName)]
     pub presence: String,
+    /// Whether an operator has cordoned or drained it, so that it gets no new tasks.
+    #[serde(default)]
+    pub cordoned: bool,
+    /// Whether it is in quarantine, and gets no new tasks.
+    #[serde(default)]
+    pub quarantined: bool,
     /// Attempts that it holds.
     pub held: u32,
     /// Running attempts. Other held attempts start within moments, or wait until a running one ends.

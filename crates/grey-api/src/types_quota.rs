@@ -48,6 +48,9 @@ pub struct QuotaLimits {
     /// Submitted tasks per second in the long run.
     #[serde(default)]
     pub max_tasks_per_second: Option<u64>,
+    /// Tasks that may be submitted at once; absent without a rate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_burst_tasks: Option<u64>,
     /// Assigned and running tasks.
     #[serde(default)]
     pub max_concurrent_tasks: Option<u64>,

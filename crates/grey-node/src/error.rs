@@ -93,8 +93,9 @@ pub enum NodeError {
     Trust(#[from] grey_trust::TrustError),
     /// This server has no pending request to certify an issuing key.
     #[error(
-        "this server has no pending request for an issuing key: it was restarted, or the leader changed. \
-         Nothing was changed. Run `grey cluster rekey` again"
+        "this server has no pending request for an issuing key: another `grey cluster rekey` came first, the server \
+         was restarted, or the leader changed. This command changed nothing. Check the key in `grey cluster status`, \
+         and run `grey cluster rekey` again if it is still due"
     )]
     NotAsked,
     /// A local cluster was asked for in the directory of a server or worker.

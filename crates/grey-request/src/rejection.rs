@@ -13,6 +13,10 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::OutOfBounds { field, problem, limit: 0 } => {
             Problem::new(ErrorCode::OutOfBounds, format!("`{field}` {problem}")).field(field.clone())
         }
+        Rejection::OutOfBounds { field, problem, limit: 1 } if is_below_minimum(problem) => {
+            let detail = format!("`{field}` {problem}; the minimum is 1");
+            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(1)
+        }
         Rejection::OutOfBounds { field, problem, limit } if is_text_of_program(field, *limit) => {
             let detail = format!(
                 "`{field}` {problem}; the limit is {} altogether; write large values to a file, and name it in `inputs`",
@@ -23,13 +27,21 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::OutOfBounds { field, problem, limit } => {
             let limit_text = amount::of_field(field, *limit);
             let detail = format!("`{field}` {problem}; the limit is {limit_text}");
-            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit)
+            let refusal = Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit);
+            if !problem.ends_with("retention time of history") {
+                return refusal;
+            }
+            refusal.hint(
+                "logs and results end with their job's history; set --history, --logs and --results together",
+            )
         }
         Rejection::UnknownTenant(_) => Problem::new(ErrorCode::UnknownTenant, detail),
         Rejection::UnknownJob(_) | Rejection::UnknownTask(_) => Problem::new(ErrorCode::NotFound, detail),
-        Rejection::IdempotencyConflict { .. } => Problem::new(ErrorCode::IdempotencyConflict, detail)
-            .field("Idempotency-Key")
-            .hint("use a new key for a new submission"),
+        Rejection::IdempotencyConflict { .. } => {
+            Problem::new(ErrorCode::IdempotencyConflict, format!("{detail} or name"))
+                .field("Idempotency-Key")
+                .hint("use a new key for a new submission")
+        }
         Rejection::QueueFull { what, limit } if what == "queued tasks" => {
             Problem::new(ErrorCode::QueueFull, detail)
                 .limit(*limit)
@@ -147,9 +159,34 @@ pub fn placed(mut rejection: Rejection, at: impl Fn(usize) -> usize) -> Rejectio
     rejection
 }
 
+/// Whether a problem of [`Rejection::OutOfBounds`] is that a value is too small.
+fn is_below_minimum(problem: &str) -> bool {
+    matches!(problem, "is zero" | "is empty" | "are missing" | "have an empty key")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn minimum_does_not_read_as_a_maximum() {
+        let (field, problem) = ("count".to_owned(), "is zero".to_owned());
+        let rejection = Rejection::OutOfBounds { field, problem, limit: 1 };
+        assert_eq!(rejected(&rejection).detail, "`count` is zero; the minimum is 1");
+    }
+
+    #[test]
+    fn short_history_names_the_other_retention_times() {
+        let problem = "is longer than the retention time of history".to_owned();
+        let rejection = Rejection::OutOfBounds { field: "logs_ms".to_owned(), problem, limit: 1_000 };
+        assert!(rejected(&rejection).hint.unwrap().contains("--history, --logs and --results"));
+    }
+
+    #[test]
+    fn conflict_of_keys_names_both_causes() {
+        let rejection = Rejection::IdempotencyConflict { job: grey_core::JobId(6) };
+        assert!(rejected(&rejection).detail.ends_with("j6 with another body or name"));
+    }
 
     #[test]
     fn job_above_its_quota_is_not_told_to_wait() {

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias, TypedDict
 
+
+
 # How an attempt ended.
 AttemptOutcome: TypeAlias = str
 
@@ -915,6 +917,8 @@ class Problem(_Problem, total=False):
 class QuotaLimits(TypedDict, total=False):
     """Limits in force. Null means no limit."""
 
+    # Tasks that may be submitted at once; absent without a rate.
+    max_burst_tasks: int | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
     # Thousandths of processor cores of the assigned and running tasks.
@@ -1550,6 +1554,8 @@ class TenantList(TypedDict):
 class TenantQuota(TypedDict, total=False):
     """Quota of a tenant: the limits in force, which are its own or else the cluster's default."""
 
+    # Tasks that may be submitted at once; absent without a rate.
+    max_burst_tasks: int | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
     # Thousandths of processor cores of the assigned and running tasks.
@@ -1911,12 +1917,16 @@ class WorkerStatus(_WorkerStatus, total=False):
     asked_cpu_millicores: int
     # Memory in bytes that the held attempts ask for.
     asked_memory_bytes: int
+    # Whether an operator has cordoned or drained it, so that it gets no new tasks.
+    cordoned: bool
     # Its devices by kind.
     devices: dict[str, DeviceStatus]
     # Its labels.
     labels: dict[str, str]
     # Whether it can be reached: `present` or `lost`.
     presence: PresenceName
+    # Whether it is in quarantine, and gets no new tasks.
+    quarantined: bool
     # Running attempts. Other held attempts start within moments, or wait until a running one ends.
     running: int | None
     # The worker's trust tier.

@@ -441,7 +441,9 @@ fn warning(not_after_ms: u64, servers_left: u64, now_ms: u64) -> Option<String> 
         return Some(format!("{expired}: with GREY_ACCEPT_EXPIRED=true, {DO}"));
     }
     if servers_left > 0 {
-        return Some(format!("{servers_left} former server(s) know the issuing key: {DO}"));
+        return Some(format!(
+            "{servers_left} removal(s) or block(s) of servers that know the issuing key: {DO}"
+        ));
     }
     let days = not_after_ms.saturating_sub(now_ms) / DAY_MS;
     needs_rekey(not_after_ms, now_ms).then(|| format!("the issuing key expires in {days} day(s): {DO}"))
@@ -463,7 +465,7 @@ mod tests {
             (0, 1, None),
             (0, 59 * DAY_MS, None),
             (0, 60 * DAY_MS, Some("expires in 30 day(s)")),
-            (2, 1, Some("2 former server(s) know the issuing key")),
+            (2, 1, Some("2 removal(s) or block(s) of servers that know the issuing key")),
             (2, end_ms, Some("have expired")),
         ] {
             let warned = warning(end_ms, servers_left, now_ms);

@@ -62,6 +62,8 @@ pub(crate) async fn show(
             name: worker.name.as_ref().to_owned(),
             sandbox: worker.isolation().name().to_owned(),
             presence: worker.presence.name().to_owned(),
+            cordoned: worker.cordoned,
+            quarantined: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Quarantined { .. }),
             held: worker.held,
             running: Some(state.running_on(*id)),
             slots: worker.slots,

@@ -26,7 +26,9 @@ pub(super) fn shown(state: &Replicated, id: TenantId, tenant: &Tenant) -> Tenant
     let usual = state.resource_quota(None).into_iter().chain(state.resource_quota(Some(id)));
     limits.max_devices = devices(usual);
     limits.max_queued_tasks = Some(own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()));
-    limits.max_tasks_per_second = own.rate.or_else(|| state.default_rate()).map(|rate| rate.tasks_per_second);
+    let rate = own.rate.or_else(|| state.default_rate());
+    limits.max_tasks_per_second = rate.map(|rate| rate.tasks_per_second);
+    limits.max_burst_tasks = rate.map(|rate| rate.burst);
     TenantQuota {
         queued_tasks: own.queued_tasks,
         rate: own.rate.map(shown_rate),
@@ -61,6 +63,7 @@ fn shown_default(state: &Replicated) -> QuotaLimits {
     QuotaLimits {
         max_queued_tasks: Some(state.default_queued_tasks()),
         max_tasks_per_second: limit(&Limited::TasksPerSecond),
+        max_burst_tasks: state.default_rate().map(|rate| rate.burst),
         max_devices: devices(usual.into_iter()),
         ..held_limits(limit)
     }
