@@ -45,6 +45,11 @@ class Function(Generic[P, T]):
         """Call the function here."""
         return self.function(*args, **kwargs)
 
+    def __get__(self, instance: object, owner: type | None = None) -> Function[..., T]:
+        """Bind a method to its object."""
+        bind = getattr(self.function, "__get__", None)
+        return self if instance is None or bind is None else Function(bind(instance, owner), self.options)
+
     def submit(self, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Run a call on the cluster, by an executor that all functions share."""
         return default_executor().submit(self, *args, **kwargs)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from .errors import CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
+from .pickling import load_result
 from .worker import PROTOCOL, WITH_RESULTS, Outcome, read_index
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ class Stored:
             if not self.values:
                 content = memoryview(self.download())
                 outcome = read_index(content)[0]
-                self.values.append(pickle.loads(content[outcome.begin : outcome.begin + outcome.size]))
+                self.values.append(load_result(content[outcome.begin : outcome.begin + outcome.size]))
             return self.values[0]
 
 
@@ -81,7 +82,7 @@ def load_outcome(
 ) -> tuple[Any, BaseException | None]:
     """Load the value or the exception of the call of a function."""
     try:
-        value = pickle.loads(pickled)
+        value = load_result(pickled)
     except Exception as error:  # noqa: BLE001 - objects raise anything when they are loaded
         what = "result" if outcome.is_value else "exception"
         # The traceback of an exception group ends with a frame.

@@ -6,22 +6,35 @@ import functools
 import io
 import operator
 import pickle
+import sys
 import weakref
 from concurrent import futures
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 import cloudpickle
 
 from .client import digest_of
 from .errors import PickleError
-from .worker import PLAIN, PROTOCOL
+from .worker import PLAIN, PROTOCOL, ResultLoader
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
 CACHE_INFO: Any = type(functools.cache(len).cache_info())
 # All functions that `functools.singledispatch` returns share this code.
 DISPATCHING: CodeType = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
+# The functions of these modules are methods of a global generator. A copy of its state would repeat its numbers.
+RANDOM_MODULES = ("random", "numpy.random")
+
+# The classes that this program has sent by value.
+_sent_classes: weakref.WeakSet[type] = weakref.WeakSet()
+
+
+def load_result(pickled: bytes | memoryview) -> Any:
+    """Load a value or an exception, and leave the classes of this program as they are."""
+    if not _sent_classes:
+        return pickle.loads(pickled)
+    return ResultLoader(io.BytesIO(pickled), _sent_classes).load()
 
 
 def travels_by_value(function: Any) -> bool:
@@ -49,6 +62,11 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reducer_override(self, value: object) -> Any:
         """Pickle a value in another way than by default."""
+        if isinstance(value, (BuiltinFunctionType, MethodType)):
+            name = getattr(value, "__name__", "")
+            for module in map(sys.modules.get, RANDOM_MODULES):
+                if getattr(module, name, None) is value:
+                    return getattr, (module, name)
         if isinstance(value, CACHED) and travels_by_value(value):
             parameters = value.cache_parameters()
             arguments = value.__wrapped__, parameters["maxsize"], parameters["typed"], CACHE_INFO
@@ -65,7 +83,10 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
             return functools.cached_property, (value.func,), state
         if not isinstance(value, CodeType):
             reduced = super().reducer_override(value)
-            if isinstance(value, type) and "__slots__" in vars(value) and isinstance(reduced, tuple):
+            if not (isinstance(value, type) and isinstance(reduced, tuple)):
+                return reduced
+            _sent_classes.add(value)
+            if "__slots__" in vars(value):
                 # `cloudpickle` builds the class without its slots. Instances of that one could not be loaded here.
                 namespace = next((one for one in reduced[1][3:4] if isinstance(one, dict)), {})
                 namespace["__slots__"] = value.__slots__  # type: ignore[attr-defined]

@@ -16,7 +16,7 @@ from errno import ENOSPC
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Container, Sequence
     from importlib.machinery import ModuleSpec
     from typing import IO, Any, NoReturn, TypeAlias
 
@@ -185,6 +185,28 @@ LIGHT = {
 }
 
 
+# `cloudpickle` calls this function to write the methods and attributes of a pickle into a class, also into one that the
+# process has already.
+SET_CLASS = "_class_setstate"
+# The classes that the present function has defined.
+function_classes: list[type] = []
+
+
+class ResultLoader(_pickle.Unpickler):
+    """Loads a result. Its copy of a class must not replace the methods and attributes of the newer ones in `kept`."""
+
+    def __init__(self, file: IO[bytes], kept: Container[type]) -> None:
+        super().__init__(file)
+        self.kept = kept
+
+    def find_class(self, module: str, name: str) -> Any:
+        """The object of this name."""
+        found, kept = super().find_class(module, name), self.kept
+        if name != SET_CLASS:
+            return found
+        return lambda kind, state: kind if kind in kept else found(kind, state)
+
+
 class Loader(_pickle.Unpickler):
     """Loads functions and arguments. Futures among the arguments become the results of earlier calls."""
 
@@ -192,18 +214,23 @@ class Loader(_pickle.Unpickler):
         super().__init__(file)
         self.places = places
         self.indexes: dict[int, Any] = {}
+        self.classes: list[type] = []
 
     def find_class(self, module: str, name: str) -> Any:
         """The object of this name, without an import of `cloudpickle` if possible."""
         if module == "cloudpickle.cloudpickle" and name in LIGHT:
             return LIGHT[name]
-        return super().find_class(module, name)
+        found, classes = super().find_class(module, name), self.classes
+        if name != SET_CLASS:
+            return found
+        return lambda kind, state: classes.append(found(kind, state))
 
     def persistent_load(self, number: int) -> object:
         """The result of an earlier call."""
         place = self.places[number]
+        kept = function_classes + self.classes
         if isinstance(place, bytes):
-            return _pickle.loads(place)
+            return ResultLoader(io.BytesIO(place), kept).load()
         name, position = place
         with open(f"result-{name}", "rb") as file:  # noqa: PTH123 - the import of `pathlib` takes longer
             if name not in self.indexes:
@@ -213,7 +240,7 @@ class Loader(_pickle.Unpickler):
                 self.indexes[name] = _pickle.load(file)
             outcome = Outcome(*self.indexes[name][position])
             file.seek(outcome.begin)
-            return _pickle.load(file)
+            return ResultLoader(file, kept).load()
 
 
 def opened(name: str) -> IO[bytes]:
@@ -391,10 +418,12 @@ def dump(value: object, file: IO[bytes], place: int) -> int:
 
 def load_function(file: IO[bytes]) -> Callable[..., Any]:
     """Load the function of calls. If that fails, each of them raises the reason."""
+    loader = Loader(file)
     try:
-        function: Callable[..., Any] = Loader(file).load()
+        function: Callable[..., Any] = loader.load()
     except BaseException as error:  # noqa: BLE001 - the caller gets all of them
         return Failing(error)
+    function_classes[:] = loader.classes
     return function
 
 
@@ -433,8 +462,14 @@ class SentFunction:
             return self.shared
         function = load_function(io.BytesIO(self.content))
         if is_constant(function):
-            self.shared, self.content = function, b""
+            self.shared, self.content = function, self.content if function_classes else b""
         return function
+
+    def resume(self) -> None:
+        """Prepare for a call after that of another function, which may have redefined the classes of this one."""
+        function_classes.clear()
+        if self.content:
+            self.shared = None
 
 
 def load_arguments(call: bytes, head: Calls) -> Any:
@@ -699,7 +734,7 @@ def serve(out: str) -> None:
     streams = Streams(2)
     os.rename(f"{LOCK}.new", LOCK)  # noqa: PTH104
     functions: dict[str, SentFunction] = {}
-    place = 0
+    place, latest = 0, ""
     with open(out + PARTIAL, "wb") as partial, open(out + INDEX, "wb") as index:  # noqa: PTH123
         index.write(bytes(HEAD_BYTES))
         sink.write(bytes(LENGTH_BYTES))
@@ -710,6 +745,9 @@ def serve(out: str) -> None:
             started = time.monotonic()
             if digest not in functions:
                 functions[digest] = SentFunction(content)
+            if digest != latest:
+                functions[digest].resume()
+                latest = digest
             result = io.BytesIO()
             length, text = run(functions[digest](), arguments, Calls(name, [], None, []), result, 0)
             value = result.getvalue()

@@ -1,0 +1,59 @@
+"""Classes, methods and generators of a program that travel by value, on the tests' own cluster."""
+
+from __future__ import annotations
+
+from random import randint, random
+
+import grey
+
+
+def test_result_leaves_the_class_of_the_program_as_it_is(executor):
+    log = []
+
+    class Model:
+        count = 0
+
+        def record(self):
+            log.append(1)
+
+    def fit():
+        return Model()
+
+    call = executor.submit(fit)
+    Model.count = 7
+    call.result(60).record()
+    assert (Model.count, log) == (7, [1])
+
+
+def test_each_call_sees_the_class_as_it_was_at_its_submission(executor):
+    class Model:
+        rate = 0
+
+    # A global variable, unlike a closure, lets a process keep the function for further calls.
+    variables = {"__name__": "__main__", "Model": Model}
+    exec("def fit(*_): return Model.rate, Model()", variables)
+    earlier = executor.submit(variables["fit"])
+    for Model.rate in (1, 2) * 10:
+        assert executor.submit(variables["fit"]).result(60)[0] == Model.rate
+    assert executor.submit(variables["fit"], earlier).result(60)[0] == 2
+
+
+def test_functions_of_random_give_other_numbers_in_each_call(executor):
+    def trial(_):
+        return random(), randint(0, 1 << 60)
+
+    drawn = list(executor.map(trial, range(200), chunksize=20))
+    assert [len(set(numbers)) for numbers in zip(*drawn, strict=True)] == [200, 200]
+
+
+def test_method_with_options_gets_its_object(executor):
+    class Scale:
+        factor = 2
+
+        @grey.function(cpu=0.5)
+        def apply(self, number):
+            return self.factor * number
+
+    scale = Scale()
+    scale.factor = 3
+    assert (scale.apply(1), executor.submit(scale.apply, 2).result(60)) == (3, 6)
