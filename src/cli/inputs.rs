@@ -121,17 +121,18 @@ impl Inputs {
     /// Gathers files and directories, each under its own name, and standard input, `-` for this process's.
     pub fn gather(paths: &[PathBuf], stdin: Option<&Path>) -> Result<Inputs, CliError> {
         let mut inputs = Inputs::default();
+        let mut origins = BTreeMap::new();
         for path in paths {
-            if let Some(location) = Location::of(path)? {
-                inputs.add_objects(&location, Path::new(location.name()))?;
-                continue;
+            let before = inputs.files.len();
+            inputs.add_by_name(path)?;
+            for file in inputs.files.iter().skip(before) {
+                if let Some(other) = origins.insert(file.path.clone(), path) {
+                    let (other, path) = (other.display(), path.display());
+                    let error =
+                        CliError::usage(format!("--in {other} and --in {path} both become `{}`", file.path));
+                    return Err(error.hint("send a directory above them, or rename one"));
+                }
             }
-            must_be_no_pipe(path)?;
-            let whole = path.canonicalize().map_err(|error| unreadable(path, &error))?;
-            // A link keeps its own name. `.` and `..` have none.
-            let name = path.file_name().or_else(|| whole.file_name());
-            let name = name.ok_or_else(|| CliError::usage("--in / is not possible"))?;
-            inputs.add(&whole, Path::new(name))?;
         }
         match stdin {
             Some(path) if path == Path::new("-") => inputs.spool(std::io::stdin().lock())?,
@@ -142,6 +143,18 @@ impl Inputs {
             None => {}
         }
         Ok(inputs)
+    }
+
+    /// Adds a file, a directory or objects under the last name of its path.
+    fn add_by_name(&mut self, path: &Path) -> Result<(), CliError> {
+        if let Some(location) = Location::of(path)? {
+            return self.add_objects(&location, Path::new(location.name()));
+        }
+        must_be_no_pipe(path)?;
+        let whole = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+        // A link keeps its own name. `.` and `..` have none.
+        let name = path.file_name().or_else(|| whole.file_name());
+        self.add(&whole, Path::new(name.ok_or_else(|| CliError::usage("--in / is not possible"))?))
     }
 
     /// Inputs that cannot be sent: files are opened and not read.

@@ -230,3 +230,18 @@ fn run_reads_stdin_from_a_pipe_and_other_inputs_refuse_one() {
     assert_eq!((ran.status, ran.text.as_str()), (0, "only once"), "{}", ran.errors);
     writer.join().unwrap().unwrap();
 }
+
+#[test]
+fn run_names_both_inputs_with_the_same_place() {
+    let home = Home::new();
+    for directory in ["a", "b"] {
+        std::fs::create_dir(home.path(directory)).unwrap();
+        std::fs::write(home.path(directory).join("f"), directory).unwrap();
+    }
+    let ran = home.grey(&["run", "--in", "a/f", "--in", "b/f", "--", "cat", "f"]);
+    assert!(
+        ran.status == 2 && ran.errors.contains("--in a/f and --in b/f both become `f`"),
+        "{}",
+        ran.errors
+    );
+}

@@ -460,8 +460,19 @@ fn json_scalar(text: &str) -> String {
         word @ ("true" | "false") => word.to_owned(),
         _ if is_number(text) => text.to_owned(),
         _ if is_number(&plain) => plain,
-        _ => whole(text).map_or_else(|| json!(text).to_string(), |number| number.to_string()),
+        _ => whole(text)
+            .map(|number| number.to_string())
+            .or_else(|| with_digits_at_point(&plain).filter(|number| is_number(number)))
+            .unwrap_or_else(|| json!(text).to_string()),
     }
+}
+
+/// A fraction such as `.5` or `1.e-3` with the digit that JSON needs on each side of the point.
+fn with_digits_at_point(text: &str) -> Option<String> {
+    text.parse::<f64>().ok()?;
+    let (before, after) = text.split_once('.')?;
+    let zero = |next: Option<char>| if next.is_some_and(|next| next.is_ascii_digit()) { "" } else { "0" };
+    Some(format!("{before}{}.{}{after}", zero(before.chars().last()), zero(after.chars().next())))
 }
 
 /// Whether a table stands for the list of tasks, with a task for each key.
@@ -471,4 +482,15 @@ fn is_table_of_tasks(of: &Shape, entries: &[(Key, Node)]) -> bool {
         super::keys::TASK.field(&key.name).is_none() && matches!(value.value, Value::Table(_))
     };
     is_list_of_tasks && !entries.is_empty() && entries.iter().all(is_task)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fractions_of_yaml_become_numbers_of_json() {
+        let found = [".5", "-.5", "1.e-3", "-1.", "00.5", ".inf", "1.2.3"].map(json_scalar);
+        assert_eq!(found, ["0.5", "-0.5", "1.0e-3", "-1.0", r#""00.5""#, r#"".inf""#, r#""1.2.3""#]);
+    }
 }
