@@ -28,7 +28,8 @@ Examples:
   grey node drain worker1
   grey node drain worker1 --wait 10m && ssh worker1 systemctl stop grey-worker
 
-Exits with 1 when it still holds work after that time. It stays cordoned: `grey node uncordon` gives it work again.";
+Exits with 1 when it still holds work after that time, or when somebody uncordons it meanwhile. It stays cordoned:
+`grey node uncordon` gives it work again.";
 
 const QUARANTINE_EXAMPLES: &str = "\
 Examples:
@@ -228,7 +229,7 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
     let begun = Instant::now();
     let longest = wait_ms.map(Duration::from_millis);
     let mut status: NodeStatus = client.post(&format!("{path}/cordon"), &serde_json::json!({}), None).await?;
-    while held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
+    while status.cordoned && held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
         let left = longest.map_or(POLL_INTERVAL, |longest| longest.saturating_sub(begun.elapsed()));
         output.progress(&format!("{} attempt(s) remain", held(&status)));
         let look = async {
@@ -246,6 +247,10 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
     }
     output.progress("");
     output.result(&status, || described(&status))?;
+    if !status.cordoned {
+        output.note("somebody has uncordoned the node meanwhile, so it takes tasks again");
+        return Ok(ANSWER_IS_NO);
+    }
     if held(&status) == 0 {
         output.note("no attempts remain, and the node stays cordoned");
         return Ok(0);

@@ -117,6 +117,9 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     cluster.start_server("s2");
     wait_until("it leads", || leader(&cluster).as_deref() == Some("s2"));
     check_large(&cluster, "again");
+    // A worker with its earlier directory says why the restored cluster does not take it.
+    cluster.restart_worker("w1");
+    wait_until("the worker names the remedy", || cluster.said("w1").contains("empty that directory"));
 }
 
 #[test]

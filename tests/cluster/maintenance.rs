@@ -212,6 +212,12 @@ fn drained_worker_finishes_tasks_and_stays_cordoned_after_restart() {
         let [_, assigned, running, _] = counts(&cluster, &job);
         assigned > 0 && running > 0
     });
+    // Tasks that wait on the worker count as waiting tasks of their tenant.
+    wait_until("the tenant shows all tasks", || {
+        let running = counts(&cluster, &job)[2];
+        let work = format!("{} task(s) wait, {running} run", 200 - running);
+        cluster.grey(&["tenant", "show", "default"]).text.contains(&work)
+    });
     // When: it is drained and they do not end.
     let drained = cluster.grey(&["node", "drain", "w1", "--wait", "1s"]);
     assert_eq!(drained.status, 1, "{}", drained.errors);
@@ -309,4 +315,19 @@ fn last_server_that_answers_is_not_removed() {
     assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
     assert_eq!(cluster.grey(&["node", "remove", lost]).status, 0);
     wait_until("one server is left", || cluster.voters() == 1);
+}
+
+#[test]
+fn drain_fails_when_somebody_uncordons_the_worker() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
+    let drained = std::thread::scope(|scope| {
+        let draining = scope.spawn(|| cluster.grey(&["node", "drain", "w1", "--wait", "50s"]));
+        wait_until("it is cordoned", || cluster.node("w1").is_some_and(|node| node["cordoned"] == true));
+        assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+        draining.join().unwrap()
+    });
+    assert!(drained.status == 1 && drained.errors.contains("has uncordoned"), "{}", drained.errors);
 }

@@ -139,6 +139,14 @@ pub struct TenantStatus {
     pub widest_network: Option<String>,
 }
 
+impl TenantStatus {
+    /// Tasks that have not started, in the queue or on a worker.
+    pub fn waiting_tasks(&self) -> u64 {
+        let assigned = self.running_tasks.map_or(0, |running| self.held_tasks.saturating_sub(running));
+        self.queued_tasks.saturating_add(assigned)
+    }
+}
+
 /// Tenants, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TenantList {

@@ -75,10 +75,16 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .hint("submit more slowly, or with longer pauses")
                 .retry_after_ms(*retry_after_ms)
         }
-        Rejection::AboveQuota { field, limit, .. } => Problem::new(ErrorCode::QuotaExceeded, detail)
-            .field(field.clone())
-            .limit(*limit)
-            .hint("ask for less, or split the task; an operator can raise the limit: `grey tenant quota`"),
+        Rejection::AboveQuota { field, needed, quota, limit } => {
+            let unit = if *quota == Limited::Cpu.name() { "cpu_millicores" } else { quota };
+            let [needed, most] = [*needed, *limit].map(|value| amount::of_field(unit, value));
+            // Rounded amounts can be equal.
+            let shown = format!("`{field}` is {needed}; the tenant's quota `{quota}` is {most}");
+            Problem::new(ErrorCode::QuotaExceeded, if needed == most { detail } else { shown })
+                .field(field.clone())
+                .limit(*limit)
+                .hint("ask for less, or split the task; an operator can raise the limit: `grey tenant quota`")
+        }
         Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms } => {
             let hint = if *quota == Limited::Storage.name() {
                 let room = retry_after_ms.map_or_else(String::new, |wait_ms| {
@@ -180,6 +186,16 @@ mod tests {
         let problem = "is longer than the retention time of history".to_owned();
         let rejection = Rejection::OutOfBounds { field: "logs_ms".to_owned(), problem, limit: 1_000 };
         assert!(rejected(&rejection).hint.unwrap().contains("--history, --logs and --results"));
+    }
+
+    #[test]
+    fn task_above_its_quota_has_amounts_with_units() {
+        let (field, quota) = ("cpu_millicores".to_owned(), Limited::Cpu.name());
+        let detail = rejected(&Rejection::AboveQuota { field, needed: 2_000, quota, limit: 500 }).detail;
+        assert!(
+            detail.ends_with("is 2 processor(s); the tenant's quota `max_cpu_units` is 0.5 processor(s)"),
+            "{detail}"
+        );
     }
 
     #[test]

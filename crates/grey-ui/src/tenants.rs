@@ -136,11 +136,11 @@ pub(crate) async fn show(session: Session, Query(query): Query<TenantsQuery>) ->
             name: tenant.name.clone(),
             is_suspended: tenant.suspended,
             weight: tenant.weight_milli.to_string(),
-            now: format!("{} running, {} waiting", number(running), number(tenant.queued_tasks)),
+            now: format!("{} running, {} waiting", number(running), number(tenant.waiting_tasks())),
             shares: found.map(|found| shares(found, largest_ms)),
             quotas: quotas(tenant),
             usage: used.map(|row| usage(row, currency)).unwrap_or_default(),
-            rank: (running + tenant.queued_tasks, used.map_or(0, |row| row.cpu_ms)),
+            rank: (running + tenant.waiting_tasks(), used.map_or(0, |row| row.cpu_ms)),
         }
     };
     let mut rows: Vec<TenantRow> = list.tenants.iter().map(row).collect();

@@ -52,16 +52,36 @@ pub(crate) async fn find_servers(
     dialler: Dialler,
     places: watch::Sender<Vec<ServerPlace>>,
 ) {
-    while !places.is_closed() {
+    for round in (1..).take_while(|_: &u64| !places.is_closed()) {
+        let mut reasons = Vec::new();
         for address in &configured {
-            let Ok(mut dialled) = dialler.dial(address, None).await else { continue };
-            let asked = tokio::time::timeout(ANSWER_TIMEOUT, learn_servers(&mut dialled.client, &places));
-            if asked.await.unwrap_or(false) {
-                return;
+            match ask_configured(address, &dialler, &places).await {
+                Ok(()) => return,
+                Err(reason) => reasons.push(format!("{address}: {reason}")),
             }
+        }
+        // A server that lags refuses a worker that has just joined, so the first round proves nothing.
+        if round == 2 && !reasons.is_empty() {
+            tracing::warn!(
+                reasons = reasons.join("; "),
+                "no server of --join answers this worker. It has an identity in its data directory, so it uses no join \
+                 token; if the cluster was restored or has removed it, empty that directory"
+            );
         }
         tokio::time::sleep(FIND_INTERVAL).await;
     }
+}
+
+/// Asks a configured server for all servers. Returns the reason if it names none.
+async fn ask_configured(
+    address: &str,
+    dialler: &Dialler,
+    places: &watch::Sender<Vec<ServerPlace>>,
+) -> Result<(), String> {
+    let mut dialled = dialler.dial(address, None).await.map_err(|error| error.to_string())?;
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, dialled.client.servers(ServersRequest {})).await;
+    let answer = answer.map_err(|_| "no answer".to_owned())?.map_err(|status| status.message().to_owned())?;
+    adopt(answer.into_inner(), places).then_some(()).ok_or_else(|| "it knows no servers".to_owned())
 }
 
 /// The address and key of a server; none if the key cannot be read.
