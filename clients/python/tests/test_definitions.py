@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import enum
+import importlib
+import sys
 from random import randint, random
+from typing import NamedTuple
 
 import grey
 
@@ -57,3 +61,51 @@ def test_method_with_options_gets_its_object(executor):
     scale = Scale()
     scale.factor = 3
     assert (scale.apply(1), executor.submit(scale.apply, 2).result(60)) == (3, 6)
+
+
+def test_named_tuple_travels_as_argument_and_result(executor):
+    class Point(NamedTuple):
+        x: int
+        y: int
+
+    def mirrored(point):
+        return Point(point.y, point.x)
+
+    found = executor.submit(mirrored, Point(1, 2)).result(60)
+    assert (type(found), found) == (Point, (2, 1))
+
+
+def test_enum_keeps_its_aliases_and_the_attributes_of_its_members(executor):
+    class Planet(enum.Enum):
+        EARTH = (6.0, 2.0)
+        TERRA = (6.0, 2.0)  # noqa: PIE796
+
+    class Access(enum.Flag):
+        READ = 1
+        WRITE = 2
+        ALL = 3
+
+    Planet.EARTH.mass = 6.0
+
+    def look(planet):
+        return planet.mass, Planet["TERRA"], Access["ALL"]
+
+    found = executor.submit(look, Planet.EARTH)
+    assert found.result(60) == (6.0, Planet.EARTH, Access.READ | Access.WRITE)
+    assert executor.submit(lambda earlier: earlier[1].name, found).result(60) == "EARTH"
+
+
+def test_edited_module_runs_only_after_its_reload(client, tmp_path, monkeypatch):
+    file = tmp_path / "edited_model.py"
+    file.write_text("def version(): return 1\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    model = importlib.import_module("edited_model")
+    try:
+        with grey.Executor(client) as executor:
+            assert executor.submit(model.version).result(60) == 1
+            file.write_text("def version(): return 222\n")
+            assert executor.submit(model.version).result(60) == 1
+            importlib.reload(model)
+            assert executor.submit(model.version).result(60) == 222
+    finally:
+        del sys.modules["edited_model"]

@@ -87,6 +87,7 @@ with grey.Executor(options=grey.Options(environment=ENVIRONMENT)) as executor:
     print(*executor.submit(use).result())
     source = pathlib.Path(reader.__file__)
     source.write_text(source.read_text().replace("VERSION = 1", "VERSION = 22"))
+    importlib.reload(reader)
     print(*executor.submit(use).result())
 """
 

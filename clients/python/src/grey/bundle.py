@@ -7,6 +7,7 @@ import ast
 import importlib
 import io
 import marshal
+import operator
 import os
 import site
 import sys
@@ -95,6 +96,30 @@ class BundleFile(NamedTuple):
     digest: str
 
 
+# The source of each imported module when it was first sent, and the `__spec__` that the module had. A reload replaces
+# that. Without one, the program runs the earlier source, also after the file was edited.
+_imported: dict[Path, tuple[object, bytes]] = {}
+
+
+def specs_of(names: Iterable[str]) -> list[object]:
+    """An object for each module that another import of it replaces."""
+    return [getattr(sys.modules.get(name), "__spec__", None) for name in names]
+
+
+def note_imported(modules: dict[str, Path]) -> None:
+    """Read the sources of modules that are new or were reloaded."""
+    # This extension can change functions without a reload.
+    follows_files = "IPython.extensions.autoreload" in sys.modules
+    for path, spec in zip(modules.values(), specs_of(modules), strict=True):
+        if follows_files or spec is None or path not in _imported or _imported[path][0] is not spec:
+            _imported[path] = spec, path.read_bytes()
+
+
+def source_of(file: Path) -> bytes:
+    """The source that the program has imported, or would import now."""
+    return _imported[file][1] if file in _imported else file.read_bytes()
+
+
 class Bundle:
     """Builds the files, again only after the project's imported modules have changed."""
 
@@ -105,6 +130,7 @@ class Bundle:
         self._seen: set[str] = set()
         self._found: dict[str, Path] = {}
         self._state: dict[str, int] | None = None
+        self._specs: list[object] = []
         self._files: list[BundleFile] = []
         self.partial: dict[str, dict[str, bytes]] = {}
         """The result of `partial_packages` for the present files."""
@@ -122,8 +148,11 @@ class Bundle:
                 self._seen = set(sys.modules)
                 if (found := dict(project_modules(self._names))) != self._found:
                     self._found, self._state = found, None
-            if self._state is None or self._state != modification_times(self._state):
+            is_reloaded = any(map(operator.is_not, self._specs, specs_of(self._found)))
+            if self._state is None or is_reloaded or self._state != modification_times(self._state):
                 self._found = {name: path for name, path in self._found.items() if path.exists()}
+                self._specs = specs_of(self._found)
+                note_imported(self._found)
                 sources = project_sources(self._found)
                 # The time of a package's directory changes when it gets another file.
                 directories = {file.parent for name, file in sources.items() if "/" in name}
@@ -176,7 +205,7 @@ def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
             continue
         if any(file.suffix not in CODE_SUFFIXES and file.is_file() for file in directory.rglob("*")):
             sources = sorted(directory.rglob("*.py"))
-            found[name] = {file.relative_to(directory).as_posix(): source_hash(file.read_bytes()) for file in sources}
+            found[name] = {file.relative_to(directory).as_posix(): source_hash(source_of(file)) for file in sources}
     return found
 
 
@@ -227,7 +256,7 @@ def archive(sources: dict[str, Path]) -> bytes:
         for directory in sorted(directories):
             add(writer, directory, b"")
         for name, file in sorted(files.items()):
-            source = file.read_bytes()
+            source = source_of(file)
             add(writer, name, source)
             try:
                 code = compile(source, str(file), "exec", dont_inherit=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import functools
 import io
 import operator
@@ -53,6 +54,22 @@ class Reduced:
         return self.reduced
 
 
+def with_whole_members(kind: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Add the aliases of an enum and the attributes of its members, which `cloudpickle` leaves out."""
+    make, arguments, (attributes, unused), *rest = reduced
+    members = kind.__members__
+    arguments = (*arguments[:3], {name: member.value for name, member in members.items()}, *arguments[4:])
+    attributes = {name: value for name, value in attributes.items() if name not in members}
+    # Loading these sets the attributes. `enum` keeps its own under names such as `_value_`.
+    setting = [
+        Reduced((setattr, (member, name, value)))
+        for member in members.values()
+        for name, value in vars(member).items()
+        if not (name.startswith("_") and name.endswith("_"))
+    ]
+    return make, arguments, (attributes, (unused, setting)), *rest
+
+
 class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Keeps the file names of functions, which `cloudpickle` replaces, for remote tracebacks.
 
@@ -86,7 +103,9 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
             if not (isinstance(value, type) and isinstance(reduced, tuple)):
                 return reduced
             _sent_classes.add(value)
-            if "__slots__" in vars(value):
+            if isinstance(value, enum.EnumMeta):
+                return with_whole_members(value, reduced)
+            if vars(value).get("__slots__"):
                 # `cloudpickle` builds the class without its slots. Instances of that one could not be loaded here.
                 namespace = next((one for one in reduced[1][3:4] if isinstance(one, dict)), {})
                 namespace["__slots__"] = value.__slots__  # type: ignore[attr-defined]

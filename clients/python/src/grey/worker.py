@@ -192,6 +192,12 @@ SET_CLASS = "_class_setstate"
 function_classes: list[type] = []
 
 
+def without_members(kind: type, attributes: dict[str, Any], rest: object) -> tuple[dict[str, Any], object]:
+    """The state of a class without the members that it has as an enum."""
+    members = getattr(kind, "__members__", ())
+    return {name: value for name, value in attributes.items() if name not in members}, rest
+
+
 class ResultLoader(_pickle.Unpickler):
     """Loads a result. Its copy of a class must not replace the methods and attributes of the newer ones in `kept`."""
 
@@ -204,7 +210,8 @@ class ResultLoader(_pickle.Unpickler):
         found, kept = super().find_class(module, name), self.kept
         if name != SET_CLASS:
             return found
-        return lambda kind, state: kind if kind in kept else found(kind, state)
+        # An enum refuses to set its aliases again.
+        return lambda kind, state: kind if kind in kept else found(kind, without_members(kind, *state))
 
 
 class Loader(_pickle.Unpickler):
