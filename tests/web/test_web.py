@@ -221,7 +221,9 @@ def test_task_shows_attempts_resources_and_proof(
     with page.expect_download() as download:
         page.locator("#proof .save").click()
     proof = Path(download.value.path())
-    expect(page.locator("#proof")).to_contain_text("grey verify --root root.json proof.json")
+    expect(page.locator("#proof")).to_contain_text(
+        "grey verify --root root.json proof.json"
+    )
     local.grey("verify", str(proof))
 
 
