@@ -129,7 +129,7 @@ impl Inputs {
                 if let Some(other) = origins.insert(file.path.clone(), path) {
                     let (other, path) = (other.display(), path.display());
                     let error =
-                        CliError::usage(format!("--in {other} and --in {path} both become `{}`", file.path));
+                        CliError::failed(format!("--in {other} and --in {path} both become `{}`", file.path));
                     return Err(error.hint("send a directory above them, or rename one"));
                 }
             }

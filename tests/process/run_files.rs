@@ -202,8 +202,8 @@ fn completions_offer_ids_of_running_cluster_and_start_none() {
 #[test]
 fn reading_slow_inputs_shows_progress_at_terminal() {
     let home = Home::new();
-    // A pipe without a writer is as slow as a file can be.
-    assert!(Command::new("mkfifo").arg(home.path("slow")).status().unwrap().success());
+    // A sparse file of 1 TiB takes no room, and minutes to read.
+    std::fs::File::create(home.path("slow")).unwrap().set_len(1 << 40).unwrap();
     let task = "version = 1\n[[task]]\ncommand = [\"cat\"]\nstdin = \"slow\"\n";
     std::fs::write(home.path("job.toml"), task).unwrap();
     for arguments in [&["run", "--stdin", "slow", "cat"][..], &["submit", "job.toml"]] {
@@ -240,7 +240,7 @@ fn run_names_both_inputs_with_the_same_place() {
     }
     let ran = home.grey(&["run", "--in", "a/f", "--in", "b/f", "--", "cat", "f"]);
     assert!(
-        ran.status == 2 && ran.errors.contains("--in a/f and --in b/f both become `f`"),
+        ran.status == 125 && ran.errors.contains("--in a/f and --in b/f both become `f`"),
         "{}",
         ran.errors
     );
