@@ -19,6 +19,22 @@ fn on_small_disk(cluster: &TestCluster) -> Option<SmallDisk> {
     Some(disk)
 }
 
+/// Starts the server s2 on a small disk, where one can be mounted, and makes it the leader.
+fn leader_on_small_disk(cluster: &TestCluster) -> Option<SmallDisk> {
+    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
+        println!("no disk of its own can be mounted here");
+        return None;
+    };
+    let mut command = cluster.server_command(2, Some(&cluster.token("server")));
+    command.env("GREY_DATA", cluster.path("disk/data"));
+    cluster.spawn("s2", disk.enter(&command));
+    wait_until("the new server leads", || {
+        cluster.grey(&["cluster", "transfer", "s2"]);
+        leader(cluster).as_deref() == Some("s2")
+    });
+    Some(disk)
+}
+
 #[test]
 fn input_waits_for_disk_space() {
     let cluster = TestCluster::founded(1);
@@ -108,17 +124,7 @@ fn result_waits_for_disk_space() {
 #[test]
 fn leader_with_full_disk_hands_over_to_server_with_room() {
     let cluster = TestCluster::founded(3);
-    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
-        println!("no disk of its own can be mounted here");
-        return;
-    };
-    let mut command = cluster.server_command(2, Some(&cluster.token("server")));
-    command.env("GREY_DATA", cluster.path("disk/data"));
-    cluster.spawn("s2", disk.enter(&command));
-    wait_until("the new server leads", || {
-        cluster.grey(&["cluster", "transfer", "s2"]);
-        leader(&cluster).as_deref() == Some("s2")
-    });
+    let Some(disk) = leader_on_small_disk(&cluster) else { return };
     // A server refuses new work with less than 4 MiB.
     disk.fill_except(3 << 20);
     wait_until("the server with room leads", || leader(&cluster).as_deref() == Some("s1"));
@@ -147,17 +153,7 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
 #[test]
 fn node_list_names_the_full_disk_of_a_leader_without_successor() {
     let cluster = TestCluster::founded(2);
-    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
-        println!("no disk of its own can be mounted here");
-        return;
-    };
-    let mut command = cluster.server_command(2, Some(&cluster.token("server")));
-    command.env("GREY_DATA", cluster.path("disk/data"));
-    cluster.spawn("s2", disk.enter(&command));
-    wait_until("the new server leads", || {
-        cluster.grey(&["cluster", "transfer", "s2"]);
-        leader(&cluster).as_deref() == Some("s2")
-    });
+    let Some(disk) = leader_on_small_disk(&cluster) else { return };
     wait_until("it is the only server", || {
         cluster.grey(&["node", "remove", "s1"]);
         cluster.voters() == 1

@@ -26,12 +26,14 @@ pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace
     true
 }
 
-/// Asks a server for all servers. Returns whether it has answered.
+/// Asks a server for all servers.
 pub(super) async fn learn_servers(
     client: &mut NodePlaneClient<Channel>,
     places: &watch::Sender<Vec<ServerPlace>>,
-) -> bool {
-    client.servers(ServersRequest {}).await.is_ok_and(|answer| adopt(answer.into_inner(), places))
+) {
+    if let Ok(answer) = client.servers(ServersRequest {}).await {
+        adopt(answer.into_inner(), places);
+    }
 }
 
 /// Asks the leader for all servers at an interval.

@@ -232,8 +232,8 @@ impl Worker {
                     Some(Drain { give_back_at: Some(give_back_at), end_at, keeps_running: false, drained });
                 self.agent.drain();
             }
-            // The next worker process would not know such tasks, and each would lose a retry. Without a connection, an
-            // election may be under way.
+            // The next worker process would not know such tasks, and each would lose a retry. A worker without a
+            // connection also waits, because the servers may be electing a leader.
             WorkerMessage::Leave(drained) if self.connected || self.agent.held() > 0 => {
                 let end_at = Instant::now() + LEAVE_TIMEOUT;
                 self.drain = Some(Drain { give_back_at: None, end_at, keeps_running: true, drained });
