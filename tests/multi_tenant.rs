@@ -328,7 +328,7 @@ fn waiting_task_names_limit_of_its_tenant_and_larger_one_is_refused() {
         home.json(&["task", "status", "t1", "--json"])["state"] == "running"
     });
     let explained = home.json(&["task", "explain", "t2", "--json"]);
-    assert_eq!(explained["reason"], "tenant red runs 1 of at most 1 tasks");
+    assert_eq!(explained["reason"], "tenant red has 1 of at most 1 tasks on workers");
     let refused = home.grey(&["submit", "-t", "red", "--within-quota", "job.json"]);
     assert!(refused.status == 3 && refused.errors.contains("quota_in_use"), "{}", refused.errors);
     file("large.json", "2GiB");

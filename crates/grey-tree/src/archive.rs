@@ -22,6 +22,8 @@ const HEADER_BYTES: u64 = 1024 * 1024;
 /// The longest path of an entry, in bytes and in parts.
 const MAX_PATH_BYTES: usize = 4_095;
 pub(crate) const MAX_DEPTH: usize = 128;
+/// One of this many first entries marks an image. Its directory can have other files, such as `.DS_Store`.
+const FIRST_ENTRIES: usize = 16;
 
 /// A reader that bounds the headers of an entry, because the parser keeps them in memory.
 pub(crate) struct Metered<R> {
@@ -119,19 +121,16 @@ fn check_beginning(reader: impl Read) -> Result<(), TreeError> {
 
 /// Whether an archive begins as that of an image does. Only such an archive is searched for one.
 fn begins_as_image(reader: impl Read) -> Result<bool, TreeError> {
-    let (reader, meter) = Metered::new(reader);
-    let mut archive = Archive::new(reader);
-    meter.headers();
-    for entry in archive.entries().map_err(TreeError::parser)? {
-        let path = plain_path(&entry.map_err(TreeError::parser)?.path_bytes())?;
-        let Some(first) = path.iter().next() else { continue };
-        let first = first.to_str().unwrap_or_default();
+    let mut archive = Archive::new(reader.take(HEADER_BYTES));
+    // The search ends at an error, which the unpacking reports.
+    let entries = archive.entries().map_err(TreeError::parser)?.map_while(Result::ok);
+    let mut paths = entries.take(FIRST_ENTRIES).map_while(|entry| plain_path(&entry.path_bytes()).ok());
+    Ok(paths.any(|path| {
+        let first = path.iter().next().and_then(|first| first.to_str()).unwrap_or_default();
         let stem = first.split('.').next().unwrap_or_default();
         let is_hash = stem.len() == 64 && stem.bytes().all(|byte| byte.is_ascii_hexdigit());
-        return Ok(is_hash
-            || ["blobs", "index.json", "manifest.json", "oci-layout", "repositories"].contains(&first));
-    }
-    Ok(false)
+        is_hash || ["blobs", "index.json", "manifest.json", "oci-layout", "repositories"].contains(&first)
+    }))
 }
 
 /// Unpacks an archive or an image into the empty directory `root`, and returns the image's settings. `scratch` is a
@@ -164,8 +163,9 @@ pub fn unpack_archive(
         (open()?, 0)
     };
     let members = Members::of(&file)?;
-    let settings = match image::find(&members)? {
-        Some(image) => {
+    let image = members.as_ref().map(image::find).transpose()?.flatten();
+    let settings = match members.zip(image) {
+        Some((members, image)) => {
             for (number, name) in image.layers.iter().enumerate() {
                 let layer = members.get(name).ok_or_else(|| {
                     TreeError::Refused(format!(

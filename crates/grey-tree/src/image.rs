@@ -109,8 +109,9 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
         found
     } else if members.get("manifest.json").is_some() {
         // Any archive can have a file of this name.
-        let Ok(saved) = members.document::<Vec<Saved>>("manifest.json") else { return Ok(None) };
-        saved.unwrap_or_default().into_iter().map(|saved| (saved.config, saved.layers)).collect()
+        let saved = members.document::<Vec<Saved>>("manifest.json").ok().flatten();
+        let Some(saved) = saved.filter(|saved| !saved.is_empty()) else { return Ok(None) };
+        saved.into_iter().map(|saved| (saved.config, saved.layers)).collect()
     } else {
         return Ok(None);
     };

@@ -47,7 +47,8 @@ impl Read for Part<'_> {
 }
 
 impl<'a> Members<'a> {
-    pub(crate) fn of(file: &'a File) -> Result<Members<'a>, TreeError> {
+    /// `None` if the archive has too many files for an image.
+    pub(crate) fn of(file: &'a File) -> Result<Option<Members<'a>>, TreeError> {
         let mut reader = file;
         reader.seek(SeekFrom::Start(0)).map_err(TreeError::io("read", "the archive"))?;
         let (reader, meter) = Metered::new(reader);
@@ -74,10 +75,10 @@ impl<'a> Members<'a> {
             };
             members.insert(name.to_owned(), member);
             if members.len() > MAX_MEMBERS {
-                return Err(TreeError::Refused(format!("the image has more than {MAX_MEMBERS} files")));
+                return Ok(None);
             }
         }
-        Ok(Members { file, members })
+        Ok(Some(Members { file, members }))
     }
 
     /// The content of a file.

@@ -323,10 +323,6 @@ fn image_of_another_processor_and_several_images_are_refused() {
     let layer = tar(&[("a", Regular, "1")]);
     let other = oci(std::slice::from_ref(&layer), &json!({ "architecture": "s390x" }));
     assert!(Unpacked::of(&other).refusal().contains("the image is for s390x"));
-    let mut archive = Builder::new(Vec::new());
-    add(&mut archive, "a/layer.tar", Regular, "", &layer);
-    add(&mut archive, "b/layer.tar", Symlink, "../a/layer.tar", b"");
-    add(&mut archive, "c.json", Regular, "", b"{\"config\":null}");
     let saved = |count: usize| {
         let image =
             json!({ "Config": "c.json", "RepoTags": ["x"], "Layers": ["a/layer.tar", "b/layer.tar"] });
@@ -347,6 +343,28 @@ fn image_of_another_processor_and_several_images_are_refused() {
     // Then: an archive that only has a file of this name is no image.
     let unpacked = Unpacked::of(&tar(&[("manifest.json", Regular, "{}"), ("b", Regular, "1")]));
     assert_eq!(unpacked.text("manifest.json").as_deref(), Some("{}"));
+}
+
+#[test]
+fn image_is_found_behind_stray_files_of_its_directory() {
+    let image = oci(&[tar(&[("a", Regular, "1")])], &json!({}));
+    let mut archive =
+        tar(&[("ingest/", Directory, ""), (".DS_Store", Regular, "x"), ("README", Regular, "x")]);
+    // 2 empty blocks end an archive.
+    archive.truncate(archive.len() - 1_024);
+    archive.extend(image);
+    let unpacked = Unpacked::of(&gzip(&archive));
+    assert_eq!(unpacked.text("a").as_deref(), Some("1"), "{:?}", unpacked.outcome);
+}
+
+#[test]
+fn data_set_with_the_names_of_an_image_is_a_plain_archive() {
+    let names: Vec<String> = (0..17_000).map(|number| format!("blobs/{number}")).collect();
+    let many: Vec<_> = names.iter().map(|name| (name.as_str(), Regular, "")).collect();
+    let unpacked = Unpacked::of(&tar(&many));
+    assert_eq!(unpacked.text("blobs/16999").as_deref(), Some(""), "{:?}", unpacked.outcome);
+    let unpacked = Unpacked::of(&tar(&[("manifest.json", Regular, "[]")]));
+    assert_eq!(unpacked.text("manifest.json").as_deref(), Some("[]"), "{:?}", unpacked.outcome);
 }
 
 #[test]

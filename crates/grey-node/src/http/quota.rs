@@ -234,7 +234,8 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
         let needed = amount(limited, needed);
         return Some(format!("the task needs {needed}{resource}, and tenant {tenant} may use {most}"));
     }
-    let verb = if *limited == Limited::ConcurrentTasks { "runs" } else { "uses" };
+    // A task counts from its assignment on, also while it waits on its worker.
+    let verb = if *limited == Limited::ConcurrentTasks { "has" } else { "uses" };
     let remedy = match limited {
         Limited::Storage => {
             let lacking = used.saturating_add(needed).saturating_sub(limit);
@@ -242,6 +243,7 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
             let remedy = storage_remedy(state, id, tenant, used, lacking);
             format!(", and the task reserves its output limit of {reserved}{remedy}")
         }
+        Limited::ConcurrentTasks => " on workers".to_owned(),
         _ => String::new(),
     };
     Some(format!("tenant {tenant} {verb} {} of at most {most}{resource}{remedy}", amount(limited, used)))

@@ -233,7 +233,7 @@ async fn converse(
             return Ended::Broken("no answer within 5 s".to_owned());
         }
     };
-    learn_servers(&mut client, places).await;
+    drop(learn_servers(&mut client, places).await);
     if here.worker.send(WorkerMessage::Connected).is_err() {
         return Ended::Stopping;
     }

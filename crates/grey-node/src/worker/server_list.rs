@@ -26,14 +26,13 @@ pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace
     true
 }
 
-/// Asks a server for all servers.
+/// Asks a server for all servers. Returns the reason if it names none.
 pub(super) async fn learn_servers(
     client: &mut NodePlaneClient<Channel>,
     places: &watch::Sender<Vec<ServerPlace>>,
-) {
-    if let Ok(answer) = client.servers(ServersRequest {}).await {
-        adopt(answer.into_inner(), places);
-    }
+) -> Result<(), String> {
+    let answer = client.servers(ServersRequest {}).await.map_err(|status| status.message().to_owned())?;
+    adopt(answer.into_inner(), places).then_some(()).ok_or_else(|| "it knows no servers".to_owned())
 }
 
 /// Asks the leader for all servers at an interval.
@@ -43,7 +42,8 @@ pub(super) async fn follow_servers(
 ) -> Infallible {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        learn_servers(&mut leader, places).await;
+        // The known servers stay until the next answer.
+        drop(learn_servers(&mut leader, places).await);
     }
 }
 
@@ -81,9 +81,8 @@ async fn ask_configured(
     places: &watch::Sender<Vec<ServerPlace>>,
 ) -> Result<(), String> {
     let mut dialled = dialler.dial(address, None).await.map_err(|error| error.to_string())?;
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, dialled.client.servers(ServersRequest {})).await;
-    let answer = answer.map_err(|_| "no answer".to_owned())?.map_err(|status| status.message().to_owned())?;
-    adopt(answer.into_inner(), places).then_some(()).ok_or_else(|| "it knows no servers".to_owned())
+    let learned = tokio::time::timeout(ANSWER_TIMEOUT, learn_servers(&mut dialled.client, places)).await;
+    learned.map_err(|_| "no answer".to_owned())?
 }
 
 /// The address and key of a server; none if the key cannot be read.
