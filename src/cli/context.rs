@@ -197,6 +197,7 @@ fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Res
         token: arguments.token.as_deref().map(given_token).transpose()?,
         token_file,
         ca,
+        provider: None,
     };
     contexts.named.insert(name.clone(), context);
     if arguments.and_use {

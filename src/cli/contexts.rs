@@ -36,6 +36,9 @@ pub struct Context {
     /// The cluster's root certificate, PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// The identity provider that the last `grey login --provider` named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
 }
 
 impl fmt::Debug for Context {

@@ -40,6 +40,9 @@ impl Tokens {
             let shown: String = harmless(description).chars().take(DESCRIPTION_CHARACTERS).collect();
             error.message = format!("{}: {shown}", error.message);
         }
+        if self.error.as_deref() == Some("invalid_client") || error.message.contains("client_secret") {
+            return error.hint("an operator can give the command line its own client: `cli_client_id`, and `cli_client_secret`");
+        }
         error
     }
 }
@@ -69,8 +72,14 @@ pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Re
         }
     }
     // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
-    serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice::<Tokens>(&body) {
+    serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
         Ok(answer) if answer.error.is_some() => answer.refusal(),
+        _ if error.is_data() => {
+            let shown: String = harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
+            CliError::failed(format!(
+                "the identity provider answered {status}, in another form than expected: {shown}"
+            ))
+        }
         _ => {
             CliError::failed(format!("the identity provider answered {status}, and nothing that can be read"))
         }
@@ -92,6 +101,8 @@ pub fn refused(reason: Option<&str>) -> CliError {
 pub struct ProviderClient {
     client: reqwest::Client,
     pub client_id: String,
+    pub client_secret: Option<String>,
+    pub scopes: Vec<String>,
     pub endpoints: Endpoints,
 }
 
@@ -105,7 +116,8 @@ impl ProviderClient {
         let client = outside()?;
         let published = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         let endpoints = answer(client.get(published)).await?;
-        Ok(ProviderClient { client, client_id, endpoints })
+        let (client_secret, scopes) = (provider.client_secret.clone(), provider.scopes.clone());
+        Ok(ProviderClient { client, client_id, client_secret, scopes, endpoints })
     }
 
     /// Sends a form to an endpoint.

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, LoginProvider, LoginProviders, LoginRequest, TokenCreated, Trust, form_encoded};
+use grey_api::{
+    Client, LoginProvider, LoginProviders, LoginRequest, TokenCreated, Trust, form_encoded, login_scope,
+};
 use serde::Deserialize;
 
 use super::contexts::{Context, Contexts, check_name, read_trust};
@@ -39,7 +41,7 @@ pub struct LoginArguments {
     /// Root certificate (PEM) of the cluster; the context stores a copy [default: that of the context]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// Identity provider, by the operator's name for it [default: the only one for people]
+    /// Identity provider, by the operator's name for it [default: that of the last login, or the only one for people]
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
     /// Log in with a browser of this machine, which returns to PORT of 127.0.0.1 [default: any port]
@@ -68,10 +70,29 @@ pub struct LoginArguments {
 struct Device {
     device_code: String,
     user_code: String,
-    verification_uri: String,
+    verification_uri: Option<String>,
+    /// Google's name of `verification_uri`. Some providers send both.
+    verification_url: Option<String>,
     verification_uri_complete: Option<String>,
-    expires_in: u64,
-    interval: Option<u64>,
+    expires_in: Seconds,
+    interval: Option<Seconds>,
+}
+
+/// Seconds, which some providers send as a text.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Seconds {
+    Number(u64),
+    Text(String),
+}
+
+impl Seconds {
+    fn get(&self) -> Option<u64> {
+        match self {
+            Seconds::Number(seconds) => Some(*seconds),
+            Seconds::Text(text) => text.trim().parse().ok(),
+        }
+    }
 }
 
 /// The ID token of a GitHub Actions job.
@@ -118,9 +139,15 @@ fn client(context: &Context, output: &Output) -> Result<Client, CliError> {
     }
 }
 
-/// The provider for a person.
-fn chosen(providers: LoginProviders, name: Option<&str>) -> Result<LoginProvider, CliError> {
-    let names: Vec<String> = providers.providers.iter().map(|provider| provider.name.clone()).collect();
+/// The provider for a person: the named one, that of the last login while it exists, or the only one.
+fn chosen(
+    providers: LoginProviders,
+    name: Option<&str>,
+    last: Option<&str>,
+) -> Result<LoginProvider, CliError> {
+    let for_people = providers.providers.iter().filter(|provider| provider.client_id.is_some());
+    let names: Vec<String> = for_people.map(|provider| provider.name.clone()).collect();
+    let name = name.or(last.filter(|last| names.iter().any(|name| name == last)));
     let mut fitting = providers.providers.into_iter().filter(|provider| match name {
         Some(name) => provider.name == name,
         None => provider.client_id.is_some(),
@@ -129,8 +156,10 @@ fn chosen(providers: LoginProviders, name: Option<&str>) -> Result<LoginProvider
         (Some(provider), None) => Ok(provider),
         (Some(_), Some(_)) => Err(CliError::usage("the cluster has several identity providers")
             .hint(format!("choose one with --provider: {}", harmless(&names.join(", "))))),
-        (None, _) if names.is_empty() => Err(CliError::failed("the cluster has no identity provider")
-            .hint("an operator can create a token: `grey token create NAME`")),
+        (None, _) if names.is_empty() => {
+            Err(CliError::failed("the cluster has no identity provider for people")
+                .hint("an operator can create a token: `grey token create NAME`"))
+        }
         (None, _) => Err(CliError::usage("the cluster has no such identity provider for people")
             .hint(format!("its providers are {}", harmless(&names.join(", "))))),
     }
@@ -139,19 +168,27 @@ fn chosen(providers: LoginProviders, name: Option<&str>) -> Result<LoginProvider
 /// Lets a person log in with any browser (RFC 8628), and returns the ID token.
 async fn by_device(provider: &ProviderClient, endpoint: &str, output: &Output) -> Result<String, CliError> {
     let client_id = provider.client_id.as_str();
-    let scope = form_encoded(&[("client_id", client_id), ("scope", "openid email profile")]);
-    let login: Device = provider.post(endpoint, &scope).await?;
-    let address = login.verification_uri_complete.as_ref().unwrap_or(&login.verification_uri);
-    output.line_on_stderr(&format!("open {}", harmless(address)));
+    let form = |fields: &[(&str, &str)]| {
+        let secret = provider.client_secret.as_deref().map(|secret| ("client_secret", secret));
+        form_encoded(&[&[("client_id", client_id)], fields, secret.as_slice()].concat())
+    };
+    let login: Device = provider.post(endpoint, &form(&[("scope", &login_scope(&provider.scopes))])).await?;
+    let address = login.verification_uri_complete.or(login.verification_uri).or(login.verification_url);
+    let (Some(address), Some(valid_s)) = (address, login.expires_in.get()) else {
+        let error =
+            CliError::failed("the identity provider's answer lacks `verification_uri` or `expires_in`");
+        return Err(error.hint("log in with --browser"));
+    };
+    output.line_on_stderr(&format!("open {}", harmless(&address)));
     output.line_on_stderr(&format!("and confirm the code {}", harmless(&login.user_code)));
-    let (begun, mut interval_s) = (Instant::now(), login.interval.unwrap_or(POLL_S).clamp(1, 60));
-    let asked = form_encoded(&[
+    let begun = Instant::now();
+    let mut interval_s = login.interval.and_then(|interval| interval.get()).unwrap_or(POLL_S).clamp(1, 60);
+    let asked = form(&[
         ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
         ("device_code", &login.device_code),
-        ("client_id", client_id),
     ]);
     let mut failures = 0;
-    while begun.elapsed().as_secs() < login.expires_in {
+    while begun.elapsed().as_secs() < valid_s {
         tokio::time::sleep(Duration::from_secs(interval_s)).await;
         let tokens = match provider.tokens(&asked).await {
             Ok(tokens) => tokens,
@@ -216,6 +253,7 @@ async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<Stri
 /// The request for a token of the cluster.
 async fn request(
     arguments: &LoginArguments,
+    context: &Context,
     client: &Client,
     output: &Output,
 ) -> Result<LoginRequest, CliError> {
@@ -232,7 +270,7 @@ async fn request(
     if arguments.github_actions {
         return Ok(LoginRequest { id_token: of_github(providers, name).await?, nonce: None });
     }
-    of_person(&chosen(providers, name)?, arguments.browser, output).await
+    of_person(&chosen(providers, name, context.provider.as_deref())?, arguments.browser, output).await
 }
 
 /// Logs in and stores the token in a context.
@@ -240,12 +278,13 @@ pub fn login(arguments: &LoginArguments, output: &Output) -> Result<u8, CliError
     let (name, context) = context(arguments, &Contexts::read()?)?;
     let client = client(&context, output)?;
     let created: TokenCreated = runtime()?.block_on(async {
-        let request = request(arguments, &client, output).await?;
+        let request = request(arguments, &context, &client, output).await?;
         client.post("/v1/login/oidc", &request, None).await.map_err(CliError::from)
     })?;
     // Another command can have changed the contexts while a person logged in.
     let mut contexts = Contexts::read()?;
-    let context = Context { token: Some(created.token), token_file: None, ..context };
+    let provider = arguments.provider.clone().or(context.provider);
+    let context = Context { token: Some(created.token), token_file: None, provider, ..context };
     contexts.named.insert(name.clone(), context);
     if arguments.and_use {
         contexts.current = Some(name.clone());

@@ -63,7 +63,7 @@ async fn serve(stream: &mut TcpStream, state: &str) -> std::io::Result<Option<Re
     let target = request.strip_prefix("GET ").and_then(|rest| rest.split(' ').next());
     let redirected = target.and_then(|target| redirected(target, state));
     let (status, told) = match &redirected {
-        Some(Redirected::Code(_)) => ("200 OK", "You are logged in. You can close this page."),
+        Some(Redirected::Code(_)) => ("200 OK", "The terminal completes the login. You can close this page."),
         Some(Redirected::Refused(_)) => ("200 OK", "The login was refused. The terminal shows the reason."),
         None => ("404 Not Found", "This address belongs to another login."),
     };
@@ -128,6 +128,7 @@ pub async fn by_browser(
         state: &state,
         nonce: &nonce,
         verifier: &verifier,
+        scopes: &provider.scopes,
     };
     let page = login.page(endpoint.as_str());
     output.line_on_stderr(&format!("open {}", harmless(&page)));
@@ -141,7 +142,7 @@ pub async fn by_browser(
             return Err(CliError::failed("nobody logged in within 10 minutes").hint("run `grey login` again"));
         }
     };
-    match provider.tokens(&login.redemption(&code, None)).await? {
+    match provider.tokens(&login.redemption(&code, provider.client_secret.as_deref())).await? {
         Tokens { id_token: Some(id_token), .. } => Ok(BrowserLogin { id_token, nonce }),
         tokens => Err(tokens.refusal()),
     }

@@ -9,7 +9,7 @@ use ring::hmac;
 use serde_json::{Value, json};
 
 use crate::leader;
-use crate::support::provider::{CLIENT, Key, Provider, forged, now_s};
+use crate::support::provider::{CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, forged, now_s};
 use crate::support::{Ran, runtime, wait_until};
 use crate::test_cluster::TestCluster;
 
@@ -21,12 +21,17 @@ struct Site {
 impl Site {
     /// A cluster whose provider knows Ada, who belongs to the tenant `blue`.
     fn new(keys: Vec<(&str, Key)>) -> Site {
+        Site::with(keys, "", "")
+    }
+
+    /// `settings` are further keys of the provider, and `others` further providers.
+    fn with(keys: Vec<(&str, Key)>, settings: &str, others: &str) -> Site {
         let person = json!({ "sub": "u1", "email": "ada@corp.example", "groups": ["staff", "blue"] });
         let (provider, cluster) = (Provider::new(keys, person), TestCluster::founded(1));
         let rules = "[[oidc.corp.rule]]\nclaims = { groups = \"blue\" }\nrole = \"submitter\"\ntenant = \"blue\"\n\
                      [[oidc.corp.rule]]\nclaims = { repository = \"acme/*\" }\nrole = \"viewer\"\ntenant_claim = \"team\"\n";
         let config = format!(
-            "[oidc.corp]\nissuer = \"{}\"\nclient_id = \"{CLIENT}\"\nweb_url = \"{}\"\ntoken_valid = \"10m\"\n{rules}",
+            "[oidc.corp]\nissuer = \"{}\"\nclient_id = \"{CLIENT}\"\nweb_url = \"{}\"\ntoken_valid = \"10m\"\n{settings}{rules}{others}",
             provider.issuer(),
             cluster.address(1)
         );
@@ -114,6 +119,29 @@ fn people_and_ci_jobs_log_in_and_get_the_rights_of_their_rules() {
 }
 
 #[test]
+fn command_line_uses_its_own_client_and_remembers_its_provider() {
+    let settings = format!(
+        "cli_client_id = \"{INSTALLED_CLIENT}\"\ncli_client_secret = \"{INSTALLED_SECRET}\"\nscopes = [\"groups\"]\n"
+    );
+    // Nobody logs in with these, so the server never asks them.
+    let others = [("ci", "audience"), ("partner", "client_id")].map(|(name, key)| {
+        format!(
+            "[oidc.{name}]\nissuer = \"https://{name}.invalid\"\n{key} = \"g\"\n\
+             [[oidc.{name}.rule]]\nclaims = {{ a = \"b\" }}\nrole = \"operator\"\n"
+        )
+    });
+    let site = Site::with(vec![("k1", Key::ed25519())], &settings, &others.concat());
+    let (address, ca) = (site.cluster.address(1), site.cluster.path("ca.pem"));
+    let first = ["login", "work", &address, "--ca", ca.to_str().unwrap(), "--use"];
+    let ran = site.grey(&first, None);
+    assert!(ran.status == 2 && ran.errors.contains("--provider: corp, partner"), "{}", ran.errors);
+    for arguments in [&[&first[..], &["--provider", "corp"]].concat()[..], &["login"]] {
+        let ran = site.grey(arguments, None);
+        assert!(ran.status == 0 && ran.errors.contains("submitter of blue"), "{}", ran.errors);
+    }
+}
+
+#[test]
 fn browser_of_this_machine_logs_the_command_line_in() {
     let site = Site::new(vec![("k1", Key::ed25519())]);
     let (address, ca) = (site.cluster.address(1), site.cluster.path("ca.pem"));
@@ -136,7 +164,7 @@ fn browser_of_this_machine_logs_the_command_line_in() {
         pages
     });
     assert_eq!(pages[0].0, 404, "the state of another login: {}", pages[0].1);
-    assert!(pages[1].0 == 200 && pages[1].1.contains("You are logged in"), "{pages:?}");
+    assert!(pages[1].0 == 200 && pages[1].1.contains("The terminal completes the login"), "{pages:?}");
     let told: Vec<String> = errors.collect();
     assert!(login.wait().unwrap().success(), "{told:?}");
     assert!(told.iter().any(|line| line.contains("submitter of blue")), "{told:?}");
@@ -167,7 +195,7 @@ fn id_tokens_that_prove_nothing_are_refused() {
     for (token, told) in [
         (with("aud", "other".into()), "audience"),
         (with("aud", Value::Null), "aud"),
-        (with("aud", json!([CLIENT, "other"])), "another client"),
+        (with("aud", json!([CLIENT, "other"])), "does not name its client in `azp`"),
         (with("iss", "https://other.example".into()), "no provider"),
         (with("iss", json!([site.provider.issuer()])), "no provider"),
         (with("exp", (now_s() - 120).into()), "expired"),
@@ -186,6 +214,9 @@ fn id_tokens_that_prove_nothing_are_refused() {
         let reason = refusal(site.exchange(token, None));
         assert!(reason.contains(told), "{told}: {reason}");
     }
+    let mut of_other = good.clone();
+    (of_other["aud"], of_other["azp"]) = (json!([CLIENT, "other"]), "other".into());
+    assert!(refusal(site.exchange(site.provider.token("ed", &of_other), None)).contains("another client"));
     // Without a signature, and with the public key as the secret of an HMAC.
     let none = forged(&json!({ "alg": "none", "kid": "ed" }), &good, |_| Vec::new());
     assert!(refusal(site.exchange(none, None)).contains("algorithm"));

@@ -131,6 +131,20 @@ fn attempt_is_in_trace_of_its_job_which_links_to_the_submission() {
 }
 
 #[test]
+fn run_of_a_schedule_has_the_span_of_its_job() {
+    let collector = Collector::new();
+    let telling = Telling::start(|command| {
+        command.env("GREY_TRACES_ENDPOINT", collector.endpoint());
+    });
+    let create = ["schedule", "create", "report", "--cron", "@hourly", "--since", "2h", "--", "true"];
+    assert_eq!(telling.home.grey(&create).status, 0);
+    wait_until("all is told", || ["attempt", "job"].iter().all(|name| !collector.named(name).is_empty()));
+    let [attempt, job] = ["attempt", "job"].map(|name| collector.named(name).remove(0));
+    assert_eq!((attempt.trace(), attempt.parent()), (job.trace(), job.id()));
+    assert!(job.span.links.is_empty(), "{job:?}");
+}
+
+#[test]
 fn standard_variables_export_over_http_and_keep_resource_attributes() {
     let collector = Collector::new();
     let telling = Telling::start(|command| {

@@ -22,6 +22,9 @@ use serde_json::{Value, json};
 
 /// The client of Grey at the provider.
 pub const CLIENT: &str = "grey";
+/// A client for installed programs, which must send its secret.
+pub const INSTALLED_CLIENT: &str = "installed";
+pub const INSTALLED_SECRET: &str = "known";
 
 pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
@@ -134,6 +137,14 @@ pub struct Provider {
 }
 
 async fn device(State(issuer): State<(String, Shared)>, form: String) -> Json<Value> {
+    if form.contains(INSTALLED_CLIENT) {
+        assert!(form.contains("scope=openid%20email%20profile%20groups"), "{form}");
+        // The forms of Google and of Entra ID.
+        return Json(json!({
+            "device_code": "d1", "user_code": "ABCD-EFGH", "verification_url": format!("{}/device", issuer.0),
+            "expires_in": "60", "interval": "1",
+        }));
+    }
     assert!(form.contains("client_id=grey&scope=openid%20email%20profile"), "{form}");
     Json(json!({
         "device_code": "d1", "user_code": "ABCD-EFGH", "verification_uri": format!("{}/device", issuer.0),
@@ -145,11 +156,14 @@ async fn token(State((issuer, inner)): State<(String, Shared)>, form: String) ->
     let mut inner = inner.lock().unwrap();
     let mut claims = inner.person.clone();
     claims["iss"] = issuer.into();
-    claims["aud"] = CLIENT.into();
     claims["exp"] = (now_s() + 300).into();
     let field = |name: &str| {
         form.split('&').find_map(|pair| pair.strip_prefix(&format!("{name}="))).unwrap_or_default().to_owned()
     };
+    claims["aud"] = field("client_id").into();
+    if field("client_id") == INSTALLED_CLIENT && field("client_secret") != INSTALLED_SECRET {
+        return (StatusCode::UNAUTHORIZED, Json(json!({ "error": "invalid_client" }))).into_response();
+    }
     if form.contains("grant_type=authorization_code") {
         let (nonce, challenge) = inner.login.take().expect("a code counts once");
         let verifier = ring::digest::digest(&ring::digest::SHA256, field("code_verifier").as_bytes());

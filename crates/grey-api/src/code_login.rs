@@ -6,6 +6,13 @@ use grey_proof::Digest;
 
 use crate::form::form_encoded;
 
+/// The scopes of a login: those that name a person, and the further ones of a provider.
+pub fn login_scope(further: &[String]) -> String {
+    const ALWAYS: [&str; 3] = ["openid", "email", "profile"];
+    let further = further.iter().map(String::as_str).filter(|scope| !ALWAYS.contains(scope));
+    ALWAYS.into_iter().chain(further).collect::<Vec<_>>().join(" ")
+}
+
 /// One login.
 #[derive(Debug, Clone, Copy)]
 pub struct CodeLogin<'a> {
@@ -19,6 +26,8 @@ pub struct CodeLogin<'a> {
     pub nonce: &'a str,
     /// The secret that redeems the code. The provider gets only its digest before that.
     pub verifier: &'a str,
+    /// Further scopes, for [`login_scope`].
+    pub scopes: &'a [String],
 }
 
 impl CodeLogin<'_> {
@@ -29,7 +38,7 @@ impl CodeLogin<'_> {
             ("response_type", "code"),
             ("client_id", self.client_id),
             ("redirect_uri", self.redirect),
-            ("scope", "openid email profile"),
+            ("scope", &login_scope(self.scopes)),
             ("state", self.state),
             ("nonce", self.nonce),
             ("code_challenge", &challenge),
@@ -66,9 +75,10 @@ mod tests {
             state: "s",
             nonce: "n",
             verifier: "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk",
+            scopes: &["groups".to_owned(), "email".to_owned()],
         };
         let query = "response_type=code&client_id=grey&redirect_uri=http%3A%2F%2F127.0.0.1%3A1%2Fcallback\
-            &scope=openid%20email%20profile&state=s&nonce=n\
+            &scope=openid%20email%20profile%20groups&state=s&nonce=n\
             &code_challenge=E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM&code_challenge_method=S256";
         assert_eq!(login.page("https://a/b"), format!("https://a/b?{query}"));
         assert_eq!(login.page("https://a/b?c=d"), format!("https://a/b?c=d&{query}"));

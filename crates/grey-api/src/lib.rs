@@ -50,7 +50,7 @@ mod words;
 
 pub use address::{Address, AddressError, DEFAULT_PORT, addresses};
 pub use client::{Body, Client, ClientError};
-pub use code_login::CodeLogin;
+pub use code_login::{CodeLogin, login_scope};
 pub use connect::{Wire, connect};
 pub use endpoints::{ENDPOINTS, Endpoint, Subject, openapi};
 pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames, ExecRequest, ExecTerminal};

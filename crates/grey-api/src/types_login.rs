@@ -32,9 +32,15 @@ pub struct LoginProvider {
     pub name: String,
     /// Its issuer, a URL.
     pub issuer: String,
-    /// The client of people; absent for a provider of programs only.
+    /// The client of the command line; absent for a provider of programs only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
+    /// The public secret of that client, if the provider demands one of installed programs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_secret: Option<String>,
+    /// The scopes to request besides `openid`, `email` and `profile`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scopes: Vec<String>,
     /// The audience that ID tokens must have.
     pub audience: String,
     /// Whether people can log in to the web page with it.

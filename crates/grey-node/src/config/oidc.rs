@@ -48,6 +48,12 @@ pub struct OidcProvider {
     pub client_id: Option<String>,
     /// A file with the client's secret, if the provider demands one.
     pub client_secret_file: Option<PathBuf>,
+    /// The client of the command line, if it has its own. Its ID tokens are accepted, too.
+    pub cli_client_id: Option<String>,
+    /// The secret of that client. Everybody can read it from the API.
+    pub cli_client_secret: Option<String>,
+    /// Further scopes that logins request.
+    pub scopes: Vec<String>,
     /// The audience of accepted ID tokens.
     pub audience: String,
     /// The address at which browsers reach the web page; unset, nobody logs in there.
@@ -76,6 +82,13 @@ fn url(text: &str) -> Result<String, String> {
 fn filled(text: &str) -> Result<String, String> {
     let is_usable = !text.trim().is_empty() && text.len() <= limits::LOGIN_TEXT_BYTES;
     is_usable.then(|| text.to_owned()).ok_or_else(|| "it is empty or too long".to_owned())
+}
+
+fn scope(text: &str) -> Result<String, String> {
+    if text.contains(char::is_whitespace) {
+        return Err("it has a space; write each scope as a text of its own".to_owned());
+    }
+    filled(text)
 }
 
 fn token_ms(text: &str) -> Result<u64, String> {
@@ -119,8 +132,18 @@ fn rule(mut section: Section<'_>) -> Option<OidcRule> {
 fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
     let issuer = section.required("issuer", "\"https://login.example.com\"", url);
     let client_id = section.parsed("client_id", filled);
-    let audience = section.parsed("audience", filled).or_else(|| client_id.clone());
-    if audience.is_none() && !section.has("audience") && !section.has("client_id") {
+    let cli_client_id = section.parsed("cli_client_id", filled);
+    let cli_client_secret = section.parsed("cli_client_secret", filled);
+    if cli_client_secret.is_some() && !section.has("cli_client_id") {
+        section.wrong(
+            "cli_client_secret",
+            "it becomes public, so it needs a client of its own in `cli_client_id`",
+        );
+    }
+    let scopes = section.list("scopes", scope);
+    let audience = section.parsed("audience", filled).or_else(|| client_id.clone().or(cli_client_id.clone()));
+    if audience.is_none() && !["audience", "client_id", "cli_client_id"].iter().any(|name| section.has(name))
+    {
         section.wrong("audience", "give `client_id`, `audience`, or both");
     }
     let client_secret_file = section.parsed("client_secret_file", directory);
@@ -133,7 +156,19 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
     let rules = rules.into_iter().filter_map(rule).collect();
     section.end();
     let (issuer, audience) = (issuer?, audience?);
-    Some(OidcProvider { name, issuer, client_id, client_secret_file, audience, web_url, token_ms, rules })
+    Some(OidcProvider {
+        name,
+        issuer,
+        client_id,
+        client_secret_file,
+        cli_client_id,
+        cli_client_secret,
+        scopes,
+        audience,
+        web_url,
+        token_ms,
+        rules,
+    })
 }
 
 /// Reads the tables below `[oidc]`.
@@ -146,7 +181,7 @@ pub(super) fn providers(mut section: Section<'_>) -> Vec<OidcProvider> {
         tables.into_iter().filter_map(|(name, section)| provider(name, section)).collect();
     for (position, one) in found.iter().enumerate() {
         if found.iter().take(position).any(|other| other.issuer == one.issuer) {
-            section.wrong(&one.name, "another provider has the same issuer; write all rules in one table");
+            section.wrong(&one.name, "another provider has the same issuer; write all rules in one table, and a second client as `cli_client_id`");
         }
     }
     found
@@ -189,6 +224,8 @@ mod tests {
             ("[oidc.a]\nissuer = \"http://login.example\"\naudience = \"g\"\n", "must begin with https://"),
             ("[oidc.a]\nissuer = \"https://login.example\"\n", "`oidc.a.audience`"),
             ("[oidc.a]\naudience = \"g\"\n", "`oidc.a.issuer`"),
+            ("[oidc.a]\nclient_id = \"g\"\ncli_client_secret = \"s\"\n", "it becomes public"),
+            ("[oidc.a]\nscopes = [\"groups roles\"]\n", "it has a space"),
         ] {
             let errors = read(&format!("{table}{rule}")).unwrap_err();
             assert!(errors.contains(told), "{errors}");

@@ -21,7 +21,9 @@ pub(crate) async fn providers(State(node): State<Arc<Node>>) -> Result<Response,
     let provider = |provider: &crate::oidc::Provider| LoginProvider {
         name: provider.config.name.clone(),
         issuer: provider.config.issuer.clone(),
-        client_id: provider.config.client_id.clone(),
+        client_id: provider.config.cli_client_id.clone().or_else(|| provider.config.client_id.clone()),
+        client_secret: provider.config.cli_client_secret.clone(),
+        scopes: provider.config.scopes.clone(),
         audience: provider.config.audience.clone(),
         web: provider.config.web_url.is_some() && provider.config.client_id.is_some(),
     };

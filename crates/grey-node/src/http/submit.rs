@@ -66,7 +66,7 @@ pub(super) fn created(
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(super) fn trace_job(node: &Node, headers: &HeaderMap, created: &JobCreated) {
     if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {
-        traces.submitted(job, created.tasks, headers);
+        traces.submitted(job, created.tasks, Some(headers));
     }
 }
 

@@ -139,9 +139,15 @@ async fn begin(
         return failed(StatusCode::INTERNAL_SERVER_ERROR, "the server has no random numbers");
     };
     let [state, nonce, verifier] = [state, nonce, verifier].map(|bytes| Digest(bytes).to_string());
-    let redirect = callback(web_url);
-    let code_login =
-        CodeLogin { client_id, redirect: &redirect, state: &state, nonce: &nonce, verifier: &verifier };
+    let (redirect, scopes) = (callback(web_url), &provider.config.scopes);
+    let code_login = CodeLogin {
+        client_id,
+        redirect: &redirect,
+        state: &state,
+        nonce: &nonce,
+        verifier: &verifier,
+        scopes,
+    };
     let mut response = Redirect::to(&code_login.page(&endpoint)).into_response();
     let kept = form_encoded(&[
         ("state", &state),
@@ -207,7 +213,7 @@ async fn finish(State(login): State<WebLogin>, headers: HeaderMap, Query(query):
         return failed(StatusCode::NOT_FOUND, "there is no such provider");
     };
     let (redirect, nonce, verifier) = (callback(web_url), &begun.nonce, &begun.verifier);
-    let code_login = CodeLogin { client_id, redirect: &redirect, state, nonce, verifier };
+    let code_login = CodeLogin { client_id, redirect: &redirect, state, nonce, verifier, scopes: &[] };
     match session(&login, provider, web_url, code, &code_login).await {
         Ok(token) => entered(web_url, &token, &begun),
         Err((status, reason)) => failed(status, &reason),

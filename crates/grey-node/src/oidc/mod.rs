@@ -132,8 +132,9 @@ impl Providers {
         check_claims(&claims, config, wall_ms() / 1_000)?;
         check_party(&claims, config)?;
         let nonce = login_nonce(&claims, nonce, config)?;
-        let mapped = rules::mapped(&config.rules, &claims);
-        let (role, tenant) = mapped.ok_or("no rule of the operator matches the claims of this identity")?;
+        let (role, tenant) = rules::mapped(&config.rules, &claims).inspect_err(|reason| {
+            tracing::info!(provider = config.name, name = name(&claims), reason, "a login was refused");
+        })?;
         let mut subject: String = text(&claims, "sub").unwrap_or_default().to_owned();
         while subject.len() > limits::LOGIN_TEXT_BYTES {
             subject.pop();
@@ -181,11 +182,11 @@ fn login_nonce(
 
 /// Checks the audience and the times of a token whose issuer and signature are right.
 fn check_claims(claims: &Map<String, Value>, config: &OidcProvider, now_s: u64) -> Result<(), String> {
+    let is_own =
+        |audience: &str| audience == config.audience || Some(audience) == config.cli_client_id.as_deref();
     let is_for_grey = match claims.get("aud") {
-        Some(Value::String(audience)) => *audience == config.audience,
-        Some(Value::Array(audiences)) => {
-            audiences.iter().any(|audience| *audience == config.audience.as_str())
-        }
+        Some(Value::String(audience)) => is_own(audience),
+        Some(Value::Array(audiences)) => audiences.iter().filter_map(Value::as_str).any(is_own),
         _ => false,
     };
     if !is_for_grey {
@@ -207,9 +208,13 @@ fn check_claims(claims: &Map<String, Value>, config: &OidcProvider, now_s: u64) 
 /// A token for several audiences names the client that asked for it (OpenID Connect Core, section 3.1.3.7).
 fn check_party(claims: &Map<String, Value>, config: &OidcProvider) -> Result<(), String> {
     let has_others = claims.get("aud").and_then(Value::as_array).is_some_and(|all| all.len() > 1);
-    let party = text(claims, "azp");
-    if has_others && config.client_id.is_some() && party != config.client_id.as_deref() {
-        return Err("the ID token was made for another client".to_owned());
+    let clients = [config.client_id.as_deref(), config.cli_client_id.as_deref()];
+    if !has_others || clients == [None, None] {
+        return Ok(());
     }
-    Ok(())
+    match text(claims, "azp") {
+        None => Err("the ID token has several audiences, and does not name its client in `azp`".to_owned()),
+        party if clients.contains(&party) => Ok(()),
+        Some(_) => Err("the ID token was made for another client".to_owned()),
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Command, DueRun, Fire, Schedule, ScheduleProgress, SkipRuns, TenantId, limits};
+use grey_core::{Answer, Command, DueRun, Fire, Schedule, ScheduleProgress, SkipRuns, TenantId, limits};
 use grey_replica::Replica;
 use grey_request::Calendar;
 use tokio::task::JoinSet;
@@ -89,11 +89,18 @@ async fn advance(node: &Node, due: DueSchedule) -> Option<Duration> {
         Step::Skip { next_ms, reason } => skip(node, &due, next_ms, reason).await,
         Step::Run(run) => {
             let submitted = match node.must_have_room() {
-                Ok(()) => node.control.propose(Command::Fire(fire(&due.key, run))).await.map(drop),
+                Ok(()) => node.control.propose(Command::Fire(fire(&due.key, run))).await,
                 Err(problem) => Err(problem),
             };
             match submitted {
-                Ok(()) => None,
+                Ok(answer) => {
+                    if let (Some(traces), Answer::Submitted { job, tasks, duplicate: false }) =
+                        (&node.traces, answer)
+                    {
+                        traces.submitted(job, tasks.count, None);
+                    }
+                    None
+                }
                 Err(problem) => refused(node, &due, &run, problem).await,
             }
         }

@@ -167,16 +167,17 @@ impl Traces {
         Some(RequestSpan(span))
     }
 
-    /// Exports the span of a new job, with a link to the request that submitted it. `headers` are the request's.
-    pub(crate) fn submitted(&self, job: JobId, tasks: u32, headers: &HeaderMap) {
+    /// Exports the span of a new job, with a link to the request that submitted it. `headers` are the request's; a
+    /// run of a schedule has none.
+    pub(crate) fn submitted(&self, job: JobId, tasks: u32, headers: Option<&HeaderMap>) {
         let (trace, id) = ids::of_job(&self.cluster, job);
-        let request = context::parent(headers).span().span_context().clone();
+        let request = headers.map(|headers| context::parent(headers).span().span_context().clone());
         let attributes =
             [KeyValue::new("grey.job", job.to_string()), KeyValue::new("grey.tasks", i64::from(tasks))];
         let span = SpanBuilder::from_name("job")
             .with_kind(SpanKind::Producer)
             .with_attributes(attributes)
-            .with_links(vec![Link::new(request, Vec::new(), 0)]);
+            .with_links(request.into_iter().map(|request| Link::new(request, Vec::new(), 0)).collect());
         ids::with_ids(trace, id, || span.start_with_context(&self.tracer, &Context::new())).end();
     }
 
