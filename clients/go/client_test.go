@@ -98,6 +98,29 @@ func TestRetryAfterHeaderCounts(t *testing.T) {
 	}
 }
 
+func TestSubmitJobRefusesAKeyThatNoHeaderCanHave(t *testing.T) {
+	server, client := serve(t)
+	job := hello
+	job.IdempotencyKey = "order-1\n"
+	if _, err := client.SubmitJob(within(t), job); err == nil || !strings.Contains(err.Error(), "control character") {
+		t.Error(err)
+	}
+	server.seen(t, 0)
+}
+
+func TestRetriesWithoutAServerLeaveTheBudget(t *testing.T) {
+	retries := newRetries(RetryPolicy{Budget: 1, Deadline: time.Minute})
+	attempts := retries.begin()
+	for range make([]struct{}, 3) {
+		if err := attempts.wait(within(t), &UnreachableError{}, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !retries.take() {
+		t.Error("the budget is used up")
+	}
+}
+
 func TestRetriesEndWithBudgetAndDeadline(t *testing.T) {
 	later := refusing(503, `{"code":"unavailable","detail":"no leader","retry_after_ms":1}`)
 	server, _ := serve(t, later, later, later, later)

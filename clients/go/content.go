@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"sync"
 )
 
 // Stream is an output stream of a task.
@@ -95,8 +96,12 @@ func (c *Client) Logs(ctx context.Context, task string, stream Stream, attempt u
 func (c *Client) content(
 	ctx context.Context, path string, query url.Values, expected func() (string, error),
 ) (io.ReadCloser, error) {
-	reader := &contentReader{client: c, ctx: ctx, path: path, query: query, hash: sha256.New(), expected: expected}
+	ctx, cancel := context.WithCancel(ctx)
+	reader := &contentReader{
+		client: c, ctx: ctx, cancel: cancel, path: path, query: query, hash: sha256.New(), expected: expected,
+	}
 	if err := reader.reopen(); err != nil {
+		cancel()
 		return nil, err
 	}
 	return reader, nil
@@ -106,7 +111,10 @@ func (c *Client) content(
 type contentReader struct {
 	client *Client
 	// ctx covers all requests of the reader, which outlives the call that created it.
-	ctx      context.Context
+	ctx    context.Context
+	cancel context.CancelFunc
+	// mutex guards the members below, because Close may run beside Read.
+	mutex    sync.Mutex
 	path     string
 	query    url.Values
 	body     io.ReadCloser
@@ -163,6 +171,8 @@ func (r *contentReader) reopen() error {
 }
 
 func (r *contentReader) Read(buffer []byte) (int, error) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
 	for {
 		if r.body == nil {
 			return 0, errClosed
@@ -198,6 +208,9 @@ func (r *contentReader) Read(buffer []byte) (int, error) {
 var errClosed = errors.New("grey: the reader is closed")
 
 func (r *contentReader) Close() error {
+	r.cancel()
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
 	if r.body == nil {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync"
 	"time"
 )
 
@@ -67,6 +68,8 @@ type EventStream struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	path   string
+	// mutex guards the members below, because Close may run beside Next.
+	mutex sync.Mutex
 	// lastID is the id of the last event.
 	lastID string
 	// isLost is set when a stream broke before its first event, so that nobody knows where it stopped.
@@ -103,6 +106,8 @@ func (c *Client) follow(ctx context.Context, path string) (*EventStream, error) 
 
 // Next waits for the next event. It returns false at the end of the job, or after an error, which Err returns.
 func (s *EventStream) Next() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
 	for s.err == nil {
 		if s.lines == nil {
 			s.err = s.open()
@@ -136,15 +141,19 @@ func (s *EventStream) Event() Event { return s.current }
 
 // Err is the error that ended the stream, nil after the end of a job.
 func (s *EventStream) Err() error {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
 	if s.err == io.EOF {
 		return nil
 	}
 	return s.err
 }
 
-// Close ends the stream.
+// Close ends the stream, and a Next that waits in another goroutine.
 func (s *EventStream) Close() error {
 	s.cancel()
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
 	if s.lines != nil {
 		s.body.Close()
 		s.watch.Stop()

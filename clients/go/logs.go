@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -22,7 +23,9 @@ type LogReader struct {
 	cancel context.CancelFunc
 	task   string
 	stream Stream
-	body   io.ReadCloser
+	// mutex guards the members below, because Close may run beside Read.
+	mutex sync.Mutex
+	body  io.ReadCloser
 	// finished is the last attempt that was read to its end.
 	finished uint64
 	attempt  uint64
@@ -31,8 +34,9 @@ type LogReader struct {
 	err      error
 }
 
-// FollowLogs reads an output stream of a task from its beginning to the task's end, attempt after attempt. It waits
-// for the start of the task, and continues at the same position after a broken connection.
+// FollowLogs reads an output stream of a task from the beginning of its latest attempt to the task's end, with the
+// attempts that follow. [Client.Logs] reads earlier ones. It waits for the start of the task, and continues at the same
+// position after a broken connection.
 func (c *Client) FollowLogs(ctx context.Context, task string, stream Stream) *LogReader {
 	ctx, cancel := context.WithCancel(ctx)
 	return &LogReader{client: c, ctx: ctx, cancel: cancel, task: task, stream: stream}
@@ -44,6 +48,8 @@ func (r *LogReader) Attempt() uint32 { return uint32(r.attempt) }
 
 // Read returns [io.EOF] after the end of the task.
 func (r *LogReader) Read(buffer []byte) (int, error) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
 	for r.err == nil {
 		if r.body == nil {
 			r.err = r.open()
@@ -106,9 +112,11 @@ func (r *LogReader) open() error {
 	return nil
 }
 
-// Close ends the request.
+// Close ends the request, and a Read that waits in another goroutine.
 func (r *LogReader) Close() error {
 	r.cancel()
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
 	if r.body != nil {
 		r.body.Close()
 		r.body = nil

@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 )
 
 // maxResponseBytes limits JSON documents. The largest are pages of 1,000 tasks and proofs.
@@ -72,6 +73,9 @@ func (r request) withKey(key string) (request, error) {
 			return r, fmt.Errorf("grey: no random idempotency key: %w", err)
 		}
 		key = hex.EncodeToString(random[:])
+	}
+	if strings.ContainsFunc(key, unicode.IsControl) {
+		return r, fmt.Errorf("grey: the idempotency key %q has a control character; use visible characters only", key)
 	}
 	r.header.Set("Idempotency-Key", key)
 	return r, nil

@@ -209,3 +209,32 @@ func TestFollowLogsEndsWithARefusalOrClose(t *testing.T) {
 		t.Error("a closed reader can be read")
 	}
 }
+
+func TestCloseEndsAReaderThatWaitsInAnotherGoroutine(t *testing.T) {
+	released := make(chan struct{})
+	defer close(released)
+	silent := func(writer http.ResponseWriter) {
+		writer.Header().Set("Grey-Attempt", "1")
+		writer.Write([]byte("event: submitted\ndata: {}\n\n"))
+		writer.(http.Flusher).Flush()
+		<-released
+	}
+	_, client := serve(t, silent, silent)
+	logs := client.FollowLogs(within(t), "t1", Stdout)
+	if _, err := logs.Read(make([]byte, 100)); err != nil {
+		t.Fatal(err)
+	}
+	// The outcome is the same if Close comes first.
+	time.AfterFunc(50*time.Millisecond, func() { logs.Close() })
+	if _, err := io.ReadAll(logs); err == nil {
+		t.Error("a closed reader has reached the end")
+	}
+	events, err := client.Events(within(t))
+	if err != nil || !events.Next() {
+		t.Fatal(err)
+	}
+	time.AfterFunc(50*time.Millisecond, func() { events.Close() })
+	if events.Next() || events.Err() == nil {
+		t.Error("a closed stream has events")
+	}
+}

@@ -13,7 +13,7 @@ import (
 // for a random part of a time that doubles with each retry.
 type RetryPolicy struct {
 	// Budget is the number of retries before requests have to succeed again. Each success returns a tenth of a retry.
-	// With 0 there are no retries.
+	// Retries while no server accepts connections do not count. With 0 there are no retries.
 	Budget int
 	// FirstWait and LongestWait bound the random part.
 	FirstWait, LongestWait time.Duration
@@ -85,7 +85,10 @@ func (a *attempts) wait(ctx context.Context, err error, inTouch bool) error {
 	if a.ceiling > 0 {
 		pause += time.Duration(rand.Int63n(int64(a.ceiling) + 1))
 	}
-	if time.Since(a.begun)+pause > a.retries.policy.Deadline || !a.retries.take() {
+	// The budget protects servers, and a failed connection has loaded none.
+	var unreachable *UnreachableError
+	isFree := errors.As(err, &unreachable) && a.retries.policy.Budget > 0
+	if time.Since(a.begun)+pause > a.retries.policy.Deadline || !isFree && !a.retries.take() {
 		return err
 	}
 	a.ceiling = min(2*a.ceiling, a.retries.policy.LongestWait)
