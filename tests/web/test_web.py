@@ -345,3 +345,69 @@ def test_first_page_is_quick_with_100_000_tasks(
     # Other programs of the machine slow some of the requests down.
     assert min(times) < 100, times
     local.grey("job", "cancel", job)
+
+
+def test_page_says_that_the_cluster_does_not_answer_and_recovers(
+    local: Cluster, page: Page
+) -> None:
+    """An outdated page must not look current."""
+    page.goto(local.link())
+    expect(page.get_by_role("heading", name="Jobs")).to_be_visible()
+    page.route("**/*", lambda route: route.abort())
+    job = local.submit({"name": "unseen", "task": [{"executor": "noop"}]})
+    expect(page.get_by_role("alert")).to_contain_text("The cluster does not answer")
+    page.unroute("**/*")
+    local.submit({"task": [{"executor": "noop"}]})
+    expect(page.locator(f"#{job}")).to_be_visible()
+    expect(page.get_by_role("alert")).to_be_hidden()
+
+
+def test_output_follows_a_pipeline_in_4_pages_at_once(
+    local: Cluster, page: Page, context: BrowserContext, tmp_path: Path
+) -> None:
+    """Each page moves on to the running task, and leaves connections for others."""
+    gate = tmp_path / "gate"
+    wait = f"printf 'in a\\033(B\\033[m!'; until [ -e {gate} ]; do sleep 0.1; done"
+    second = ["sh", "-c", "echo in b; sleep 80"]
+    tasks = [
+        {"name": "a", "command": ["sh", "-c", wait]},
+        {"name": "b", "after": ["a"], "command": second},
+    ]
+    job = local.submit({"task": tasks})
+    page.goto(local.link(job))
+    expect(page.locator(".log")).to_have_text("in a!")
+    others = [context.new_page() for _ in range(3)]
+    for other in others:
+        other.goto(page.url)
+        expect(other.locator(".log")).to_have_text("in a!")
+    gate.touch()
+    for one in [page, *others]:
+        expect(one.locator(".log")).to_have_text("in b")
+    local.grey("job", "cancel", job)
+
+
+def test_results_of_a_large_job_have_its_last_task(local: Cluster, page: Page) -> None:
+    """The list of files does not claim to be whole."""
+    write = ["sh", "-c", 'date > "$GREY_OUT/report.txt"']
+    tasks = [
+        {"name": "a", "count": 120, "executor": "noop"},
+        {"name": "report", "after": ["a"], "command": write, "outputs": ["*"]},
+    ]
+    page.goto(local.link(local.submit({"task": tasks})))
+    expect(page.locator("#results")).to_contain_text("report.txt")
+    expect(page.locator("#results")).to_contain_text("can have further files")
+
+
+def test_back_button_restores_the_tenant_and_audit_fits_a_phone(
+    founded: Cluster, page: Page
+) -> None:
+    """The filter agrees with the list, and digests of tokens wrap."""
+    founded.grey("token", "create", "phone", "--role", "auditor")
+    page.goto(founded.link())
+    page.get_by_label("Tenant", exact=True).select_option("bio")
+    page.wait_for_url(re.compile("tenant=bio"))
+    page.go_back()
+    expect(page.get_by_label("Tenant", exact=True)).to_have_value("")
+    page.set_viewport_size({"width": 375, "height": 700})
+    page.goto(address(page, "/ui/audit"))
+    assert page.evaluate("document.documentElement.scrollWidth") <= 375

@@ -2,9 +2,15 @@
 
 const main = document.getElementById("main");
 const told = document.getElementById("told");
+const outdated = document.getElementById("outdated");
 document.documentElement.classList.add("scripted");
 
 // Live pages: the server says that something has changed, and the page loads itself again.
+
+const RETRY_MS = 2000;
+const ANSWER_TIMEOUT_MS = 20_000;
+/** The server sends a message at least every 30 s, unless it hangs. */
+const SILENCE_MS = 45_000;
 
 /** Changes an element into another one. Unchanged parts stay, with their focus, selection and scroll position. */
 function become(old, next) {
@@ -16,7 +22,10 @@ function become(old, next) {
     if (old.data !== next.data) old.data = next.data;
     return;
   }
-  if (old.hasAttribute("data-keep")) return;
+  if (old.hasAttribute("data-keep")) {
+    if (output?.section === old && output.givesWayTo(next)) old.replaceWith(next);
+    return;
+  }
   for (const { name } of [...old.attributes]) {
     // People open and close these themselves.
     if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);
@@ -49,12 +58,15 @@ function become(old, next) {
 }
 
 async function refresh() {
-  const response = await fetch(location.href, { headers: { accept: "text/html" } });
+  const response = await fetch(location.href, {
+    headers: { accept: "text/html" },
+    signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),
+  });
   if (response.status === 401) {
     location.reload();
     return;
   }
-  if (!response.ok) return;
+  if (!response.ok) throw new Error(`status ${response.status}`);
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
   const next = page.getElementById("main");
   if (!next) return;
@@ -67,9 +79,10 @@ async function refresh() {
   if (page.title !== before) told.textContent = page.title;
 }
 
-let changes = null;
+let listening = null;
 let isRefreshing = false;
 let isStale = false;
+let loadedAt = new Date();
 
 async function changed() {
   isStale = true;
@@ -79,25 +92,59 @@ async function changed() {
     isStale = false;
     try {
       await refresh();
+      loadedAt = new Date();
+      outdated.hidden = true;
+      if (!main.dataset.live) listening?.abort();
     } catch {
-      // The server is away for a moment. Its next message tries again.
+      const text = `The cluster does not answer. This page shows the state of ${loadedAt.toLocaleString()}.`;
+      if (outdated.textContent !== text) outdated.textContent = text;
+      outdated.hidden = false;
     }
   }
   isRefreshing = false;
 }
 
-/** Listens while somebody can see the page. Browsers allow only a few connections to a server. */
+/** Follows the server's messages until `signal` ends that. A stream that ends is opened again. */
+function follow(address, signal) {
+  const changes = new EventSource(address);
+  const silence = setInterval(changed, SILENCE_MS);
+  changes.addEventListener("changed", changed);
+  for (const kind of ["ended", "error"]) {
+    changes.addEventListener(kind, async () => {
+      changes.close();
+      await changed();
+      setTimeout(() => signal.aborted || listen(), RETRY_MS);
+    });
+  }
+  return new Promise((done) => {
+    signal.addEventListener("abort", () => {
+      changes.close();
+      clearInterval(silence);
+      done();
+    });
+  });
+}
+
+/** Listens while somebody can see the page. */
 function listen() {
-  changes?.close();
-  changes = null;
+  listening?.abort();
+  listening = new AbortController();
+  const { signal } = listening;
   const address = main?.dataset.live;
   if (!address || document.hidden) return;
-  changes = new EventSource(address);
-  changes.addEventListener("changed", changed);
-  changes.addEventListener("ended", (event) => {
-    event.target.close();
-    changed();
+  if (location.protocol === "https:" || !navigator.locks) {
+    follow(address, signal);
+    return;
+  }
+  // Without HTTPS, a browser opens only 6 connections to a server. So 1 page has a stream, and the others poll.
+  const polling = setInterval(changed, RETRY_MS);
+  signal.addEventListener("abort", () => clearInterval(polling));
+  const granted = navigator.locks.request("grey-changes", { signal }, () => {
+    clearInterval(polling);
+    return signal.aborted || follow(address, signal);
   });
+  // An abort rejects the request.
+  granted.catch(() => {});
 }
 
 // Output of a task.
@@ -109,7 +156,7 @@ const ONLY_THE_END = "The page shows only the end of the output. The download ha
 
 /** Text without escape sequences of terminals, and without lines that the program has written over. */
 function plain(text) {
-  const sequences = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\^_]|\x1b[^a-zA-Z]*$/g;
+  const sequences = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-Z\\^-~]|\x1b[^a-zA-Z]*$/g;
   // A match begins only at the start of a line. Otherwise the time would grow with the square of a line's length.
   const overwritten = /(?<![^\n])[^\n]*\r(?!\n|$)/g;
   return text.replace(sequences, "").replace(overwritten, "").replace(/\r/g, "");
@@ -153,6 +200,13 @@ class Output {
     this.resume();
   }
 
+  /** Whether the section of a running task may replace this one: no more output is expected, and nobody reads it. */
+  givesWayTo(next) {
+    const { section } = this;
+    const isOther = next.dataset.task !== section.dataset.task && !("ended" in next.dataset);
+    return isOther && (this.hasEnded || !this.attempt) && !section.matches(":hover, :focus-within");
+  }
+
   address() {
     return `/ui/tasks/${this.section.dataset.task}/logs?stream=${this.stream}`;
   }
@@ -178,7 +232,7 @@ class Output {
         else await this.follow(reading.signal);
       } catch {
         if (reading.signal.aborted) return;
-        await new Promise((done) => setTimeout(done, 2000));
+        await new Promise((done) => setTimeout(done, RETRY_MS));
       }
     }
   }
@@ -294,6 +348,8 @@ document.addEventListener("click", async (event) => {
 
 for (const form of document.querySelectorAll("[data-send]")) {
   form.addEventListener("change", () => form.requestSubmit());
+  // A page that the browser has kept for its back button still has the choice that led away from it.
+  addEventListener("pageshow", () => form.reset());
 }
 
 // Shortcuts. People who speak to their machine switch them off, because words are keys then.

@@ -9,7 +9,12 @@ pub(crate) fn plain(text: &str) -> String {
                 // A control sequence ends with a letter or one of a few signs (ECMA-48, section 5.4).
                 Some('[') => drop(letters.by_ref().find(|letter| ('\u{40}'..='\u{7e}').contains(letter))),
                 // An operating system command, such as a window's title, ends with a bell or ESC \.
-                Some(']') => drop(letters.by_ref().find(|letter| matches!(letter, '\u{7}' | '\u{1b}'))),
+                Some(']') => {
+                    let end = letters.by_ref().find(|letter| matches!(letter, '\u{7}' | '\u{1b}'));
+                    letters.next_if(|letter| end == Some('\u{1b}') && *letter == '\\');
+                }
+                // Other sequences, such as the choice of a character set, end after their intermediate signs.
+                Some(' '..='/') => drop(letters.by_ref().find(|letter| !(' '..='/').contains(letter))),
                 _ => {}
             },
             '\r' if letters.peek() != Some(&'\n') => {
@@ -48,6 +53,8 @@ mod tests {
             ("\u{1b}]0;title\u{7}a\u{0}b", "ab"),
             ("ok\n10 %\r20 %\r30 %\r\n", "ok\n30 %\n"),
             ("\u{1b}[", ""),
+            ("PASS\u{1b}(B\u{1b}[m ok", "PASS ok"),
+            ("\u{1b}]8;;\u{1b}\\a", "a"),
             ("<script>", "<script>"),
         ] {
             assert_eq!(plain(text), expected, "{text:?}");

@@ -3,7 +3,7 @@
 use grey_api::StageStatus;
 
 use crate::bar::Bar;
-use crate::text::{count, cut, number};
+use crate::text::{count, number};
 
 /// The most stages that are drawn.
 const MAX_DRAWN: usize = 150;
@@ -26,6 +26,23 @@ pub(crate) struct Node {
     pub(crate) label: String,
     pub(crate) first_task: String,
     pub(crate) bar: Bar,
+}
+
+impl Node {
+    /// Whether the name needs the whole width of the node. The browser then fits it in, whatever the font.
+    pub(crate) fn is_full(&self) -> bool {
+        self.name.chars().count() + 3 >= NAME_LETTERS
+    }
+}
+
+/// A name without its middle, if it is too long. Names of stages often differ only at their end.
+fn shortened(name: &str) -> String {
+    let letters = name.chars().count();
+    if letters <= NAME_LETTERS {
+        return name.to_owned();
+    }
+    let half = NAME_LETTERS / 2;
+    name.chars().take(half).chain(['…']).chain(name.chars().skip(letters - half)).collect()
 }
 
 /// A drawing of stages.
@@ -99,7 +116,7 @@ fn node(stage: &StageStatus, x: u64, y: u64) -> Node {
         x,
         y,
         icon,
-        name: cut(name, NAME_LETTERS),
+        name: shortened(name),
         detail,
         bar: Bar::new(&[(class, done)], stage.tasks, String::new()),
         label,
@@ -166,6 +183,12 @@ mod tests {
         places.dedup();
         assert_eq!(places.len(), 5, "no 2 stages lie on one another");
         assert!(graph.nodes.iter().all(|node| node.x + NODE_WIDTH < graph.width));
+    }
+
+    #[test]
+    fn long_name_keeps_both_ends() {
+        let node = node(&stage("test_payment_gateway_eu_west_primary", &[]), 0, 0);
+        assert_eq!((node.name.as_str(), node.is_full()), ("test_payme…st_primary", true));
     }
 
     #[test]

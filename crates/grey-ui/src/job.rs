@@ -91,7 +91,7 @@ struct JobPage {
     rows: Vec<TaskRow>,
     next: Option<String>,
     files: Vec<File>,
-    /// The number of further files, in words.
+    /// The files that are not shown, in words.
     more_files: Option<String>,
     /// The idempotency key of this page's forms.
     key: String,
@@ -166,13 +166,28 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
     Ok(Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()))
 }
 
-/// The files of the listed tasks, and how many more there are, in words.
-fn files(list: &TaskList) -> (Vec<File>, Option<String>) {
-    let results = list.tasks.iter().filter_map(|task| task.result.as_ref());
+/// The last tasks of a job with more than a page of them. A pipeline often has its results there.
+async fn last_tasks(session: &Session, job: &JobStatus) -> Result<Vec<TaskStatus>, Failure> {
+    let first = job.first_task.trim_start_matches('t').parse::<u64>().unwrap_or_default();
+    let skipped = u64::from(job.tasks).saturating_sub(TASKS_SHOWN as u64);
+    if skipped == 0 || job.counts.completed == 0 {
+        return Ok(Vec::new());
+    }
+    let path =
+        format!("/v1/jobs/{}/tasks?limit={TASKS_SHOWN}&from=t{}", job.id, first.saturating_add(skipped));
+    Ok(session.get::<TaskList>(&path).await?.tasks)
+}
+
+/// The files of the listed tasks and of the last ones, and which others there are, in words.
+fn files(job: &JobStatus, listed: &[TaskStatus], last: &[TaskStatus]) -> (Vec<File>, Option<String>) {
+    let unlisted = last.iter().filter(|task| listed.iter().all(|other| other.id != task.id));
+    let known: Vec<&TaskStatus> = listed.iter().chain(unlisted).collect();
+    let results = known.iter().filter_map(|task| task.result.as_ref());
     let mut all: Vec<File> = results.flat_map(File::all_of).collect();
-    let more = all.len().saturating_sub(FILES_SHOWN);
+    let further = tasks::further(all.len().saturating_sub(FILES_SHOWN));
     all.truncate(FILES_SHOWN);
-    (all, tasks::further(more))
+    let is_whole = known.len() as u64 == u64::from(job.tasks);
+    (all, if is_whole { further } else { Some("Other tasks can have further files".to_owned()) })
 }
 
 /// `GET /ui/jobs/{id}`.
@@ -191,8 +206,9 @@ pub(crate) async fn show(
         }
     }
     let stages_path = format!("{path}/stages");
-    let (list, stages, failures, waits, shown) = tokio::try_join!(
+    let (list, last, stages, failures, waits, shown) = tokio::try_join!(
         session.get::<TaskList>(&tasks_path),
+        last_tasks(&session, &job),
         session.get::<JobStages>(&stages_path),
         failures::of_job(&session, &job),
         waits(&session, &job),
@@ -209,7 +225,7 @@ pub(crate) async fn show(
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
     let graph = Graph::new(&stages.stages);
-    let (files, more_files) = files(&list);
+    let (files, more_files) = files(&job, &list.tasks, &last);
     let tasks_command = match query.state.as_str() {
         "" => grey(&["task", "list", "--job", &job.id]),
         state => grey(&["task", "list", "--job", &job.id, "--state", state]),
