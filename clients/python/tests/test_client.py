@@ -49,6 +49,18 @@ def test_upload_accepts_bytes_paths_and_files(client, tmp_path):
     assert client.missing_blobs([blobs[0]["digest"], "0" * 64]) == ["0" * 64]
 
 
+def test_upload_reads_a_pipe_to_its_end(client):
+    for by_path in (False, True):
+        with subprocess.Popen(["seq", "3"], stdout=subprocess.PIPE) as seq:
+            pipe = f"/dev/fd/{seq.stdout.fileno()}" if by_path else seq.stdout
+            assert client.upload(pipe) == client.upload(b"1\n2\n3\n")
+
+
+def test_dictionary_of_labels_finds_jobs_by_their_values(client):
+    jobs = [client.submit({"command": ["true"]}, labels={"squad": squad})["job"] for squad in "ab"]
+    assert [job["id"] for job in client.jobs(labels={"squad": "a"})] == jobs[:1]
+
+
 def test_logs_and_events_arrive_while_the_task_runs(client):
     created = client.submit({"command": ["sh", "-c", "echo begin; while [ ! -e $TMPDIR/x ]; do sleep 0.1; done"]})
     assert next(client.follow_logs(created["first_task"])) == b"begin\n"

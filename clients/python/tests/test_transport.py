@@ -125,6 +125,30 @@ def test_events_of_a_job_continue_after_a_stream_that_ends_before_the_job(server
         assert not list(client.events("j1"))
 
 
+def test_events_of_a_job_mark_a_gap_after_a_broken_connection(server, client):
+    status = b'event: job\nid: 1.0\ndata: {"ended":false}\n\n'
+    server.answers = [(200, {}, status), (200, {}, status + b"event: job_ended\nid: 2.1\ndata: {}\n\n")]
+    assert [event["kind"] for event in client.events("j1")] == ["lagged", "job_ended"]
+
+
+def test_wait_outlasts_a_restart_but_not_a_wrong_address(server, client, monkeypatch):
+    failures = [grey.UnreachableError("away")] * 2
+    status = client.job
+
+    def job(*arguments, **options):
+        if failures:
+            raise failures.pop()
+        return status(*arguments, **options)
+
+    monkeypatch.setattr(client, "job", job)
+    with pytest.raises(grey.UnreachableError):
+        client.wait_job("j1")
+    server.answers = [(200, {}, {}), (200, {}, {"ended": True})]
+    client.cluster()
+    assert client.wait_job("j1")["ended"]
+    assert not failures
+
+
 def test_upload_sends_whole_views_and_repeats_a_file_from_its_offset(server, client):
     import array
     import io

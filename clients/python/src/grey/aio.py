@@ -174,7 +174,7 @@ class AsyncClient:
         )
 
     async def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file, for `inputs` and `stdin` of tasks."""
+        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks."""
         return await self._run(self.client.upload, content)
 
     async def missing_blobs(self, digests: Iterable[str]) -> list[str]:
@@ -205,10 +205,10 @@ class AsyncClient:
         *,
         tenant: str | None = None,
         name: str | None = None,
-        labels: Sequence[str] = (),
+        labels: Mapping[str, str] | Sequence[str] = (),
         state: str | None = None,
     ) -> AsyncIterator[JobStatus]:
-        """All jobs, newest first. `labels` are such as `team=a`, or `team` for any value."""
+        """All jobs, newest first. `labels` are a dictionary, or texts such as `team=a`, or `team` for any value."""
         return self._iterate(self.client.jobs, tenant=tenant, name=name, labels=labels, state=state)
 
     async def task(self, task: str, *, wait: float = 0) -> TaskStatus:
@@ -237,7 +237,7 @@ class AsyncClient:
     def events(self, job: str | None = None, *, after: str | None = None) -> AsyncIterator[EventMessage]:
         """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
 
-        Each event has its `id`. Pass it as `after` to continue later.
+        Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
         """
         return self._iterate(self.client.events, job, after=after)
 

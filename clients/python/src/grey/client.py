@@ -7,20 +7,23 @@ import hashlib
 import io
 import json
 import re
+import shutil
+import tempfile
 import time
 import uuid
+from collections.abc import Mapping
 from http import HTTPStatus
 from os import PathLike
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, cast
+from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
 from . import cluster, programs
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
 from .operations import Operations
-from .transport import RETRY_DEADLINE, Response, Transport
+from .transport import HELD_AFTER, RETRY_DEADLINE, Response, Transport
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from .types import (
         BlobCreated,
@@ -47,6 +50,7 @@ if TYPE_CHECKING:
     )
 
 Stream = Literal["stdout", "stderr"]
+Status = TypeVar("Status")
 # The longest wait of one request, in seconds.
 MAX_WAIT_SECONDS = 60.0
 MAX_PAGE = 1000
@@ -148,16 +152,22 @@ class Client(Operations):
         return cast("JobCreated", self.request("POST", "/v1/jobs", json=job, key=key or uuid.uuid4().hex))
 
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
-        """Upload bytes, the file of a path, or an open binary file, for `inputs` and `stdin` of tasks."""
+        """Upload bytes, the file of a path, or an open binary file or pipe, for `inputs` and `stdin` of tasks."""
         if isinstance(content, (bytes, bytearray, memoryview)):
             return self._upload(io.BytesIO(content), memoryview(content).nbytes)
-        if not isinstance(content, (str, PathLike)):
-            begin = content.tell()
-            size = content.seek(0, io.SEEK_END) - begin
-            content.seek(begin)
-            return self._upload(content, size)
-        with Path(content).open("rb") as file:
-            return self._upload(file, Path(content).stat().st_size)
+        if isinstance(content, (str, PathLike)):
+            with Path(content).open("rb") as file:
+                return self.upload(file)
+        if not content.seekable():
+            # A request states its length, and a retry sends its body again.
+            with tempfile.TemporaryFile() as copy:
+                shutil.copyfileobj(content, copy)
+                copy.seek(0)
+                return self.upload(copy)
+        begin = content.tell()
+        size = content.seek(0, io.SEEK_END) - begin
+        content.seek(begin)
+        return self._upload(content, size)
 
     def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
         headers = {"Content-Length": str(size_bytes), "Content-Type": "application/octet-stream"}
@@ -192,21 +202,36 @@ class Client(Operations):
 
     def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
         """Wait for the end of a job. Raises `TimeoutError` after `timeout` seconds."""
-        for wait in waits(timeout, job):
-            status = self.job(job, wait=wait)
-            if status["ended"]:
-                return status
-        raise AssertionError
+        polls = self._polls(lambda wait: self.job(job, wait=wait), timeout, job)
+        return next(status for status in polls if status["ended"])
+
+    def _polls(self, ask: Callable[[float], Status], timeout: float | None, what: str) -> Iterator[Status]:
+        """The responses of consecutive long polls. They outlast a restart of a cluster that was reached before."""
+        failing_since: float | None = None
+        for wait in waits(timeout, what):
+            asked = time.monotonic()
+            try:
+                yield ask(wait)
+                failing_since = None
+            except UnreachableError:
+                now = time.monotonic()
+                has_been_held = self._transport.connected_at > asked and now - asked > HELD_AFTER
+                failing_since = now if has_been_held else failing_since or now
+                if not self._transport.connected_at or now - failing_since > RETRY_DEADLINE:
+                    raise
+                time.sleep(RECONNECT_WAIT)
 
     def jobs(
         self,
         *,
         tenant: str | None = None,
         name: str | None = None,
-        labels: Sequence[str] = (),
+        labels: Mapping[str, str] | Sequence[str] = (),
         state: str | None = None,
     ) -> Iterator[JobStatus]:
-        """All jobs, newest first. `labels` are such as `team=a`, or `team` for any value."""
+        """All jobs, newest first. `labels` are a dictionary, or texts such as `team=a`, or `team` for any value."""
+        if isinstance(labels, Mapping):
+            labels = [f"{key}={value}" for key, value in labels.items()]
         query = {"tenant": tenant, "name": name, "label": labels, "state": state}
         return cast("Iterator[JobStatus]", self._pages("/v1/jobs", "jobs", "before", query))
 
@@ -216,11 +241,8 @@ class Client(Operations):
 
     def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
         """Wait for the end of a task. Raises `TimeoutError` after `timeout` seconds."""
-        for wait in waits(timeout, task):
-            status = self.task(task, wait=wait)
-            if status["state"] in ("completed", "failed", "cancelled"):
-                return status
-        raise AssertionError
+        polls = self._polls(lambda wait: self.task(task, wait=wait), timeout, task)
+        return next(status for status in polls if status["state"] in ("completed", "failed", "cancelled"))
 
     def tasks(self, job: str | None = None, *, state: str | None = None) -> Iterator[TaskStatus]:
         """The tasks of a job, or those of all unfinished jobs."""
@@ -252,7 +274,7 @@ class Client(Operations):
     def events(self, job: str | None = None, *, after: str | None = None) -> Iterator[EventMessage]:
         """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
 
-        Each event has its `id`. Pass it as `after` to continue later.
+        Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
         failing_since: float | None = None
@@ -264,9 +286,11 @@ class Client(Operations):
                 has_ended = response.status == HTTPStatus.NO_CONTENT
                 for kind, identity, data in server_sent(response):
                     failing_since = None
-                    after = identity or after
+                    is_continued, after = bool(after), identity or after
                     if kind == "job":  # It has the job's status, and no event.
                         has_ended = bool(data.get("ended"))
+                        if is_continued:
+                            yield cast("EventMessage", {"kind": "lagged", "job": job, "missed": None, "id": identity})
                     else:
                         yield cast("EventMessage", {"kind": kind, **data, "id": identity})
                     if kind == "job_ended" and job:

@@ -180,6 +180,8 @@ class Transport:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
+        # The monotonic time of the last new connection; 0 before the first one.
+        self.connected_at = 0.0
         self._current = 0
         self._idle: list[http.client.HTTPConnection] = []
         self._lock = threading.Lock()
@@ -385,6 +387,7 @@ class Transport:
                 reasons.append(f"{address}: {error}")
                 self._leave(address)
             else:
+                self.connected_at = time.monotonic()
                 connection.sock.settimeout(ANSWER_TIMEOUT)
                 if address.scheme != "unix":
                     # A stream without a timeout notices a lost server.

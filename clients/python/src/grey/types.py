@@ -742,8 +742,12 @@ class _LoginProvider(TypedDict):
 class LoginProvider(_LoginProvider, total=False):
     """An identity provider whose users can log in."""
 
-    # The client of people; absent for a provider of programs only.
+    # The client of the command line; absent for a provider of programs only.
     client_id: str | None
+    # The public secret of that client, if the provider demands one of installed programs.
+    client_secret: str | None
+    # The scopes to request besides `openid`, `email` and `profile`.
+    scopes: list[str]
 
 
 class LoginProviders(TypedDict):
