@@ -13,7 +13,7 @@ use super::system::{InputMode, window_size};
 
 pub const EXEC_EXAMPLES: &str = "\
 Examples:
-  grey task exec t42 -- ps aux
+  grey task exec t42 -- ls -l
   grey task exec -it t42 -- sh
   tar c data | grey task exec -i t42 -- tar x
 

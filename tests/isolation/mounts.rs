@@ -37,9 +37,14 @@ fn task_reads_and_writes_only_as_operator_and_task_allow() {
         let ran = run(&["scratch:rw"], script);
         assert_eq!((ran.status, ran.text.as_str()), (0, "more\n"), "{}", ran.errors);
         assert_eq!(std::fs::read_to_string(scratch.join("more")).unwrap(), "more\n");
+        // Then: its files there do not count for its disk cap.
+        let task = "disk = '1MiB'\nmounts = [{ name = 'scratch', writable = true }]\n\
+                    command = ['sh', '-c', 'head -c 3000000 /dev/zero >/mnt/scratch/large']";
+        machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
+        assert_eq!(scratch.join("large").metadata().unwrap().len(), 3_000_000);
         // Then: wrong uses are refused with the reason.
         for (mount, part) in
-            [("data=/usr/data", "system directory"), ("Data", "a-z"), ("data=x", "NAME=PATH")]
+            [("data=/usr/data", "a directory at `/usr/data`"), ("Data", "a-z"), ("data=x", "NAME=PATH")]
         {
             let ran = run(&[mount], "true");
             assert_ne!(ran.status, 0);

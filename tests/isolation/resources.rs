@@ -115,3 +115,12 @@ fn tasks_that_take_everything_end_with_a_named_outcome() {
         assert_eq!(machine.run(&[], "true").status, 0);
     });
 }
+
+#[test]
+fn task_with_the_lowest_cap_on_open_files_starts_and_finds_its_host() {
+    as_each_user(|machine| {
+        let task =
+            "open_files = 16\ncommand = ['sh', '-c', 'test $(ulimit -n) = 16 && getent hosts $(uname -n)']";
+        machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
+    });
+}

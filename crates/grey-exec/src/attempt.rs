@@ -657,7 +657,8 @@ impl<'a> Running<'a> {
 
     fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
         let program = self.execution.spec.command.first().map_or("", String::as_str);
-        let message = start_fault::explain(&self.directory.path.join(WORK), program, why, error);
+        let has_image = self.execution.spec.options.trees.iter().flatten().any(|tree| tree.place == "/");
+        let message = start_fault::explain(&self.directory.path.join(WORK), has_image, program, why, error);
         match why {
             NotStarted::NotFound => (Outcome::CommandNotFound, message),
             NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),

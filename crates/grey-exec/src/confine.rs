@@ -10,7 +10,7 @@ use rustix::fs::{CWD, Mode};
 use rustix::process::{Gid, Uid};
 
 use crate::call_filter::Sockets;
-use crate::confinement::{Confinement, EntryContent};
+use crate::confinement::Confinement;
 use crate::directory::{HANDED_OVER, OUT, TEMPORARY, WORK};
 use crate::entrances::Entrances;
 use crate::guard::Failure;
@@ -118,10 +118,11 @@ pub(crate) fn restrict(
     network: Option<&Network>,
 ) -> Result<(), NotGivenUp> {
     let own = [directory, Path::new(SHARED_MEMORY), Path::new(TEMPORARY_FILES)];
-    let shared = confinement.entries.iter().filter_map(|entry| match &entry.content {
-        EntryContent::Shared(shared) => shared.writable.then_some(entry.path.as_path()),
-        _ => None,
-    });
+    let shared = confinement
+        .entries
+        .iter()
+        .filter(|entry| entry.is_writable_mount())
+        .map(|entry| entry.path.as_path());
     let writable: Vec<&Path> = own.into_iter().chain(shared).collect();
     let sockets = match network {
         None => Sockets::Local,

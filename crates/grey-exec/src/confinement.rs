@@ -28,6 +28,13 @@ pub(crate) struct Entry {
     pub(crate) content: EntryContent,
 }
 
+impl Entry {
+    /// Whether it is a directory of the worker to which the task may write.
+    pub(crate) fn is_writable_mount(&self) -> bool {
+        matches!(&self.content, EntryContent::Shared(shared) if shared.writable)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum EntryContent {
     /// A symbolic link.

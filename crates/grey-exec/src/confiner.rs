@@ -235,8 +235,11 @@ fn shared_entries() -> Vec<Entry> {
         };
         Some(Entry { path, content })
     });
+    // Programs look up the name of their own host, which is the worker's.
+    let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let hosts = format!("127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {own_name}\n");
     let written = [
-        ("/etc/hosts", "127.0.0.1 localhost\n::1 localhost\n"),
+        ("/etc/hosts", hosts.as_str()),
         ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n"),
     ];
     let written = written.map(|(path, text)| Entry {

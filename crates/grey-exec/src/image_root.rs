@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountAttrFlags, fsopen};
 
 use crate::confinement::{Entry, EntryContent};
-use crate::private_root::{attach, below, copy, new_mount};
+use crate::private_root::{TEMPORARY_FILES, attach, below, copy, new_mount};
 use crate::system;
 
 /// The most bytes of a file with accounts.
@@ -68,6 +68,10 @@ impl ImageRoot {
     /// The place of a path after the image's links to directories. Without this, a directory of the private root would
     /// hide a link such as `/lib`, with everything behind it.
     pub(crate) fn place(&self, path: &Path) -> io::Result<PathBuf> {
+        // The task's own directory hides a link of this name.
+        if path.starts_with(TEMPORARY_FILES) {
+            return Ok(path.to_owned());
+        }
         for above in path.ancestors().skip(1) {
             match self.find(above, OFlags::PATH | OFlags::DIRECTORY) {
                 Ok(found) => {
@@ -160,7 +164,8 @@ mod tests {
     fn places_follow_the_links_of_the_image_and_stay_in_it() {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(root.path().join("usr/lib")).unwrap();
-        for (target, link) in [("usr/lib", "lib"), ("/usr", "all"), ("/nowhere", "gone"), ("../../..", "up")]
+        for (target, link) in
+            [("usr/lib", "lib"), ("/usr", "all"), ("/nowhere", "gone"), ("../../..", "up"), ("usr", "tmp")]
         {
             symlink(target, root.path().join(link)).unwrap();
         }
@@ -172,6 +177,7 @@ mod tests {
             ("/up/usr/x", "/usr/x"),
             ("/var/lib/x", "/var/lib/x"),
             ("/lib", "/lib"),
+            ("/tmp/data", "/tmp/data"),
         ] {
             assert_eq!(image.place(Path::new(path)).unwrap(), Path::new(place), "{path}");
         }

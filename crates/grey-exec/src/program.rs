@@ -12,6 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, Signal};
 
 use crate::confine;
+use crate::confinement::Entry;
 use crate::guard::Opened;
 use crate::plan::{Enclosure, NotStarted, Plan, Stage};
 use crate::privileges::NotGivenUp;
@@ -84,23 +85,26 @@ fn failed(stage: Stage) -> impl FnOnce(io::Error) -> StartError {
     move |error| StartError::Failed(stage, error.raw_os_error().unwrap_or(0))
 }
 
-/// Lowers the limits of the process. Its descendants cannot raise them or leave the control groups, unless they have
-/// Grey's user and see the control groups, as at the isolation level `limits`.
-fn lower_limits(enclosure: &Enclosure) -> io::Result<()> {
-    let lower = |resource: Resource, most: u64| {
-        let most = rustix::process::getrlimit(resource).maximum.map_or(most, |maximum| most.min(maximum));
-        rustix::process::setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })
-    };
-    lower(Resource::Fsize, enclosure.disk_bytes)?;
-    enclosure.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))?;
-    Ok(())
+/// Lowers a limit of the process. Its descendants cannot raise it or leave the control groups, unless they have Grey's
+/// user and see the control groups, as at the isolation level `limits`.
+fn lower(resource: Resource, most: u64) -> io::Result<()> {
+    let most = rustix::process::getrlimit(resource).maximum.map_or(most, |maximum| most.min(maximum));
+    Ok(rustix::process::setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?)
+}
+
+fn lower_limits(enclosure: &Enclosure, plan: &Plan) -> io::Result<()> {
+    // This limit also holds for files in a mount, which the cap does not count. Measurements alone enforce it then.
+    let mut entries = plan.confinement.iter().flat_map(|confinement| &confinement.entries);
+    if !entries.any(Entry::is_writable_mount) {
+        lower(Resource::Fsize, enclosure.disk_bytes)?;
+    }
+    enclosure.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))
 }
 
 fn prepare(plan: &Plan, opened: &Opened, is_inside: bool) -> Result<(), StartError> {
     if !is_inside {
         opened.entrances.enter().map_err(failed(Stage::Fence))?;
     }
-    plan.enclosure.as_ref().map_or(Ok(()), lower_limits).map_err(failed(Stage::Fence))?;
     std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
     system::become_standard(opened.stdin.as_fd(), 0).map_err(failed(Stage::Stdin))?;
     for (stream, number) in [(&opened.stdout, 1), (&opened.stderr, 2)] {
@@ -114,7 +118,10 @@ fn prepare(plan: &Plan, opened: &Opened, is_inside: bool) -> Result<(), StartErr
     let confined = plan.confinement.as_ref().map_or(Ok(()), |confinement| {
         confine::restrict(&plan.directory, confinement, plan.network.as_ref()).map_err(NotGivenUp::into_error)
     });
-    confined.map_err(failed(Stage::Fence))
+    confined.map_err(failed(Stage::Fence))?;
+    // The steps above need more descriptors than the lowest cap on open files.
+    let lowered = plan.enclosure.as_ref().map_or(Ok(()), |enclosure| lower_limits(enclosure, plan));
+    lowered.map_err(failed(Stage::Fence))
 }
 
 fn restrict() -> io::Result<()> {

@@ -25,10 +25,12 @@ fn interpreter(path: &Path) -> Option<String> {
 }
 
 /// The cause and its remedy. `work` is the attempt's working directory.
-pub(crate) fn explain(work: &Path, program: &str, why: NotStarted, error: i32) -> String {
+pub(crate) fn explain(work: &Path, has_image: bool, program: &str, why: NotStarted, error: i32) -> String {
+    let source = if has_image { "the task's image" } else { "this worker" };
     let name = program.get(..program.floor_char_boundary(NAME_BYTES)).unwrap_or_default();
     // A name without a slash was found on the search path.
-    let path = program.contains('/').then(|| work.join(program));
+    let is_of_image = has_image && program.starts_with('/');
+    let path = (program.contains('/') && !is_of_image).then(|| work.join(program));
     let line = path.as_deref().and_then(interpreter);
     let cause = match (why, line) {
         (NotStarted::NotFound, _) => return format!("the program `{name}` was not found"),
@@ -38,10 +40,10 @@ pub(crate) fn explain(work: &Path, program: &str, why: NotStarted, error: i32) -
         }
         (NotStarted::NoInterpreter, Some(line)) => {
             let interpreter = line.split_whitespace().next().unwrap_or_default().escape_debug().to_string();
-            format!("its first line names `{interpreter}`, which this worker does not have")
+            format!("its first line names `{interpreter}`, which {source} does not have")
         }
         (NotStarted::NoInterpreter, None) => {
-            "this worker does not have the interpreter or loader that it needs".to_owned()
+            format!("{source} does not have the interpreter or loader that it needs")
         }
         (NotStarted::NotExecutable, _) => match Errno::from_raw_os_error(error) {
             Errno::ACCESS if path.as_deref().is_some_and(Path::is_dir) => "it is a directory".to_owned(),
@@ -90,8 +92,10 @@ mod tests {
             ("./other", NotStarted::NotExecutable, Errno::NOEXEC.raw_os_error(), "no script"),
             ("absent", NotStarted::NotFound, missing, "the program `absent` was not found"),
         ] {
-            let text = explain(root.path(), program, why, error);
+            let text = explain(root.path(), false, program, why, error);
             assert!(text.contains(expected), "{program}: {text}");
         }
+        let text = explain(root.path(), true, "/tool", NotStarted::NoInterpreter, missing);
+        assert!(text.contains("the task's image does not have"), "{text}");
     }
 }

@@ -5,12 +5,21 @@ use grey_core::{BlobReference, TaskMount, TaskMounts, TaskTree, is_place, limits
 
 use crate::parse::{refuse, value};
 
+const PLACE_HINT: &str = "write an absolute path without `.` and `..`, such as /opt/data; it cannot lie in a system \
+                          directory: /bin, /dev, /etc, /lib, /proc, /sbin, /sys, /tmp or /usr";
+
 /// The directories of workers that a task of this tenant names.
 pub(crate) fn mounts(mut requests: Vec<MountRequest>, tenant: &str) -> Result<Option<TaskMounts>, Problem> {
     requests.sort_by(|left, right| left.name.cmp(&right.name));
     if let Some([twice, _]) = requests.array_windows().find(|[left, right]| left.name == right.name) {
         let shown: String = twice.name.chars().take(64).collect();
         return Err(refuse("mounts", format!("the directory `{shown}` is named twice")));
+    }
+    if let Some(place) =
+        requests.iter().filter_map(|request| request.path.as_deref()).find(|place| !is_place(place))
+    {
+        let shown: String = place.chars().take(128).collect();
+        return Err(refuse("mounts", format!("a task cannot see a directory at `{shown}`")).hint(PLACE_HINT));
     }
     let mount = |request: MountRequest| TaskMount {
         name: request.name,
@@ -40,10 +49,7 @@ pub(crate) fn trees(
         let shown: String = place.chars().take(128).collect();
         if !is_place(place) {
             let problem = refuse("trees", format!("a task cannot see an archive at `{shown}`"));
-            return Err(problem.hint(
-                "write an absolute path without `.` and `..`, such as /opt/data; it cannot lie in /bin, /dev, /etc, /lib, \
-                 /proc, /sbin, /sys, /tmp or /usr",
-            ));
+            return Err(problem.hint(PLACE_HINT));
         }
         if trees.iter().any(|tree| tree.place == place) {
             return Err(refuse("trees", format!("2 archives have the path `{shown}`")));

@@ -184,9 +184,13 @@ fn settings(settings: Settings) -> ImageSettings {
     let is_free = |(name, _): &(String, String)| !name.is_empty() && !name.starts_with("GREY_");
     // `ENTRYPOINT [""]` clears the entry point of a base image.
     let words = settings.entrypoint.filter(|words| *words != [""]).into_iter().chain(settings.cmd).flatten();
+    // A relative directory lies below the root.
+    let directory = settings.working_dir.as_deref().map(|directory| directory.trim_start_matches('/'));
     ImageSettings {
         environment: settings.env.into_iter().flatten().filter_map(variable).filter(is_free).collect(),
         command: words.collect(),
-        directory: settings.working_dir.filter(|directory| directory.starts_with('/') && directory != "/"),
+        directory: directory
+            .filter(|directory| !directory.is_empty())
+            .map(|directory| format!("/{directory}")),
     }
 }

@@ -290,10 +290,15 @@ impl Target {
         let path = above.join(hidden);
         // `..` would lead to the directory above.
         let is_name = !["", ".", ".."].map(OsStr::new).contains(&hidden);
-        if !is_name || name.starts_with(WHITEOUT_META) || written.contains(&path) {
+        if !is_name || name.starts_with(WHITEOUT_META) {
             return Ok(());
         }
         match self.open(above) {
+            // This layer has written the name again, so only older content of a directory goes.
+            Ok(parent) if written.contains(&path) => match is_directory(&parent, hidden) {
+                Ok(true) => self.clear(&path, written).map_err(failed(&path)),
+                _ => Ok(()),
+            },
             Ok(parent) => remove(&parent, hidden).map_err(failed(&path)),
             Err(_) => Ok(()),
         }

@@ -272,6 +272,7 @@ fn layers_of_an_image_add_replace_and_remove() {
         ("full/old", Regular, "1"),
         ("full/deep/old", Regular, "1"),
         ("file", Regular, "1"),
+        ("again/old", Regular, "1"),
     ]);
     let upper = tar(&[
         ("lib/b.so", Regular, "b"),
@@ -279,6 +280,8 @@ fn layers_of_an_image_add_replace_and_remove() {
         ("full/deep/new", Regular, "2"),
         ("full/.wh..wh..opq", Regular, ""),
         ("file/below", Regular, "2"),
+        ("again/new", Regular, "2"),
+        (".wh.again", Regular, ""),
         // Names that would remove the directories above.
         ("etc/.wh...", Regular, ""),
         (".wh..", Regular, ""),
@@ -289,7 +292,7 @@ fn layers_of_an_image_add_replace_and_remove() {
             "Env": ["PATH=/app:/bin", "GREY_TASK=t0", "wrong"],
             "Entrypoint": ["/app/run"],
             "Cmd": ["--all"],
-            "WorkingDir": "/app",
+            "WorkingDir": "app",
         },
     });
     let archive = oci(&[gzip(&lower), upper], &config);
@@ -311,6 +314,8 @@ fn layers_of_an_image_add_replace_and_remove() {
             ("full/deep/old", None),
             ("full/deep/new", Some("2")),
             ("file/below", Some("2")),
+            ("again/old", None),
+            ("again/new", Some("2")),
         ] {
             assert_eq!(unpacked.text(name).as_deref(), content, "{name}");
         }
