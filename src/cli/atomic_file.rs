@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::error::CliError;
 
@@ -24,14 +24,35 @@ pub fn write_one_of_many(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     replace(path, bytes, |_| Ok(()))
 }
 
+/// Like [`write_whole`], for content that `write` puts into the file of the path that it gets.
+pub async fn write_in_parts<T>(
+    path: &Path,
+    write: impl AsyncFnOnce(&Path) -> Result<T, CliError>,
+) -> Result<T, CliError> {
+    if !is_replaceable(path) {
+        return write(path).await;
+    }
+    let temporary = temporary_beside(path);
+    let written = write(&temporary).await.and_then(|outcome| {
+        let synced = File::options().write(true).open(&temporary).and_then(|file| file.sync_all());
+        let renamed = synced.and_then(|()| std::fs::rename(&temporary, path));
+        renamed.map(|()| outcome).map_err(|error| CliError::io("write", path.display(), &error))
+    });
+    written.inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+}
+
+fn temporary_beside(path: &Path) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_os_string();
+    name.push(format!(".{}.new", std::process::id()));
+    path.with_file_name(name)
+}
+
 fn replace(path: &Path, bytes: &[u8], end: fn(&File) -> std::io::Result<()>) -> Result<(), CliError> {
     if !is_replaceable(path) {
         let written = File::options().append(true).open(path).and_then(|mut file| file.write_all(bytes));
         return written.map_err(|error| CliError::io("write", path.display(), &error));
     }
-    let mut name = path.file_name().unwrap_or_default().to_os_string();
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = path.with_file_name(name);
+    let temporary = temporary_beside(path);
     let written = File::create(&temporary)
         .and_then(|mut file| file.write_all(bytes).and_then(|()| end(&file)))
         .and_then(|()| std::fs::rename(&temporary, path));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
 use grey_proof::{AuditLine, AuditVerifier, utc_ms};
 
-use super::atomic_file::is_replaceable;
+use super::atomic_file::write_in_parts;
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
 use super::listing::{Page, print};
 use super::output::{Output, harmless};
@@ -191,24 +191,7 @@ fn last_number(part: &[u8]) -> Result<Option<u64>, CliError> {
 /// Exports into a file, which takes its name when it is complete: a failed export must not replace an earlier one, whose
 /// records may have expired.
 async fn export_to(client: &Client, from: u64, path: &Path, output: &Output) -> Result<u64, CliError> {
-    if !is_replaceable(path) {
-        return export(client, from, Some(path), output).await;
-    }
-    let mut name = path.file_name().unwrap_or_default().to_os_string();
-    name.push(format!(".{}.new", std::process::id()));
-    let temporary = path.with_file_name(name);
-    let exported = match export(client, from, Some(&temporary), output).await {
-        Ok(records) => {
-            let synced = File::open(&temporary).and_then(|file| file.sync_all());
-            let renamed = synced.and_then(|()| std::fs::rename(&temporary, path));
-            renamed.map(|()| records).map_err(|error| CliError::io("write", path.display(), &error))
-        }
-        Err(error) => Err(error),
-    };
-    if exported.is_err() {
-        drop(std::fs::remove_file(&temporary));
-    }
-    exported
+    write_in_parts(path, async |part| export(client, from, Some(part), output).await).await
 }
 
 async fn export(

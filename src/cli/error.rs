@@ -102,7 +102,7 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
     } else if has(["Expired", "certificate expired"]) {
         Some(
             "compare the clocks of this machine and of the server; if they agree, an operator renews the server's own \
-             `--certificate`, or finds the cause with `GREY_ACCEPT_EXPIRED=true grey doctor`",
+             `--certificate`, or finds the cause in the server's log and with `GREY_ACCEPT_EXPIRED=true grey doctor`",
         )
     } else {
         has(["NotValidYet", "certificate not valid yet"])

@@ -12,7 +12,7 @@ use grey_api::{Client, ContentStatus, TaskResult};
 
 use super::error::{CliError, RUN_FAILED};
 use super::logs::Stream;
-use super::output::Output;
+use super::output::{Output, harmless};
 use super::transcript::{Differs, Transcript};
 
 /// Time until the streams are followed: the output of shorter tasks is fetched with their results, in fewer requests.
@@ -44,6 +44,8 @@ struct Copy {
     attempt: u32,
     /// Whether the attempt's stream was printed to its end.
     is_complete: bool,
+    /// Grey's reason for the end of the attempt before it, if there is one.
+    earlier_end: String,
 }
 
 impl<'a> LiveOutput<'a> {
@@ -88,10 +90,21 @@ impl<'a> LiveOutput<'a> {
 
 impl Copy {
     fn new(stream: Stream) -> Copy {
-        Copy { stream, transcript: Transcript::default(), attempt: 0, is_complete: false }
+        Copy {
+            stream,
+            transcript: Transcript::default(),
+            attempt: 0,
+            is_complete: false,
+            earlier_end: String::new(),
+        }
     }
 
-    fn begin(&mut self, attempt: u32) {
+    async fn begin(&mut self, place: &Place<'_>, attempt: u32) {
+        if self.attempt > 0 && self.stream == Stream::Stdout {
+            let path = format!("/v1/tasks/{}/result?attempt={}", place.task, self.attempt);
+            let result = place.client.get::<TaskResult>(&path).await;
+            self.earlier_end = result.map(|result| harmless(&result.message)).unwrap_or_default();
+        }
         (self.attempt, self.is_complete) = (attempt, false);
         self.transcript.restart();
     }
@@ -119,7 +132,7 @@ impl Copy {
             // Without an attempt, the task has ended.
             let Some(attempt) = body.attempt() else { return Ok(()) };
             if attempt != self.attempt {
-                self.begin(attempt);
+                self.begin(place, attempt).await;
                 if offset > 0 {
                     // The offset was for the earlier attempt.
                     continue;
@@ -154,7 +167,7 @@ impl Copy {
     ) -> Result<(), CliError> {
         while self.has_reader(place) && !self.transcript.is_content(content.size_bytes, &content.digest) {
             if attempt != self.attempt {
-                self.begin(attempt);
+                self.begin(place, attempt).await;
             }
             let path = format!(
                 "/v1/tasks/{}/logs?stream={}&attempt={attempt}&offset={}",
@@ -195,9 +208,13 @@ impl Copy {
     fn start_over(&mut self, place: &Place<'_>) -> Result<(), CliError> {
         let (task, attempt) = (place.task, self.attempt);
         if self.stream == Stream::Stdout && !place.stdout_is_terminal {
+            let end = match self.earlier_end.as_str() {
+                "" => String::new(),
+                reason => format!(". That attempt ended because {reason}"),
+            };
             let error = CliError::failed(format!(
                 "attempt {attempt} of task {task} writes other output than the attempt before it, whose output is \
-                 already on stdout"
+                 already on stdout{end}"
             ));
             return Err(CliError { exit_status: RUN_FAILED, ..error }.hint(format!(
                 "the task continues: `grey task wait {task}`, then `grey task logs {task}`; `grey run --buffered` \

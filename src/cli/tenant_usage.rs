@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, percent_encoded};
 use grey_proof::{Proof, utc, utc_ms};
 
+use super::atomic_file::write_in_parts;
 use super::audit::time_ms;
 use super::error::CliError;
 use super::output::{Output, harmless, table};
@@ -219,8 +220,22 @@ fn minute(time_ms: u64) -> String {
 
 /// Writes the proofs behind a report to a file, one per line.
 async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) -> Result<(), CliError> {
+    let proofs =
+        write_in_parts(file, async |part| write_proofs(client, path, (file, part), output).await).await?;
+    let sums = if proofs > 1 { "sums them up" } else { "checks it" };
+    output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
+    Ok(())
+}
+
+/// Writes the proofs into `part`, which becomes `file`. Returns their number.
+async fn write_proofs(
+    client: &Client,
+    path: &str,
+    (file, part): (&Path, &Path),
+    output: &Output,
+) -> Result<u64, CliError> {
     let failed = |error: std::io::Error| CliError::io("write", file.display(), &error);
-    let mut writer = BufWriter::new(File::create(file).map_err(failed)?);
+    let mut writer = BufWriter::new(File::create(part).map_err(failed)?);
     let (mut after, mut proofs) = (String::new(), 0_u64);
     loop {
         let page = client.get_bytes(&format!("{path}{after}")).await?;
@@ -236,10 +251,8 @@ async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) 
         writer.write_all(&page).map_err(failed)?;
         output.progress(&format!("{proofs} proof(s)"));
     }
-    writer.flush().and_then(|()| writer.get_ref().sync_all()).map_err(failed)?;
-    let sums = if proofs > 1 { "sums them up" } else { "checks it" };
-    output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
-    Ok(())
+    writer.flush().map_err(failed)?;
+    Ok(proofs)
 }
 
 /// Runs `grey tenant usage`.

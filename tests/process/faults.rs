@@ -188,8 +188,71 @@ fn a_full_disk_refuses_new_work_and_loses_nothing() {
         go = home.path("go").display(),
         held = home.path("held").display(),
     );
+    succeeds_in_own_mounts(&script);
+}
+
+#[test]
+fn a_full_disk_is_named_and_destroys_nothing_and_lets_a_job_be_cancelled() {
+    let home = Home::new();
+    let disk = home.path("disk");
+    std::fs::create_dir(&disk).unwrap();
+    let script = format!(
+        "mount -t tmpfs -o size=48m none '{disk}' || exit 77
+         cd '{disk}'; export GREY_DATA=$PWD/data
+         grey() {{ timeout 60 '{binary}' -q \"$@\"; }}
+         trap 'rm -f fill; grey down' EXIT
+         fill() {{ head -c $(($(df -k --output=avail . | tail -1) - $1))k /dev/zero >> fill; }}
+         grey run true && grey tenant usage --proofs bill && cp bill '{kept}' || exit 10
+         # The output fits on the disk once, and its blob does not.
+         fill 14000
+         grey run -- head -c 9m /dev/zero > /dev/null 2>&1 &
+         timeout 60 sh -c 'until grep -q \"wait for space\" data/grey.log; do sleep 0.05; done' || exit 11
+         grey job cancel j2; grey job wait j2; [ $? = 1 ] || exit 12
+         # Large output leaves room to the server.
+         grey run -- sh -c 'until [ -e {go} ]; do sleep 0.05; done; seq 900000' > /dev/null 2>&1 &
+         held=$!
+         until grey task status t3 2> /dev/null | grep -q running; do kill -0 $held || exit 13; done
+         fill 3000; : > '{go}'
+         until [ $(df -k --output=avail . | tail -1) -lt 2048 ] && [ ! -e data/reserve ]; do
+             kill -0 $held || exit 14
+         done
+         grey task status t3 > /dev/null; [ $(df -k --output=avail . | tail -1) -gt 1000 ] || exit 21
+         grey job cancel j3; grey job wait j3; [ $? = 1 ] || exit 15
+         grey task status t1 > /dev/null && ! grep -q 'cluster ended' data/grey.log || exit 16
+         # Commands that need room say so, and leave what was there.
+         mkdir small; mount -t tmpfs -o size=$(wc -c < bill) none small; cp bill small
+         grey tenant usage --proofs small/bill && exit 17
+         cmp small/bill '{kept}' || exit 18
+         mkdir new; mount -t tmpfs -o size=64k none new
+         tar xzf '{released}' -C .. kept.snapshot s1/root.key
+         grey cluster restore ../kept.snapshot --root-key ../s1/root.key --data-dir new --listen 127.0.0.1:1 2>&1 |
+             grep -qi 'no room\\|no space' && [ $(ls new) = lock ] && umount new || exit 23
+         grey down; cat /dev/zero >> fill; export GREY_DATA=$PWD/new
+         grey run true 2>&1 | grep -qi 'no room\\|no space' || exit 19
+         grey doctor | grep -q '^BAD  data' || exit 20",
+        disk = disk.display(),
+        binary = env!("CARGO_BIN_EXE_grey"),
+        go = home.path("go").display(),
+        kept = home.path("kept").display(),
+        released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/4d711f0/cluster.tar.gz"),
+    );
+    succeeds_in_own_mounts(&script);
+}
+
+#[test]
+fn directory_of_a_local_cluster_becomes_no_server() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "true"]).status, 0);
+    assert_eq!(home.grey(&["down"]).status, 0);
+    let ran = home.grey(&["cluster", "init", "--name", "a", "--listen", "127.0.0.1:1"]);
+    assert!(ran.status != 0 && ran.errors.contains("data directory of a local cluster"), "{}", ran.errors);
+    assert!(home.grey(&["cluster", "root"]).text.contains("local"));
+}
+
+/// Runs a script that mounts a disk of its own, or exits with 77.
+fn succeeds_in_own_mounts(script: &str) {
     let mut unshare = Command::new("unshare");
-    unshare.args(["--mount", "--map-root-user", "sh", "-c", &script]).stdin(Stdio::null());
+    unshare.args(["--mount", "--map-root-user", "sh", "-c", script]).stdin(Stdio::null());
     let ran = Ran::of(unshare.output().unwrap());
     if ran.status == 77 || ran.errors.contains("unshare failed") || ran.errors.contains("unshare: ") {
         // If a machine does not allow this, only grey-store's tests cover a full disk, with a simulated one.

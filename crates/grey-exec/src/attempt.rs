@@ -503,6 +503,11 @@ impl<'a> Running<'a> {
                 stream.pipe = None;
                 false
             }
+            // The end of a cancelled attempt frees disk space, so it waits for none.
+            Err(error) if is_shortage(&error) && self.is_over && self.pending_control.is_cancelled() => {
+                self.trouble = Some((Outcome::Cancelled, format!("its last output is lost: {error}")));
+                self.pass_over(number)
+            }
             Err(error) if is_shortage(&error) && !self.fills_the_disk() => {
                 self.ground.shortages.note(&error);
                 self.lacks_room = true;

@@ -23,6 +23,9 @@ use crate::directory::AttemptDirectory;
 /// Bytes read back from the file at once.
 const READ_BYTES: usize = 64 * 1024;
 
+/// The free space that large output leaves to the worker's outbox, and to the log of a local cluster.
+const MIN_FREE_BYTES: u64 = 2 * 1024 * 1024;
+
 /// The captured output of a stream so far, shared with its readers.
 #[derive(Default)]
 pub(crate) struct Brought(Mutex<State>);
@@ -138,6 +141,12 @@ impl Capture {
                 nothing => return Ok(nothing),
             },
         };
+        if size_bytes > INLINE_OUTPUT_BYTES as u64 && is_nearly_full(&file) {
+            return match look(pipe)? {
+                Taken::Bytes(_) => Err(Errno::NOSPC.into()),
+                nothing => Ok(nothing),
+            };
+        }
         match move_over(pipe, &file, size_bytes, most)? {
             Taken::Bytes(count) => {
                 // Readers see new bytes once the size includes them.
@@ -184,6 +193,12 @@ impl Capture {
         let digest = Digest(self.hasher.finalize().into());
         Ok(Captured::File { path: directory.path.join(self.name), size_bytes, digest })
     }
+}
+
+fn is_nearly_full(file: &File) -> bool {
+    // Some file systems report no size.
+    let disk = rustix::fs::fstatvfs(file).ok().filter(|disk| disk.f_blocks > 0);
+    disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES)
 }
 
 /// Polls a pipe without reading from it.

@@ -88,6 +88,10 @@ impl PendingControl {
         }
     }
 
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.state().stop == Some(StopReason::Cancelled)
+    }
+
     pub(crate) fn timeout_ms(&self) -> u64 {
         self.state().timeout_ms
     }

@@ -107,6 +107,15 @@ pub enum NodeError {
         /// The data directory.
         directory: String,
     },
+    /// A server or worker was given the directory of a local cluster.
+    #[error(
+        "{directory} is the data directory of a local cluster; name another one with --data-dir. GREY_DATA overrides \
+         `data_dir` of a configuration file"
+    )]
+    IsLocal {
+        /// The data directory.
+        directory: String,
+    },
     /// A file of the node is damaged.
     #[error("{file} is damaged: {reason}")]
     Damaged {

@@ -26,6 +26,15 @@ pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
+/// Like [`check_format`], for a server or worker. It refuses the directory of a local cluster: a founder would declare
+/// that root to be one of production, with all of its earlier proofs.
+pub(crate) fn check_node_directory(data_dir: &Path) -> Result<(), NodeError> {
+    if data_dir.join(FIRST_FILE).exists() && !data_dir.join(NODE_FILE).exists() {
+        return Err(NodeError::IsLocal { directory: data_dir.display().to_string() });
+    }
+    check_format(data_dir)
+}
+
 /// Refuses a directory whose records this version cannot read, and marks a new one.
 pub(crate) fn check_format(data_dir: &Path) -> Result<(), NodeError> {
     let path = data_dir.join(FORMAT_FILE);

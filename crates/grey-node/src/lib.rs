@@ -65,3 +65,4 @@ pub use format::check_local_directory;
 pub use grey_store::StoreError;
 pub use inspection::Inspection;
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
+pub use server::disk_floor_bytes;

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use grey_node::Inspection;
+use grey_node::{Inspection, disk_floor_bytes};
 
 use super::doctor::{Finding, finding};
 use super::serve::LAUNCHER;
@@ -19,10 +19,19 @@ pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) {
         rustix::fs::access(existing, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK).is_ok()
     });
     let free = existing.as_deref().and_then(|existing| rustix::fs::statvfs(existing).ok());
-    let free_bytes = free.map_or(0, |facts| facts.f_bavail.saturating_mul(facts.f_frsize));
-    let says = format!("{}, {} free", directory.display(), units::shown_size(free_bytes));
-    let says = if writable { says } else { format!("{says}; the directory is not writable") };
-    findings.push(finding("data", writable, says));
+    let sizes = free
+        .map(|facts| [facts.f_bavail, facts.f_blocks].map(|blocks| blocks.saturating_mul(facts.f_frsize)));
+    let [free_bytes, total_bytes] = sizes.unwrap_or_default();
+    let floor_bytes = disk_floor_bytes(total_bytes);
+    let problem = if !writable {
+        "; the directory is not writable".to_owned()
+    } else if free_bytes < floor_bytes {
+        format!("; new work needs {} free", units::shown_size(floor_bytes))
+    } else {
+        String::new()
+    };
+    let says = format!("{}, {} free{problem}", directory.display(), units::shown_size(free_bytes));
+    findings.push(finding("data", problem.is_empty(), says));
 }
 
 pub fn look_at_sandbox(findings: &mut Vec<Finding>) {

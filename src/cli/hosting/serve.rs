@@ -162,9 +162,7 @@ impl WebhookArguments {
 /// Writes structured logs to stderr.
 pub fn log_to_stderr(default_level: &str) {
     let filter = EnvFilter::try_from_env("GREY_LOG").unwrap_or_else(|_| EnvFilter::new(default_level));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A second subscriber would be refused; the first one stays.
-    drop(subscriber.with_ansi(false).try_init());
+    start_log(filter, LogFormat::Text);
 }
 
 fn tell(report: &StartReport) {
@@ -177,9 +175,15 @@ fn tell(report: &StartReport) {
 /// Configures the log of a server or a worker.
 fn log_as(log: &LogConfig) {
     let filter = EnvFilter::try_new(&log.level).unwrap_or_else(|_| EnvFilter::new("info"));
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    start_log(filter, log.format);
+}
+
+fn start_log(filter: EnvFilter, format: LogFormat) {
+    // The subscriber would report a failed write to stderr, and panic if that is a file on a full disk.
+    let subscriber = tracing_subscriber::fmt().log_internal_errors(false);
+    let subscriber = subscriber.with_env_filter(filter).with_writer(std::io::stderr);
     // A second subscriber would be refused; the first one stays.
-    match log.format {
+    match format {
         LogFormat::Text => drop(subscriber.with_ansi(false).try_init()),
         LogFormat::Json => drop(subscriber.json().try_init()),
     }

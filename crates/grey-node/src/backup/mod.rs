@@ -33,7 +33,7 @@ use crate::clock::wall_ms;
 use crate::config::{BackupConfig, BackupPlace, ServerConfig};
 use crate::error::NodeError;
 use crate::messages::{HistoryGap, Role};
-pub(crate) use check::{Inventory, Visitor, damaged, walk};
+pub(crate) use check::{Header, Inventory, Visitor, damaged, walk};
 pub use check::{SnapshotSummary, check_snapshot};
 pub(crate) use cluster_snapshot::ClusterSnapshots;
 use folder::{Backup, BackupDirectory, Piece};

@@ -155,7 +155,9 @@ impl Blobs {
         let Some(own) = own else {
             let stored = servers.store(*digest, &self.local).await;
             return stored.map(|()| 1).map_err(|error| match error.kind() {
-                io::ErrorKind::StorageFull => BlobError::Full { what: error.to_string() }.into(),
+                io::ErrorKind::StorageFull => {
+                    BlobError::Full { what: format!("blob {digest} on a server") }.into()
+                }
                 _ => {
                     let reason = error.to_string();
                     BlobsError::TooFew { digest: *digest, servers: 0, needed: 1, reason }

@@ -14,7 +14,7 @@ use crate::config::{ServerConfig, host_name};
 use crate::credentials::{CA_FILE, NodeCredentials, certificate_id, node_secret, proof_key, tls_seed};
 use crate::error::NodeError;
 use crate::files::{secret, write_new};
-use crate::format::check_format;
+use crate::format::check_node_directory;
 use crate::random::random;
 use crate::server::FOUNDER;
 
@@ -181,7 +181,7 @@ pub fn found(config: &ServerConfig, class: RootClass) -> Result<Founded, NodeErr
         return Ok(before);
     }
     let _lock = DirectoryLock::take(directory)?;
-    check_format(directory)?;
+    check_node_directory(directory)?;
     // Another process may have founded the cluster before this one got the lock.
     if let Some(before) = founded_before(config, class)? {
         return Ok(before);

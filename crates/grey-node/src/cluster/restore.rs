@@ -1,8 +1,8 @@
 //! Backups, the files of `grey cluster snapshot`: header, check, and restore into a cluster's first server.
 
-use std::fs::File;
+use std::fs::{DirEntry, File};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_blob::BlobStore;
@@ -12,7 +12,7 @@ use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, St
 use grey_trust::Authority;
 
 use super::found::{FirstServer, Founded, Origin};
-use crate::backup::{Inventory, SnapshotSummary, Visitor, damaged, walk};
+use crate::backup::{Header, Inventory, SnapshotSummary, Visitor, damaged, walk};
 use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};
@@ -91,11 +91,38 @@ pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Resul
         return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });
     }
     let _lock = DirectoryLock::take(directory)?;
-    let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
-    // An empty directory has the lock file at this point, and `lost+found` if it is a new file system.
-    if held.flatten().any(|entry| entry.file_name() != "lock" && entry.file_name() != "lost+found") {
+    if !contents(directory)?.is_empty() {
         return Err(NodeError::NotEmpty { directory: directory.display().to_string() });
     }
+    let written = write_server(config, snapshot, &root_key, &header);
+    if written.is_err() {
+        // A repetition needs an empty directory.
+        for path in contents(directory).unwrap_or_default() {
+            drop(std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path)));
+        }
+    }
+    Ok(Restored {
+        founded: Founded::in_directory(directory, header.cluster, false),
+        server: written?,
+        summary,
+    })
+}
+
+/// The entries of a directory, except for the lock file and the `lost+found` of a new file system.
+fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
+    let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
+    let is_content = |entry: &DirEntry| entry.file_name() != "lock" && entry.file_name() != "lost+found";
+    Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
+}
+
+/// Writes a backup and new credentials into an empty directory. Returns the number of the server.
+fn write_server(
+    config: &ServerConfig,
+    snapshot: &Path,
+    root_key: &SigningKey,
+    header: &Header,
+) -> Result<u64, NodeError> {
+    let directory = config.data_dir.as_path();
     check_format(directory)?;
     let runtime = runtime()?;
     let disk: Arc<dyn Disk> =
@@ -111,7 +138,7 @@ pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Resul
     let (time_ms, server) = (state.meta().time_ms, state.meta().servers_numbered.saturating_add(1));
     restoring.finish()?;
 
-    let authority = Authority::found(&root_key, random()?, wall_ms())?;
+    let authority = Authority::found(root_key, random()?, wall_ms())?;
     let [a, b, c, d, e, f, g, h, ..] = random()?;
     let serial = u64::from_le_bytes([a, b, c, d, e, f, g, h]) >> 12;
     let origin =
@@ -133,5 +160,5 @@ pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Resul
     first.keep_token(directory)?;
     // The credentials are written last: without them, the directory belongs to no server.
     NodeCredentials::accepted(directory, grey_core::NodeRole::Server, &first.accept)?;
-    Ok(Restored { founded: Founded::in_directory(directory, header.cluster, false), server, summary })
+    Ok(server)
 }

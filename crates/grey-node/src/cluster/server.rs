@@ -35,7 +35,7 @@ use crate::credentials::{
     ClientRoots, Issuing, NodeCredentials, follow_certificate, node_secret, proof_key, renew, tls_seed,
 };
 use crate::error::NodeError;
-use crate::format::check_format;
+use crate::format::check_node_directory;
 use crate::leadership::hand_over;
 use crate::measurement::Measurement;
 use crate::membership::{MembershipView, RenewalCall, ServerPlace};
@@ -146,7 +146,7 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
     let _lock = DirectoryLock::take(directory)?;
-    check_format(directory)?;
+    check_node_directory(directory)?;
     must_not_have_diverged(directory)?;
     let admission = config.intake.admission()?;
     let runtime = runtime()?;
@@ -520,7 +520,8 @@ async fn check_address(
         let way = if found.servers().count() > 1 {
             "remove it with `grey node remove` and let it join again with an empty data directory"
         } else {
-            "write a backup with `grey cluster snapshot`, and restore it at the new address"
+            "write a backup with `grey cluster snapshot`, and restore it at the new address. This server cannot renew \
+             its certificate: if that has expired, give the command GREY_ACCEPT_EXPIRED=true"
         };
         tracing::error!(
             known,

@@ -26,7 +26,7 @@ use crate::clock::wall_ms;
 use crate::config::{Join, WorkerConfig};
 use crate::credentials::{NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed};
 use crate::error::NodeError;
-use crate::format::check_format;
+use crate::format::check_node_directory;
 use crate::measurement::Measurement;
 use crate::membership::RenewalCall;
 use crate::messages::WorkerMessage;
@@ -76,7 +76,7 @@ pub fn run_worker(
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
     let _lock = DirectoryLock::take(directory)?;
-    check_format(directory)?;
+    check_node_directory(directory)?;
     let secret = node_secret(directory)?;
     let joining = Joining {
         role: NodeRole::Worker,

@@ -16,6 +16,11 @@ const MAX_FLOOR_BYTES: u64 = 256 * 1024 * 1024;
 /// The reserve's file in the data directory.
 const RESERVE_FILE: &str = "reserve";
 
+/// The least free space with which a node accepts new work, on a disk of this size.
+pub fn disk_floor_bytes(total_bytes: u64) -> u64 {
+    (total_bytes / 20).clamp(MIN_FLOOR_BYTES, MAX_FLOOR_BYTES)
+}
+
 /// Whether there is room for new work, and the reserve for accepted work.
 #[derive(Debug)]
 pub(crate) struct DiskRoom {
@@ -30,8 +35,7 @@ pub(crate) struct DiskRoom {
 impl DiskRoom {
     /// Measures the disk of a data directory, and allocates the reserve if there is room for it.
     pub(crate) fn new(directory: PathBuf) -> Result<DiskRoom, StoreError> {
-        let total = grey_store::total_bytes(&directory)?;
-        let floor_bytes = (total / 20).clamp(MIN_FLOOR_BYTES, MAX_FLOOR_BYTES);
+        let floor_bytes = disk_floor_bytes(grey_store::total_bytes(&directory)?);
         let reserve = directory.join(RESERVE_FILE);
         // An earlier process may have left a reserve of another size.
         let holds_reserve = AtomicBool::new(reserve.exists());

@@ -15,6 +15,7 @@ mod writers;
 
 pub(crate) use control::event_message;
 pub(crate) use disk_room::DiskRoom;
+pub use disk_room::disk_floor_bytes;
 pub(crate) use end_rate::EndRate;
 pub(crate) use event_log::{EventId, EventLog};
 pub(crate) use feature_level::raise;

@@ -9,6 +9,7 @@ mod leader_link;
 mod local_logs;
 mod mounts;
 mod outbox;
+mod outputs;
 mod programs;
 mod room_wait;
 mod server_list;

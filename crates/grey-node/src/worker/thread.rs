@@ -1,23 +1,20 @@
-//! The worker's thread. It owns the agent and its outbox, executes the agent's outputs, and stores the outputs of
-//! attempts.
+//! The worker's thread. It owns the agent and its outbox, and executes the agent's outputs.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use grey_agent::{
-    Agent, Captured, CapturedFile, Executed, Execution, Executor, ExecutorEvent, Output, SecretValues, Start,
-    StopReason, Surroundings,
+    Agent, Executed, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason,
+    Surroundings,
 };
-use grey_blob::{BlobError, Hold};
 use grey_core::{
-    AttemptId, AttemptResult, BlobReference, Content, ExecutorKind, FromWorker, InputFile, Items, Outcome,
-    OutputFile, SandboxLevel, Stage, TaskSpec, Usage, UsageSource, limits,
+    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, InputFile, Items, Outcome, SandboxLevel,
+    Stage, TaskSpec, Usage, UsageSource, limits,
 };
-use grey_proof::Digest;
 use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
@@ -28,8 +25,7 @@ use super::cdi::{self, GPU};
 use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
-use super::room_wait::{RoomWait, could_hold, waits_for_room};
-use crate::blobs::Blobs;
+use super::outputs::{inline, keep};
 use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, WorkerMessage};
@@ -44,17 +40,12 @@ pub(crate) const MAX_PROCESSES: usize = 256;
 const MESSAGES_PER_TURN: usize = 4_096;
 /// How often a connected worker announces itself until a server accepts it.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
-/// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
-const SPREAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a draining worker waits for its ended tasks and for the leader, before it leaves its tasks to its lease.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a worker that ends without a drain waits for the leader to take back the tasks that have not started.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest that the thread sleeps.
 const MAX_SLEEP: Duration = Duration::from_millis(50);
-/// The most bytes of an attempt's files that travel inside its report; the rest goes to blobs.
-const INLINE_FILES_BYTES: usize = 64 * 1024;
 
 /// The channels and services that the worker's thread uses.
 pub(crate) struct WorkerWiring {
@@ -104,6 +95,8 @@ pub(crate) struct Worker {
     wiring: WorkerWiring,
     /// Attempts whose inputs are being prepared, and the requests for them.
     preparing: BTreeMap<AttemptId, PendingControl>,
+    /// Attempts whose outputs are being stored, and whether they were cancelled.
+    storing: BTreeMap<AttemptId, Arc<AtomicBool>>,
     /// The end of the lease as last sent to the executor, in microseconds of the agent's clock.
     lease_end_us: Option<u64>,
     /// Attempts that ended since this process started, by the class of their outcome.
@@ -123,6 +116,7 @@ impl Worker {
             outbox: Outbox::start(journal, wiring.itself.clone())?,
             wiring,
             preparing: BTreeMap::new(),
+            storing: BTreeMap::new(),
             lease_end_us: None,
             ended: BTreeMap::new(),
             last_elapse: now,
@@ -215,7 +209,10 @@ impl Worker {
             WorkerMessage::Event(ExecutorEvent::TaskOptions(tags)) => self.agent.understands(tags),
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
             WorkerMessage::Prepared(execution, outcome) => self.prepared(*execution, outcome),
-            WorkerMessage::Stored(attempt, result, usage) => self.has_result(attempt, *result, usage),
+            WorkerMessage::Stored(attempt, result, usage) => {
+                self.storing.remove(&attempt);
+                self.has_result(attempt, *result, usage);
+            }
             WorkerMessage::Persisted => self.agent.persisted(),
             WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, tier),
             WorkerMessage::Unreported(reply) => {
@@ -251,12 +248,11 @@ impl Worker {
             Ok(result) => self.has_result(attempt, result, usage),
             Err(executed) => {
                 let (blobs, itself) = (self.wiring.inputs.blobs.clone(), self.wiring.itself.clone());
+                let is_cancelled = Arc::new(AtomicBool::new(executed.outcome == Outcome::Cancelled));
+                self.storing.insert(attempt, is_cancelled.clone());
                 self.wiring.runtime.spawn(async move {
                     let mut hold = blobs.local.hold();
-                    let keeping = async {
-                        let result = store(&mut hold, *executed).await;
-                        spread(&blobs, result).await
-                    };
+                    let keeping = keep(&blobs, &mut hold, *executed, &is_cancelled);
                     let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
                     let result = keeping.instrument(span).await;
                     drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
@@ -345,7 +341,12 @@ impl Worker {
                     pending.stop = Some(reason);
                     pending.stopped.notify_one();
                 }
-                None => self.wiring.process.stop(attempt, reason),
+                None => match self.storing.get(&attempt) {
+                    Some(is_cancelled) if reason == StopReason::Cancelled => {
+                        is_cancelled.store(true, Ordering::Relaxed)
+                    }
+                    _ => self.wiring.process.stop(attempt, reason),
+                },
             },
             Output::ChangeTimeout(attempt, timeout_ms) => match self.preparing.get_mut(&attempt) {
                 Some(pending) => pending.timeout_ms = Some(timeout_ms),
@@ -555,163 +556,4 @@ fn unstarted(outcome: Outcome, message: &str) -> (AttemptResult, Usage) {
         message: message.to_owned(),
     };
     (result, Usage { started_at_ms: wall_ms(), duration_us: 0, cpu_time_us: 0, peak_memory_bytes: 0 })
-}
-
-/// The result with all contents inline. If they are too large for that, the execution is returned.
-fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>> {
-    let small = |captured: &Captured| match captured {
-        Captured::Inline(bytes) => (bytes.len() <= limits::INLINE_OUTPUT_BYTES).then_some(bytes.len()),
-        Captured::File { .. } => None,
-    };
-    let files: Option<usize> = executed.files.iter().map(|file| small(&file.content)).sum();
-    let streams = small(&executed.stdout).is_some() && small(&executed.stderr).is_some();
-    if !streams || files.is_none_or(|bytes| bytes > INLINE_FILES_BYTES) {
-        return Err(Box::new(executed));
-    }
-    let content = |captured| match captured {
-        Captured::Inline(bytes) => Content::Inline(bytes),
-        Captured::File { .. } => Content::EMPTY,
-    };
-    let file = |file: CapturedFile| OutputFile {
-        path: file.path,
-        executable: file.executable,
-        content: content(file.content),
-    };
-    Ok(AttemptResult {
-        outcome: executed.outcome,
-        sandbox: executed.sandbox,
-        usage_source: executed.usage_source,
-        stdout: content(executed.stdout),
-        stderr: content(executed.stderr),
-        files: executed.files.into_iter().map(file).collect(),
-        message: executed.message,
-    })
-}
-
-/// Stores the blobs of a result on a majority of the servers, before the result is reported. Failures are retried for
-/// `SPREAD_TIMEOUT`, and without limit while a disk is full, because nobody could read blobs that only this worker has.
-async fn spread(blobs: &Blobs, result: AttemptResult) -> AttemptResult {
-    let named: Vec<Digest> = result.blobs().map(|(_, blob)| blob.digest).collect();
-    for digest in named {
-        let mut begun = Instant::now();
-        while let Err(error) = blobs.spread(&digest).await {
-            if error.is_full() {
-                waits_for_room(&error);
-                begun = Instant::now();
-            }
-            if begun.elapsed() >= SPREAD_TIMEOUT {
-                tracing::error!(%error, "storing an attempt's outputs on a majority of servers failed");
-                return lost(&result, &format!("its outputs could not be stored: {error}"));
-            }
-            tokio::time::sleep(SPREAD_RETRY_INTERVAL).await;
-        }
-    }
-    result
-}
-
-/// The result of an attempt whose outputs are lost.
-fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
-    AttemptResult {
-        outcome: Outcome::Infrastructure,
-        sandbox: result.sandbox,
-        usage_source: result.usage_source,
-        stdout: Content::EMPTY,
-        stderr: Content::EMPTY,
-        files: Vec::new(),
-        message: message
-            .get(..message.floor_char_boundary(limits::MESSAGE_BYTES))
-            .unwrap_or_default()
-            .to_owned(),
-    }
-}
-
-/// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, unless the task has
-/// changed the files: that must not count against the worker.
-async fn store(hold: &mut Hold, executed: Executed) -> AttemptResult {
-    let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
-    let message = executed.message.clone();
-    match store_contents(hold, executed).await {
-        Ok((stdout, stderr, files)) => {
-            AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message }
-        }
-        Err(error) => {
-            let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
-            let (outcome, mut message) = if is_changed && outcome != Outcome::Infrastructure {
-                (Outcome::OutputRefused, format!("the stored output was changed: {error}"))
-            } else {
-                tracing::error!(%error, "storing an attempt's outputs failed");
-                (Outcome::Infrastructure, format!("its outputs could not be stored: {error}"))
-            };
-            message.truncate(message.floor_char_boundary(limits::MESSAGE_BYTES));
-            AttemptResult {
-                outcome,
-                sandbox,
-                usage_source,
-                stdout: Content::EMPTY,
-                stderr: Content::EMPTY,
-                files: Vec::new(),
-                message,
-            }
-        }
-    }
-}
-
-async fn store_contents(
-    hold: &mut Hold,
-    executed: Executed,
-) -> Result<(Content, Content, Vec<OutputFile>), grey_blob::BlobError> {
-    let stdout = store_one(hold, executed.stdout, limits::INLINE_OUTPUT_BYTES).await?;
-    let stderr = store_one(hold, executed.stderr, limits::INLINE_OUTPUT_BYTES).await?;
-    let mut files = Vec::with_capacity(executed.files.len());
-    let mut room = INLINE_FILES_BYTES;
-    for file in executed.files {
-        let content = store_one(hold, file.content, room.min(limits::INLINE_OUTPUT_BYTES)).await?;
-        if let Content::Inline(bytes) = &content {
-            room = room.saturating_sub(bytes.len());
-        }
-        files.push(OutputFile { path: file.path, executable: file.executable, content });
-    }
-    Ok((stdout, stderr, files))
-}
-
-/// Waits for disk space, longer each time. Returns the error if it has another cause, or if the disk can never hold the
-/// blob beside the file that it is copied from.
-async fn wait_for_room(
-    error: BlobError,
-    file: Option<(&Path, u64)>,
-    room: &mut RoomWait,
-) -> Result<(), BlobError> {
-    let fits = |(path, size_bytes): (&Path, u64)| {
-        could_hold(path.parent().unwrap_or(path), size_bytes.saturating_mul(2))
-    };
-    if !matches!(error, BlobError::Full { .. }) || !file.is_none_or(fits) {
-        return Err(error);
-    }
-    waits_for_room(&error);
-    room.wait().await;
-    Ok(())
-}
-
-async fn store_one(hold: &mut Hold, captured: Captured, inline_bytes: usize) -> Result<Content, BlobError> {
-    let mut room = RoomWait::new();
-    match captured {
-        Captured::Inline(bytes) if bytes.len() <= inline_bytes => Ok(Content::Inline(bytes)),
-        Captured::Inline(bytes) => {
-            let size_bytes = bytes.len() as u64;
-            let bytes = Bytes::from(bytes);
-            let digest = loop {
-                match hold.put(bytes.clone()).await {
-                    Ok(digest) => break digest,
-                    Err(error) => wait_for_room(error, None, &mut room).await?,
-                }
-            };
-            Ok(Content::Blob(BlobReference { digest, size_bytes }))
-        }
-        Captured::File { path, size_bytes, digest } => {
-            while let Err(error) = hold.put_file(&path, &digest, size_bytes).await {
-                wait_for_room(error, Some((&path, size_bytes)), &mut room).await?;
-            }
-            Ok(Content::Blob(BlobReference { digest, size_bytes }))
-        }
-    }
 }

@@ -1,0 +1,206 @@
+//! Stores the outputs of attempts: small ones inside of their results, large ones as blobs.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use grey_agent::{Captured, CapturedFile, Executed};
+use grey_blob::{BlobError, Hold};
+use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, limits};
+use grey_proof::Digest;
+
+use super::room_wait::{RoomWait, could_hold, waits_for_room};
+use crate::blobs::Blobs;
+
+/// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
+const SPREAD_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The most bytes of an attempt's files that travel inside its report; the rest goes to blobs.
+const INLINE_FILES_BYTES: usize = 64 * 1024;
+
+/// The result with all contents inline. If they are too large for that, the execution is returned.
+pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>> {
+    let small = |captured: &Captured| match captured {
+        Captured::Inline(bytes) => (bytes.len() <= limits::INLINE_OUTPUT_BYTES).then_some(bytes.len()),
+        Captured::File { .. } => None,
+    };
+    let files: Option<usize> = executed.files.iter().map(|file| small(&file.content)).sum();
+    let streams = small(&executed.stdout).is_some() && small(&executed.stderr).is_some();
+    if !streams || files.is_none_or(|bytes| bytes > INLINE_FILES_BYTES) {
+        return Err(Box::new(executed));
+    }
+    let content = |captured| match captured {
+        Captured::Inline(bytes) => Content::Inline(bytes),
+        Captured::File { .. } => Content::EMPTY,
+    };
+    let file = |file: CapturedFile| OutputFile {
+        path: file.path,
+        executable: file.executable,
+        content: content(file.content),
+    };
+    Ok(AttemptResult {
+        outcome: executed.outcome,
+        sandbox: executed.sandbox,
+        usage_source: executed.usage_source,
+        stdout: content(executed.stdout),
+        stderr: content(executed.stderr),
+        files: executed.files.into_iter().map(file).collect(),
+        message: executed.message,
+    })
+}
+
+/// Stores the large outputs of an attempt here and on the servers. A cancelled attempt does not wait for disk space,
+/// because its end frees some.
+pub(super) async fn keep(
+    blobs: &Blobs,
+    hold: &mut Hold,
+    executed: Executed,
+    is_cancelled: &AtomicBool,
+) -> AttemptResult {
+    let mut result = spread(blobs, store(hold, executed, is_cancelled).await, is_cancelled).await;
+    if result.outcome == Outcome::Infrastructure && is_cancelled.load(Ordering::Relaxed) {
+        result.outcome = Outcome::Cancelled;
+    }
+    result
+}
+
+/// Stores the blobs of a result on a majority of the servers, before the result is reported. Failures are retried for
+/// `SPREAD_TIMEOUT`, and without limit while a disk is full, because nobody could read blobs that only this worker has.
+async fn spread(blobs: &Blobs, result: AttemptResult, is_cancelled: &AtomicBool) -> AttemptResult {
+    let named: Vec<Digest> = result.blobs().map(|(_, blob)| blob.digest).collect();
+    for digest in named {
+        let mut begun = Instant::now();
+        while let Err(error) = blobs.spread(&digest).await {
+            if error.is_full() {
+                waits_for_room(&error);
+                begun = Instant::now();
+            }
+            if begun.elapsed() >= SPREAD_TIMEOUT || (error.is_full() && is_cancelled.load(Ordering::Relaxed))
+            {
+                tracing::error!(%error, "storing an attempt's outputs on a majority of servers failed");
+                return lost(&result, &format!("its outputs could not be stored: {error}"));
+            }
+            tokio::time::sleep(SPREAD_RETRY_INTERVAL).await;
+        }
+    }
+    result
+}
+
+/// The result of an attempt whose outputs are lost.
+fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
+    AttemptResult {
+        outcome: Outcome::Infrastructure,
+        sandbox: result.sandbox,
+        usage_source: result.usage_source,
+        stdout: Content::EMPTY,
+        stderr: Content::EMPTY,
+        files: Vec::new(),
+        message: message
+            .get(..message.floor_char_boundary(limits::MESSAGE_BYTES))
+            .unwrap_or_default()
+            .to_owned(),
+    }
+}
+
+/// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, unless the task has
+/// changed the files: that must not count against the worker.
+async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -> AttemptResult {
+    let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
+    let message = executed.message.clone();
+    match store_contents(hold, executed, is_cancelled).await {
+        Ok((stdout, stderr, files)) => {
+            AttemptResult { outcome, sandbox, usage_source, stdout, stderr, files, message }
+        }
+        Err(error) => {
+            let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
+            let (outcome, mut message) = if is_changed && outcome != Outcome::Infrastructure {
+                (Outcome::OutputRefused, format!("the stored output was changed: {error}"))
+            } else {
+                tracing::error!(%error, "storing an attempt's outputs failed");
+                (Outcome::Infrastructure, format!("its outputs could not be stored: {error}"))
+            };
+            message.truncate(message.floor_char_boundary(limits::MESSAGE_BYTES));
+            AttemptResult {
+                outcome,
+                sandbox,
+                usage_source,
+                stdout: Content::EMPTY,
+                stderr: Content::EMPTY,
+                files: Vec::new(),
+                message,
+            }
+        }
+    }
+}
+
+async fn store_contents(
+    hold: &mut Hold,
+    executed: Executed,
+    is_cancelled: &AtomicBool,
+) -> Result<(Content, Content, Vec<OutputFile>), grey_blob::BlobError> {
+    let stdout = store_one(hold, executed.stdout, limits::INLINE_OUTPUT_BYTES, is_cancelled).await?;
+    let stderr = store_one(hold, executed.stderr, limits::INLINE_OUTPUT_BYTES, is_cancelled).await?;
+    let mut files = Vec::with_capacity(executed.files.len());
+    let mut room = INLINE_FILES_BYTES;
+    for file in executed.files {
+        let content =
+            store_one(hold, file.content, room.min(limits::INLINE_OUTPUT_BYTES), is_cancelled).await?;
+        if let Content::Inline(bytes) = &content {
+            room = room.saturating_sub(bytes.len());
+        }
+        files.push(OutputFile { path: file.path, executable: file.executable, content });
+    }
+    Ok((stdout, stderr, files))
+}
+
+/// Waits for disk space, longer each time. Returns the error if it has another cause, or if the disk can never hold the
+/// blob beside the file that it is copied from.
+async fn wait_for_room(
+    error: BlobError,
+    file: Option<(&Path, u64)>,
+    room: &mut RoomWait,
+    is_cancelled: &AtomicBool,
+) -> Result<(), BlobError> {
+    let fits = |(path, size_bytes): (&Path, u64)| {
+        could_hold(path.parent().unwrap_or(path), size_bytes.saturating_mul(2))
+    };
+    if !matches!(error, BlobError::Full { .. })
+        || !file.is_none_or(fits)
+        || is_cancelled.load(Ordering::Relaxed)
+    {
+        return Err(error);
+    }
+    waits_for_room(&error);
+    room.wait().await;
+    Ok(())
+}
+
+async fn store_one(
+    hold: &mut Hold,
+    captured: Captured,
+    inline_bytes: usize,
+    is_cancelled: &AtomicBool,
+) -> Result<Content, BlobError> {
+    let mut room = RoomWait::new();
+    match captured {
+        Captured::Inline(bytes) if bytes.len() <= inline_bytes => Ok(Content::Inline(bytes)),
+        Captured::Inline(bytes) => {
+            let size_bytes = bytes.len() as u64;
+            let bytes = Bytes::from(bytes);
+            let digest = loop {
+                match hold.put(bytes.clone()).await {
+                    Ok(digest) => break digest,
+                    Err(error) => wait_for_room(error, None, &mut room, is_cancelled).await?,
+                }
+            };
+            Ok(Content::Blob(BlobReference { digest, size_bytes }))
+        }
+        Captured::File { path, size_bytes, digest } => {
+            while let Err(error) = hold.put_file(&path, &digest, size_bytes).await {
+                wait_for_room(error, Some((&path, size_bytes)), &mut room, is_cancelled).await?;
+            }
+            Ok(Content::Blob(BlobReference { digest, size_bytes }))
+        }
+    }
+}
