@@ -165,6 +165,23 @@ fn test_hardware_attestation() {
 }
 
 #[test]
+fn restarted_worker_gets_no_task_by_the_tier_of_its_last_run() {
+    let (cluster, _enclave) = laboratory();
+    start_attested(&cluster, "w1");
+    wait_until("the worker is there", || is_present(&cluster, "w1"));
+    cluster.terminate("w1");
+    let job = serde_json::json!({ "version": 1, "task": [{ "executor": "noop", "constraints": { "tier": "hardware" } }] });
+    std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(cluster.grey(&["submit", cluster.path("job.json").to_str().unwrap()]).status, 0);
+    // When: it comes back without its enclave. Then: it runs only what needs none.
+    cluster.restart_worker("w1");
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    assert_eq!(cluster.node("w1").unwrap()["tier"], "software");
+    assert_eq!(cluster.json(&["task", "status", "t1"]).unwrap()["state"], "pending");
+    assert_eq!(cluster.grey(&["task", "verify", "t999", "--wait"]).status, 3);
+}
+
+#[test]
 fn test_software_attestation() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");

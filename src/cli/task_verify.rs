@@ -83,8 +83,13 @@ pub async fn verify(
 ) -> Result<u8, CliError> {
     let task = segment(&arguments.task)?;
     let request = VerifyRequest { workers: arguments.workers };
-    let requested: TaskVerification =
-        client.post(&format!("/v1/tasks/{task}/verify"), &request, None).await?;
+    let requested =
+        client.post::<_, TaskVerification>(&format!("/v1/tasks/{task}/verify"), &request, None).await;
+    // `ANSWER_IS_NO` means different results here, so a missing task must not have that status.
+    let requested = requested.map_err(|error| match CliError::from(error) {
+        error if error.exit_status == ANSWER_IS_NO => CliError { exit_status: REFUSED, ..error },
+        error => error,
+    })?;
     let waits = arguments.wait || (!arguments.no_wait && io::stdout().is_terminal());
     let found = if waits { verdict(client, task, output).await? } else { Some(requested) };
     let Some(found) = found else {

@@ -69,3 +69,17 @@ fn strict_clients_accept_the_clusters_certificate_or_the_operators() {
     wait_until("the new certificate is shown", || request(&address, &cluster.path("own.pem")).status == 0);
     wait_until("the server warns of its end", warns);
 }
+
+#[test]
+fn wrong_certificate_at_the_first_start_costs_no_feature_level() {
+    let cluster = TestCluster::new(1);
+    cluster.init();
+    let mut command = cluster.server_command(1, None);
+    command
+        .env("GREY_CERTIFICATE", cluster.path("s1/ca.pem"))
+        .env("GREY_CERTIFICATE_KEY", cluster.path("s1/ca.pem"));
+    assert!(!command.output().unwrap().status.success());
+    cluster.start_server("s1");
+    let level = || cluster.json(&["cluster", "status"]).map(|status| status["feature_level"].clone());
+    wait_until("the level is the newest", || level() == Some(grey_core::NEWEST_FEATURE_LEVEL.into()));
+}

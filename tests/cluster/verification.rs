@@ -113,7 +113,7 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
     };
     let (foreign, missing) = (ask(&task), ask("t9999"));
     assert_eq!(foreign, missing);
-    assert_eq!(foreign.0, 1, "{}", foreign.2);
+    assert_eq!(foreign.0, 3, "{}", foreign.2);
 
     // Wrong requests.
     for (arguments, status, expected) in [

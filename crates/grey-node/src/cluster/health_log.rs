@@ -69,7 +69,7 @@ pub(super) async fn log_workers(control: ControlClient) {
                 "quarantined" => {
                     tracing::warn!(
                         worker,
-                        "a worker is quarantined after failures or a loss; it gets no tasks for a while"
+                        "a worker is quarantined, by an operator or after failures; it gets no tasks for a while"
                     )
                 }
                 _ => tracing::info!(worker, "a worker is back"),

@@ -388,16 +388,6 @@ async fn serve(
         successors: Some(Successors::new(client_trust.clone())),
     };
     let node = Node::new(threads, parts);
-    let founding = Founding::read(&config.data_dir)?.map(|founding| {
-        let (engine_control, role, directory) =
-            (threads.control.clone(), threads.role.clone(), threads.directory.clone());
-        let version = own_version(config.feature_level_limit);
-        spawn_task("found", async move {
-            if let Err(error) = enrol(engine_control, role, directory, cluster, founding, version).await {
-                tracing::error!(%error, "the cluster could not be founded");
-            }
-        })
-    });
     spawn_task("address", check_address(threads.directory.clone(), itself, config.advertise.to_string()));
     let _metrics = match config.metrics_listen {
         None => None,
@@ -414,11 +404,19 @@ async fn serve(
     let told = (places.clone(), follow_renewal_calls(threads.directory.clone(), id));
     spawn_task(
         "renew",
-        renew(papers, handle.clone(), joining, dialler.clone(), told, move |papers: &NodeCredentials| {
-            if let Some(node) = vouched.upgrade() {
-                node.signing.renewed(papers.certified());
-            }
-        }),
+        renew(
+            papers,
+            handle.clone(),
+            joining,
+            dialler.clone(),
+            told,
+            None,
+            move |papers: &NodeCredentials| {
+                if let Some(node) = vouched.upgrade() {
+                    node.signing.renewed(papers.certified());
+                }
+            },
+        ),
     );
     let (for_clients, shown): (Arc<dyn ResolvesServerCert>, _) = match &config.certificate {
         Some(files) => (Arc::new(follow_certificate(files.clone())?), None),
@@ -432,6 +430,17 @@ async fn serve(
         nodes: Arc::new(server_config(&trust, &handle)?),
         clients: Arc::new(client_plane_config(for_clients)?),
     };
+    // A wrong setting above must not interrupt the founding, which happens only once.
+    let founding = Founding::read(&config.data_dir)?.map(|founding| {
+        let (engine_control, role, directory) =
+            (threads.control.clone(), threads.role.clone(), threads.directory.clone());
+        let version = own_version(config.feature_level_limit);
+        spawn_task("found", async move {
+            if let Err(error) = enrol(engine_control, role, directory, cluster, founding, version).await {
+                tracing::error!(%error, "the cluster could not be founded");
+            }
+        })
+    });
     // The history thread ends only after these tasks are aborted below. An early return would skip that.
     let others = Servers::new(dialler.clone(), places.clone());
     let backfill = spawn_task("fill", Backfiller::new(threads, others, places.clone(), own).run());

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_blob::BlobStore;
-use grey_core::{Devices, NodeRole, Signer, certified_tier, isolation_of, validate};
+use grey_core::{Devices, NodeRole, Signer, Tier, certified_tier, isolation_of, validate};
 use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
 };
@@ -23,7 +23,7 @@ use super::server::{must_be_free, papers};
 use crate::attestation::PlatformSources;
 use crate::blobs::Blobs;
 use crate::clock::wall_ms;
-use crate::config::{Join, WorkerConfig};
+use crate::config::{AttestationConfig, Join, WorkerConfig};
 use crate::credentials::{NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed};
 use crate::error::NodeError;
 use crate::format::check_node_directory;
@@ -220,12 +220,22 @@ async fn work(
     let (link, (tells, call)) = (Arc::new(link), watch::channel(RenewalCall::default()));
     let configured = config.servers.iter().map(ToString::to_string).collect();
     spawn_task("find-servers", find_servers(configured, dialler.clone(), found.clone()));
-    spawn_task("link", link_to_leader(link.clone(), cluster, found, said, here, seed));
+    // The machine may have booted another system, or the policy may have changed. So the tier of the last run earns no
+    // task before new evidence was appraised.
+    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
+    let (first, appraised) = attests.then(oneshot::channel).unzip();
+    let linking = link_to_leader(link.clone(), cluster, found, said, here, seed);
+    spawn_task("link", async move {
+        if let Some(appraised) = appraised {
+            drop(appraised.await);
+        }
+        linking.await;
+    });
     spawn_task("follow-renewal-calls", follow_renewal_calls(link, tells));
     let (papers, agent) = (Arc::new(Mutex::new(papers)), itself.clone());
     spawn_task(
         "renew",
-        renew(papers, handle, joining, dialler, (places, call), move |papers: &NodeCredentials| {
+        renew(papers, handle, joining, dialler, (places, call), first, move |papers: &NodeCredentials| {
             match certificate_id(papers.certificate()) {
                 Ok(certificate) => {
                     let tier = tier_of(papers.certificate());

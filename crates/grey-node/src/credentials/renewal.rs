@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use grey_trust::IdentityHandle;
 use grey_trust::join::{Reject, RejectCode};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::node_credentials::NodeCredentials;
 use crate::clock::wall_ms;
@@ -15,6 +15,8 @@ use crate::node_client::{Answered, Dialler, Joining};
 
 /// How often a node checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The same while a node waits for its first renewal. Its running tasks live on their lease meanwhile.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between 2 renewals for the same reasons. The server that named them and the one that renewed may
 /// lag behind, and each renewal costs a log entry.
 const AGAIN: Duration = Duration::from_secs(60);
@@ -39,13 +41,15 @@ impl Asked {
     }
 }
 
-/// Renews a node's certificate whenever that is due, until the node ends.
+/// Renews a node's certificate whenever that is due, until the node ends. With `first`, it renews at once, and reports
+/// when a server has accepted or refused the evidence.
 pub(crate) async fn renew(
     papers: Arc<Mutex<NodeCredentials>>,
     handle: IdentityHandle,
     joining: Joining,
     dialler: Dialler,
     (mut places, mut call): (watch::Receiver<Vec<ServerPlace>>, watch::Receiver<RenewalCall>),
+    mut first: Option<oneshot::Sender<()>>,
     renewed: impl Fn(&NodeCredentials) + Send + Sync + 'static,
 ) {
     let mut look = tokio::time::interval(CHECK_INTERVAL);
@@ -60,6 +64,7 @@ pub(crate) async fn renew(
         };
         tokio::select! {
             _ = look.tick() => {}
+            () = tokio::time::sleep(FIRST_CHECK_INTERVAL), if first.is_some() => {}
             () = told => {}
             Ok(()) = places.changed() => {}
         }
@@ -83,7 +88,7 @@ pub(crate) async fn renew(
         is_kept = now_kept;
         asked = asked.filter(|asked| asked.covers(current, wall_ms()));
         let due = match &asked {
-            None => wanted || current.appraisal_outdated,
+            None => wanted || current.appraisal_outdated || first.is_some(),
             // The server has appraised refused evidence under the new policy, too.
             Some(asked) => wanted && asked.was_refused,
         };
@@ -129,6 +134,12 @@ pub(crate) async fn renew(
                     tracing::debug!(server = place.number, reason, "certificate renewal failed; retrying");
                 }
             }
+        }
+        if let Some(first) = first.take_if(|_| asked.is_some()) {
+            // The receiver is gone only when the node ends.
+            let _ = first.send(());
+            // A renewal for no other reason must not delay the next one.
+            asked = asked.filter(|asked| asked.was_refused || wanted || current.appraisal_outdated);
         }
     }
 }

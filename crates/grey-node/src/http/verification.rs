@@ -96,6 +96,7 @@ pub(super) async fn must_have_workers(
             .field(field)
             .hint("use a cluster with 2 or more workers; docs/operations.md shows how to found one"));
     }
+    let named = if spec.name.is_empty() { String::new() } else { format!(" `{}`", spec.name) };
     let mut spec = spec.clone();
     spec.options.avoided_nodes = None;
     let count = move |replica: &grey_replica::Replica| {
@@ -111,11 +112,12 @@ pub(super) async fn must_have_workers(
             "{needed} other worker(s) are needed for the re-execution(s), and {found} could run the task"
         ),
         None => format!(
-            "`verify` needs {needed} workers that could run the task, because another one runs it again; there are {found}"
+            "`{field}` needs {needed} workers that could run the task{named}, because another one runs it again; there are {found}"
         ),
     };
     let problem = Problem::new(ErrorCode::Conflict, detail).field(field).limit(found as u64);
-    Err(problem.hint("`grey node list` shows the workers; add one, or ask for fewer re-executions"))
+    Err(problem
+        .hint("`grey node list` shows the workers; add one, loosen the task's constraints, or verify less"))
 }
 
 /// The facts of an ended task for the request of its verification.

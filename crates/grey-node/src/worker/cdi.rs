@@ -147,6 +147,12 @@ pub(crate) fn find(directories: &[PathBuf], devices: &[(String, Vec<u32>)]) -> R
         }
     }
     apply(&edits, &mut declared);
+    if let Some(absent) = declared.devices.iter().find(|device| !device.source.exists()) {
+        let node = absent.source.display();
+        return Err(GatherError::Absent(format!(
+            "the CDI files of this worker name the device node {node}, which does not exist"
+        )));
+    }
     Ok(declared)
 }
 
@@ -176,14 +182,16 @@ cdiVersion: "0.6.0"
 kind: example.com/gpu
 containerEdits:
   env: ["DRIVER=1"]
-  deviceNodes: [{ path: /dev/control }]
+  deviceNodes: [{ path: /dev/control, hostPath: /dev/null }]
   mounts: [{ hostPath: /lib/driver.so.1, containerPath: /usr/lib/driver.so.1, options: [ro] }]
   hooks: [{ hookName: createContainer, path: /bin/false }]
 devices:
   - name: "0"
     containerEdits: { deviceNodes: [{ path: /dev/gpu0, hostPath: /dev/zero, type: c, major: 1, minor: 5 }] }
   - name: "1"
-    containerEdits: { deviceNodes: [{ path: /dev/gpu1 }] }
+    containerEdits: { deviceNodes: [{ path: /dev/full }] }
+  - name: "3"
+    containerEdits: { deviceNodes: [{ path: /dev/absent }] }
 "#;
 
     fn found(files: &[(&str, &str)], devices: &[(&str, &[u32])]) -> Result<Declared, GatherError> {
@@ -213,6 +221,8 @@ devices:
         assert!(found(&files, &[("gpu", &[1])]).is_ok());
         let error = found(&files, &[("gpu", &[0, 2])]).unwrap_err().to_string();
         assert!(error.contains("no device 2"), "{error}");
+        let error = found(&files, &[("gpu", &[3])]).unwrap_err().to_string();
+        assert!(error.contains("/dev/absent, which does not exist"), "{error}");
         let other = GPUS.replace("example.com", "example.org");
         let error = found(&[("a.yaml", GPUS), ("b.yaml", &other)], &[("gpu", &[0])]).unwrap_err().to_string();
         assert!(error.contains("example.com/gpu and example.org/gpu"), "{error}");
