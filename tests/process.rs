@@ -55,6 +55,8 @@ mod old_kernel;
 mod open_requests;
 #[path = "process/package.rs"]
 mod package;
+#[path = "process/proxy.rs"]
+mod proxy;
 #[path = "process/retention.rs"]
 mod retention;
 #[path = "process/routes.rs"]

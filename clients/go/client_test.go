@@ -108,6 +108,13 @@ func TestSubmitJobRefusesAKeyThatNoHeaderCanHave(t *testing.T) {
 	server.seen(t, 0)
 }
 
+func TestRefusalOfAProxyIsRetried(t *testing.T) {
+	_, client := serve(t, refusing(503, "<html>"), refusing(502, "<html>"), answering(created))
+	if _, err := client.SubmitJob(within(t), hello); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRetriesWithoutAServerLeaveTheBudget(t *testing.T) {
 	retries := newRetries(RetryPolicy{Budget: 1, Deadline: time.Minute})
 	attempts := retries.begin()

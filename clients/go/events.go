@@ -178,7 +178,9 @@ func (s *EventStream) open() error {
 		}
 	}
 	s.idle++
-	ctx, cancel := context.WithCancel(s.ctx)
+	ctx, cancelWith := context.WithCancelCause(s.ctx)
+	// With this cause, silence counts as a broken connection.
+	cancel := func() { cancelWith(errNoAnswer) }
 	watch := time.AfterFunc(silence, cancel)
 	response, _, err := s.client.open(ctx, sent)
 	if err != nil {

@@ -169,7 +169,7 @@ func (c *Client) open(ctx context.Context, sent request) (*http.Response, addres
 		}
 		if isDistrusted(err) {
 			return nil, to, fmt.Errorf("grey: %s does not have a certificate of this cluster: %w; compare GREY_CA with "+
-				"ca.pem of a server", to, err)
+				"ca.pem of a server, or with the root of the operator's own certificate", to, err)
 		}
 		var dialing *net.OpError
 		if !errors.As(err, &dialing) || dialing.Op != "dial" || ctx.Err() != nil {

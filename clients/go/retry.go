@@ -104,7 +104,9 @@ func worthRetry(err error, inTouch bool) (time.Duration, bool) {
 		case http.StatusRequestTimeout:
 			return 0, true
 		case http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusInsufficientStorage:
-			return refusal.retryAfter(), refusal.RetryAfterMS > 0
+			// A proxy without a ready server sends no code.
+			isOfProxy := refusal.Code == "" && refusal.Status == http.StatusServiceUnavailable
+			return refusal.retryAfter(), refusal.RetryAfterMS > 0 || isOfProxy
 		case http.StatusBadGateway, http.StatusGatewayTimeout:
 			return refusal.retryAfter(), true
 		}

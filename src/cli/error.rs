@@ -85,6 +85,10 @@ impl From<ClientError> for CliError {
                 let hint = certificate_hint(&message).or(of_local).or(of_body);
                 CliError { hint: hint.map(str::to_owned), ..CliError::unreachable(message) }
             }
+            ClientError::Unreadable { reason, .. } if reason.contains("status 413") => {
+                CliError::unreachable(message)
+                    .hint("a proxy limits the size of requests; an operator can raise that limit")
+            }
             ClientError::Unreadable { .. } => {
                 CliError::unreachable(message).hint("is another program listening at that address?")
             }
@@ -95,8 +99,10 @@ impl From<ClientError> for CliError {
 /// Advice for a refused certificate, by the words that the TLS library gives to the reason.
 fn certificate_hint(message: &str) -> Option<&'static str> {
     let has = |reasons: [&str; 2]| reasons.iter().any(|reason| message.contains(reason));
-    if message.contains("UnknownIssuer") {
-        Some("GREY_CA must name the `ca.pem` of this cluster")
+    if has(["UnknownIssuer", "HandshakeFailure"]) {
+        Some(
+            "GREY_CA must name the `ca.pem` of this cluster, or the root certificate of a proxy in front of it",
+        )
     } else if message.contains("not valid for name") {
         Some("write the host as in the server's `--advertise`: its certificate has only that name")
     } else if has(["Expired", "certificate expired"]) {

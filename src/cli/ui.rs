@@ -70,7 +70,7 @@ pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u
     let shown = serde_json::json!({ "address": address, "link": link });
     output.result(&shown, || format!("{link}\n"))?;
     if address.starts_with("https:") {
-        output.note("a browser trusts this address once it has the certificate `browser-ca.pem` of a server");
+        output.note("if the browser does not trust this address, give it the certificate `browser-ca.pem` of a server");
     }
     if arguments.no_browser || output.is_for_programs() || !std::io::stdout().is_terminal() {
         return Ok(0);

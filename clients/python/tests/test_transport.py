@@ -36,10 +36,11 @@ class Handler(BaseHTTPRequestHandler):
         status, headers, body = answer
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         self.send_response(status)
-        for name, value in {**headers, "Content-Length": str(len(content))}.items():
+        for name, value in {"Content-Length": str(len(content)), **headers}.items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(content)
+        self.close_connection = "Content-Length" in headers
 
     do_POST = do_GET  # noqa: N815
 
@@ -175,3 +176,18 @@ def test_time_of_a_held_poll_does_not_count_against_its_retries(server, client, 
     monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
     server.answers = Held([refusal("unavailable"), (200, {}, {"ended": True})])
     assert client.wait_job("j1")["ended"]
+
+
+def test_refusal_of_a_proxy_is_retried(server, client):
+    server.answers = [(status, {}, b"<html>") for status in (502, 503, 504)] + [CREATED]
+    assert client.submit({"command": ["true"]})["job"] == "j1"
+
+
+def test_followed_log_continues_after_a_broken_connection_in_the_same_attempt(server, client):
+    broken = 200, {"Grey-Attempt": "1", "Content-Length": "9"}, b"one "
+    server.answers = [broken, (200, {"Grey-Attempt": "1"}, b"two")]
+    assert b"".join(client.follow_logs("t1")) == b"one two"
+    assert "offset=4" in server.requests[1][1]
+    server.answers = [broken, (200, {"Grey-Attempt": "2"}, b"other")]
+    with pytest.raises(grey.GreyError, match="attempt 1 of task t1 has ended"):
+        list(client.follow_logs("t1"))

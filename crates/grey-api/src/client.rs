@@ -374,6 +374,11 @@ impl Client {
     fn refusal(&self, status: StatusCode, body: &[u8]) -> ClientError {
         match serde_json::from_slice::<Problem>(body) {
             Ok(problem) => ClientError::Refused(Box::new(problem)),
+            // A proxy answers so while a server restarts, and after its own time limit.
+            Err(_) if (502..=504).contains(&status.as_u16()) => ClientError::Broken {
+                address: self.address().to_string(),
+                reason: format!("a proxy answered with status {status}"),
+            },
             Err(_) => ClientError::Unreadable {
                 address: self.address().to_string(),
                 reason: format!("status {status} without a problem document"),

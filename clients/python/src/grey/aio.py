@@ -250,7 +250,10 @@ class AsyncClient:
         return await self._run(self.client.logs, task, stream, offset=offset, attempt=attempt)
 
     def follow_logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0) -> AsyncIterator[bytes]:
-        """Return the output of a task while it runs, until the end of its attempt. Waits for its start."""
+        """Return the output of a task while it runs, until the end of its attempt.
+
+        Waits for its start, and continues after a broken connection.
+        """
         return self._iterate(self.client.follow_logs, task, stream, offset=offset)
 
     async def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:

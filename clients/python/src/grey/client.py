@@ -53,6 +53,8 @@ Stream = Literal["stdout", "stderr"]
 Status = TypeVar("Status")
 # The longest wait of one request, in seconds.
 MAX_WAIT_SECONDS = 60.0
+# Proxies often end a silent request after 50 s.
+POLL_SECONDS = 30.0
 MAX_PAGE = 1000
 RECONNECT_WAIT = 0.5
 # The whole input is sent before the first output is read, so it must fit into the buffers of a connection.
@@ -318,20 +320,50 @@ class Client(Operations):
         return self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query).read()
 
     def follow_logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0) -> Iterator[bytes]:
-        """Return the output of a task while it runs, until the end of its attempt. Waits for its start."""
+        """Return the output of a task while it runs, until the end of its attempt.
+
+        Waits for its start, and continues after a broken connection.
+        """
+        return self._pieces(task, stream, offset, self._follow(task, stream, offset))
+
+    def _follow(self, task: str, stream: Stream, offset: int) -> Response:
         query = {"stream": stream, "offset": offset, "follow": "true"}
-        is_waiting = True
+        is_live = True
         while True:
             try:
                 response = self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
             except BrokenConnectionError:
                 # The response begins with the task, which can wait longer than a response may take.
-                if not is_waiting:
+                if not is_live:
                     raise
-                is_waiting = self.task(task)["state"] in ("pending", "assigned")
+                is_live = self.task(task)["state"] in ("pending", "assigned", "running")
             else:
                 response.wait_forever()
-                return response.pieces()
+                return response
+
+    def _pieces(self, task: str, stream: Stream, offset: int, first: Response) -> Iterator[bytes]:
+        response: Response | None = first
+        attempt, failing_since = first.header("Grey-Attempt"), None
+        while True:
+            begun = None
+            try:
+                response = response or self._follow(task, stream, offset)
+                begun = time.monotonic()
+                if response.header("Grey-Attempt") != attempt:
+                    response.close()
+                    raise GreyError(f"attempt {attempt} of task {task} has ended before all of its output was read")
+                for piece in response.pieces():
+                    offset, failing_since = offset + len(piece), None
+                    yield piece
+            except (BrokenConnectionError, UnreachableError):
+                response, now = None, time.monotonic()
+                # A proxy ends a silent stream after some time, which is no outage.
+                failing_since = now if begun and now - begun > HELD_AFTER else failing_since or now
+                if now - failing_since > RETRY_DEADLINE:
+                    raise
+                time.sleep(RECONNECT_WAIT)
+            else:
+                return
 
     def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""
@@ -502,7 +534,7 @@ def waits(timeout: float | None, what: str) -> Iterator[float]:
     """The waits of consecutive requests until a timeout."""
     deadline = None if timeout is None else time.monotonic() + timeout
     while True:
-        left = MAX_WAIT_SECONDS if deadline is None else deadline - time.monotonic()
+        left = POLL_SECONDS if deadline is None else min(deadline - time.monotonic(), POLL_SECONDS)
         yield max(left, 0)
         if deadline is not None and time.monotonic() >= deadline:
             raise TimeoutError(f"{what} has not ended within {timeout:g} s")

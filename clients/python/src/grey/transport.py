@@ -40,6 +40,8 @@ PIECE_BYTES = 256 * 1024
 MAX_SOCKET_PATH_BYTES = 107
 MAX_IDLE = 8
 BROKEN = (http.client.HTTPException, OSError)
+# A proxy answers so while a server restarts, and after its own time limit.
+OF_PROXIES = frozenset({502, 503, 504})
 RETRIED_REFUSALS = frozenset({"overloaded", "rate_exceeded", "queue_full", "unavailable"})
 
 
@@ -344,6 +346,8 @@ class Transport:
             problem = cast("Problem", json.loads(content))
             problem["code"], problem["detail"]
         except (ValueError, KeyError, TypeError):
+            if status in OF_PROXIES:
+                return BrokenConnectionError(f"a proxy at {self.address} answered with status {status}")
             shown = content[:200].decode(errors="replace")
             return GreyError(f"{self.address} sent a response that is not from Grey: {status} {shown}")
         if "retry_after_ms" not in problem and after and after.isdigit():

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
@@ -33,6 +33,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 const PIECE_BYTES: usize = 64 * 1024;
 /// The header with the number of the attempt that wrote the stream.
 const ATTEMPT_HEADER: HeaderName = HeaderName::from_static("grey-attempt");
+/// Marks a request that came by HTTP/1.0, as from nginx. Its client cannot tell a broken stream from a whole one.
+pub(super) const UNFRAMED: HeaderName = HeaderName::from_static("grey-unframed");
 const MEDIA_TYPE: &str = "application/octet-stream";
 
 /// The poll interval after `wait`.
@@ -46,6 +48,7 @@ pub(crate) async fn logs(
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
+    headers: HeaderMap,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
     let offset = query.get("offset").map(|text| value::<u64>("offset", text)).transpose()?.unwrap_or(0);
@@ -88,7 +91,9 @@ pub(crate) async fn logs(
         let status = views::task_status(&node, &facts, &mut LastReport::default())?;
         let ended = status.ended();
         if status.attempt > after {
-            if let Some((attempt, source)) = running(&node, id, stream).await?
+            // Without frames, the response waits for the stored output, whose length it can state.
+            if !headers.contains_key(UNFRAMED)
+                && let Some((attempt, source)) = running(&node, id, stream).await?
                 && attempt == status.attempt
             {
                 return Ok(of(attempt, typed(MEDIA_TYPE, pieces(&node, source, offset, Some(session)))));

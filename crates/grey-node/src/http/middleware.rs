@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::body::HttpBody;
 use axum::extract::{MatchedPath, Query, Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use grey_api::{Endpoint, ErrorCode, Problem, Right, Subject, closest_match};
@@ -17,7 +18,7 @@ use super::open_stream::Session;
 use super::reply::{PROBLEM_MEDIA_TYPE, Refusal, with_level};
 use super::request_id::{REQUEST_ID, request_id};
 use super::shared_check::SharedCheck;
-use super::{REQUEST_BYTES, blobs, jobs, simulation, task_stream, views};
+use super::{REQUEST_BYTES, blobs, jobs, logs, simulation, task_stream, views};
 use crate::audit::on_behalf_of;
 use crate::auth;
 use crate::auth::{Entrance, Principal, Scope};
@@ -67,7 +68,14 @@ pub(crate) async fn guard(
     }
     // The leader uses the same id when the request is forwarded.
     request.headers_mut().insert(REQUEST_ID, id.clone());
+    if request.version() == Version::HTTP_10 {
+        request.headers_mut().insert(logs::UNFRAMED, HeaderValue::from_static("1"));
+    }
     let mut response = handle_request(&state, request, next).instrument(span.clone()).await;
+    if response.body().size_hint().exact().is_none() {
+        // Otherwise nginx holds streams back until its buffer is full.
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
     response.headers_mut().insert(REQUEST_ID, id);
     if response.status() == StatusCode::METHOD_NOT_ALLOWED
         && let Some(allowed) = allowed.and_then(|allowed| HeaderValue::from_str(&allowed).ok())

@@ -1,0 +1,66 @@
+//! Requests that pass a reverse proxy.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+
+use crate::support::{Home, Ran, wait_until};
+
+/// A local cluster whose task `t1` prints a line, and another one when the file `go` exists.
+fn with_waiting_task() -> Home {
+    let home = Home::new();
+    let script =
+        format!("echo one; until [ -e {} ]; do sleep 0.05; done; echo two", home.path("go").display());
+    let job = serde_json::json!({ "version": 1, "task": [{ "command": ["sh", "-c", script] }] });
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    wait_until("the task writes", || home.grey(&["task", "logs", "t1"]).text == "one\n");
+    home
+}
+
+fn connect(home: &Home) -> UnixStream {
+    UnixStream::connect(home.data().join("grey.sock")).unwrap()
+}
+
+#[test]
+fn followed_output_states_its_length_to_a_client_without_frames() {
+    let home = with_waiting_task();
+    let [mut old, new] = ["1.0", "1.1"].map(|version| {
+        let mut stream = connect(&home);
+        write!(stream, "GET /v1/tasks/t1/logs?follow=true HTTP/{version}\r\nHost: localhost\r\n\r\n")
+            .unwrap();
+        stream
+    });
+    let head = BufReader::new(new).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+    assert!(head.collect::<Vec<_>>().contains(&"x-accel-buffering: no".to_owned()));
+    std::fs::write(home.path("go"), "").unwrap();
+    let mut answer = String::new();
+    old.read_to_string(&mut answer).unwrap();
+    assert!(answer.contains("content-length: 8\r\n") && answer.ends_with("one\ntwo\n"), "{answer}");
+}
+
+#[test]
+fn command_outlasts_a_proxy_without_a_server() {
+    let home = with_waiting_task();
+    std::fs::write(home.path("go"), "").unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let socket = home.data().join("grey.sock");
+    std::thread::spawn(move || {
+        let mut clients = listener.incoming().map(Result::unwrap);
+        for (status, mut client) in [502, 503, 504].into_iter().zip(&mut clients) {
+            BufReader::new(&client).lines().find(|line| line.as_ref().unwrap().is_empty());
+            write!(client, "HTTP/1.1 {status} No\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").unwrap();
+        }
+        clients.for_each(|client| pass_on(client, UnixStream::connect(&socket).unwrap()));
+    });
+    let mut command = home.command(&["job", "wait", "j1"]);
+    let ran = Ran::of(command.env("GREY_ADDR", address).env_remove("GREY_DATA").output().unwrap());
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+}
+
+fn pass_on(mut client: TcpStream, mut server: UnixStream) {
+    let (mut from, mut to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+    std::thread::spawn(move || std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
+    std::thread::spawn(move || std::io::copy(&mut server, &mut client));
+}
