@@ -106,6 +106,10 @@ pub fn rekey(_: &RekeyArguments, _: &Target, _: &Output) -> Refused {
     Err(refuse("cluster rekey"))
 }
 
+pub fn warning_for_root(_: &Path) -> Option<String> {
+    None
+}
+
 /// Refuses to start a local cluster.
 pub fn start(directory: &Path) -> Result<bool, CliError> {
     let message = format!(

@@ -10,7 +10,7 @@ use super::Global;
 use super::choice::{Choice, Said};
 use super::contexts::{self, Context, Contexts};
 use super::error::CliError;
-use super::hosting::start;
+use super::hosting::{start, warning_for_root};
 use super::output::Output;
 use super::system::home;
 
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The file that the background process writes its log to.
 pub const LOG_FILE: &str = "grey.log";
 /// The socket of the local cluster in its data directory.
-const SOCKET_FILE: &str = "grey.sock";
+pub const SOCKET_FILE: &str = "grey.sock";
 
 /// Addresses and credentials of a remote cluster.
 #[derive(Clone)]
@@ -152,7 +152,10 @@ impl Target {
                     return Err(ClientError::Unreadable { address, reason }.into());
                 }
                 Err(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => {
-                    started |= start(directory)?;
+                    if start(directory)? {
+                        started = true;
+                        warning_for_root(directory).iter().for_each(|warning| output.line_on_stderr(warning));
+                    }
                 }
             }
             if Instant::now() > deadline {

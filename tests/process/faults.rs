@@ -240,6 +240,41 @@ fn a_full_disk_is_named_and_destroys_nothing_and_lets_a_job_be_cancelled() {
 }
 
 #[test]
+fn mount_without_programs_or_inodes_is_named() {
+    let home = Home::new();
+    let disk = home.path("disk");
+    std::fs::create_dir(&disk).unwrap();
+    let script = format!(
+        "mount -t tmpfs -o size=48m,nr_inodes=300,noexec none '{disk}' || exit 77
+         cd '{disk}'; export GREY_DATA=$PWD/data
+         grey() {{ timeout 60 '{binary}' -q \"$@\"; }}
+         trap 'grey down' EXIT
+         echo true > script; chmod +x script
+         grey run --in script ./script 2>&1 | grep -q noexec || exit 10
+         seq 300 | xargs touch 2> /dev/null
+         grey doctor | grep -q '^BAD  data.*inodes' || exit 11
+         grey doctor | grep -q 'accepts no new work.*inodes' || exit 12
+         GREY_DATA=script grey run true 2>&1 | grep -q 'is a file' || exit 13",
+        disk = disk.display(),
+        binary = env!("CARGO_BIN_EXE_grey"),
+    );
+    succeeds_in_own_mounts(&script);
+}
+
+#[test]
+fn node_ends_when_its_data_directory_is_moved() {
+    let home = Home::new();
+    let (data, moved) = (home.path("own"), home.path("moved"));
+    let mut node =
+        start(home.command(&["dev", "--listen", "127.0.0.1:0", "--data-dir", data.to_str().unwrap()]));
+    // The node prints its address when it is ready.
+    std::io::Read::read_exact(node.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+    std::fs::rename(&data, moved).unwrap();
+    let ran = finish(node);
+    assert!(ran.status != 0 && ran.errors.contains("was removed or moved"), "{}", ran.errors);
+}
+
+#[test]
 fn directory_of_a_local_cluster_becomes_no_server() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "true"]).status, 0);

@@ -517,6 +517,9 @@ impl<'a> Running<'a> {
                 use io::ErrorKind::{AlreadyExists, IsADirectory, NotFound, PermissionDenied};
                 // The worker has made the directory, so only the task causes these errors in it.
                 let (outcome, message) = match error.kind() {
+                    NotFound if !self.ground.work.path().exists() => {
+                        (Outcome::Infrastructure, "the worker's data directory was removed".to_owned())
+                    }
                     AlreadyExists | IsADirectory | NotFound | PermissionDenied => (
                         Outcome::OutputRefused,
                         format!(

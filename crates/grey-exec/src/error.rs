@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum ExecError {
     /// The directory for attempts cannot be created, read or cleaned.
-    #[error("the work directory {path} cannot be used")]
+    #[error("the work directory {path} cannot be used: {source}; its files must belong to the user of Grey")]
     WorkDirectory {
         path: PathBuf,
         #[source]

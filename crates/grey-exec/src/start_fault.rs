@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
 use crate::confine::ROOT_REFUSED;
@@ -22,6 +23,10 @@ fn interpreter(path: &Path) -> Option<String> {
     File::open(path).ok().filter(|_| is_file)?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
     let line = head.split(|byte| *byte == b'\n').next()?.strip_prefix(b"#!")?;
     Some(String::from_utf8_lossy(line).into_owned())
+}
+
+fn forbids_programs(directory: &Path) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|facts| facts.f_flag.contains(StatVfsMountFlags::NOEXEC))
 }
 
 /// The cause and its remedy. `work` is the attempt's working directory.
@@ -47,6 +52,9 @@ pub(crate) fn explain(work: &Path, has_image: bool, program: &str, why: NotStart
         }
         (NotStarted::NotExecutable, _) => match Errno::from_raw_os_error(error) {
             Errno::ACCESS if path.as_deref().is_some_and(Path::is_dir) => "it is a directory".to_owned(),
+            Errno::ACCESS if !program.starts_with('/') && path.is_some() && forbids_programs(work) => {
+                "the worker's data directory is mounted with `noexec`; an operator can mount it with `exec`".to_owned()
+            }
             Errno::ACCESS => {
                 "its file is not marked as executable; run `chmod +x` on it, or name its interpreter, as in `sh FILE`"
                     .to_owned()

@@ -196,11 +196,12 @@ fn bearer(row: &TokenRow, wall_ms: u64) -> Option<Principal> {
 pub(crate) fn unauthorized(entrance: &Entrance, detail: &str) -> Problem {
     let hint = match entrance {
         Entrance::Loopback { .. } => {
-            "set GREY_TOKEN to the token that `grey dev` prints, or to one that `grey token create` made"
+            "set GREY_TOKEN to the token that `grey dev` prints, or to one that `grey token create` made; a context \
+             has its own token, which `grey context add --replace` changes"
         }
         _ => {
             "run `grey login`, or set GREY_TOKEN to a token that `grey token create` made; with `--root-key` that \
-             command needs no token"
+             command needs no token. A context has its own token, which `grey context add --replace` changes"
         }
     };
     Problem::new(ErrorCode::Unauthorized, detail).hint(hint)

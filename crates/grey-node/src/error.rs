@@ -116,6 +116,12 @@ pub enum NodeError {
         /// The data directory.
         directory: String,
     },
+    /// The data directory has vanished while the node ran.
+    #[error("the data directory {directory} was removed or moved while this node ran")]
+    DirectoryGone {
+        /// The data directory.
+        directory: String,
+    },
     /// A file of the node is damaged.
     #[error("{file} is damaged: {reason}")]
     Damaged {

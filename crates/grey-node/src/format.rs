@@ -8,7 +8,7 @@ use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
 
 /// The file with the format's number.
-const FORMAT_FILE: &str = "format";
+pub(crate) const FORMAT_FILE: &str = "format";
 /// Data directories of format 1 have this file, and no format file.
 const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.

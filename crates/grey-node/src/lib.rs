@@ -63,6 +63,7 @@ pub use credentials::certify;
 pub use error::NodeError;
 pub use format::check_local_directory;
 pub use grey_store::StoreError;
+pub use grey_store::lacks_inodes;
 pub use inspection::Inspection;
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
 pub use server::disk_floor_bytes;

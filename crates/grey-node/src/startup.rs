@@ -103,6 +103,7 @@ pub(crate) async fn wait_for_end(
             _ = terminated.recv() => return Ok(()),
             _ = interrupted.recv() => return Ok(()),
             _ = look.tick() => {
+                node.disk.check_directory()?;
                 node.disk.look();
                 if idle_exit.is_some_and(|longest| node.activity.idle() >= longest) {
                     // Live jobs and schedules keep a node running, even without requests.

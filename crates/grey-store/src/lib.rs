@@ -33,5 +33,7 @@ pub use log::{LOG_FILE, LogStore, LogStoreReader};
 pub use removed_segments::Horizons;
 pub use rewrite::Rewritten;
 pub use snapshot::{Frozen, Restoring, SnapshotFacts, SnapshotPart, SnapshotReader, SnapshotWriter};
-pub use storage::{DirectoryLock, HistoryStorage, Storage, StorageOptions, clear, free_bytes, total_bytes};
+pub use storage::{
+    DirectoryLock, HistoryStorage, Storage, StorageOptions, clear, free_bytes, lacks_inodes, total_bytes,
+};
 pub use tree::TreeFile;

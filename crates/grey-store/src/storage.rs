@@ -293,6 +293,13 @@ pub fn free_bytes(path: &Path) -> Result<u64, StoreError> {
     Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
 }
 
+/// Whether the disk of a path has too few inodes for the files of a task. Some file systems have no limit, and report 0
+/// of 0.
+pub fn lacks_inodes(path: &Path) -> bool {
+    const MIN_INODES: u64 = 16;
+    rustix::fs::statvfs(path).is_ok_and(|facts| facts.f_files > 0 && facts.f_favail < MIN_INODES)
+}
+
 /// Size of the disk of a path, in bytes.
 pub fn total_bytes(path: &Path) -> Result<u64, StoreError> {
     let facts = rustix::fs::statvfs(path)

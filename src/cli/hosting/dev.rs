@@ -131,6 +131,9 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             Ok(status) => status,
             Err(ClientError::Broken { .. }) if !is_locked(&directory) => return Ok(0),
             Err(ClientError::Unreachable { .. }) => {
+                if is_locked(&directory) && grey_node::check_local_directory(&directory).is_ok() {
+                    super::start::check_directory(&directory)?;
+                }
                 output.note(&format!("no local cluster runs in {}", directory.display()));
                 return Ok(0);
             }

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use grey_node::{Inspection, disk_floor_bytes};
+use grey_node::{Inspection, disk_floor_bytes, lacks_inodes};
 
 use super::doctor::{Finding, finding};
 use super::serve::LAUNCHER;
+use super::start::check_directory;
 use super::units;
 
 /// The state of a local cluster that does not answer.
@@ -25,6 +26,10 @@ pub fn look_at_directory(directory: &Path, findings: &mut Vec<Finding>) {
     let floor_bytes = disk_floor_bytes(total_bytes);
     let problem = if !writable {
         "; the directory is not writable".to_owned()
+    } else if let Err(error) = check_directory(directory) {
+        format!("; {}", error.message)
+    } else if existing.as_deref().is_some_and(lacks_inodes) {
+        "; the disk has no free inodes".to_owned()
     } else if free_bytes < floor_bytes {
         format!("; new work needs {} free", units::shown_size(floor_bytes))
     } else {

@@ -23,7 +23,7 @@ pub use recovery::{RecoverArguments, RestoreArguments, SnapshotArguments, recove
 pub use rekey::{RekeyArguments, rekey};
 pub use serve::{LocalArguments, local, server, worker};
 pub use sim::{SimArguments, sim};
-pub use start::start;
+pub use start::{start, warning_for_root};
 pub use trust::{AppraiseArguments, PolicyFile, appraise, check_policy};
 
 use super::{doctor, error, output, run, session, status, system, units};

@@ -1,16 +1,19 @@
 //! Starts the local cluster's background process.
 
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use rustix::fs::Access;
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::error::CliError;
 use super::output::harmless;
-use super::session::LOG_FILE;
-use super::system::{create_private_directory, private};
+use super::session::{LOG_FILE, SOCKET_FILE};
+use super::system::{create_private_directory, is_locked, private};
 
 /// How much of the log is searched for the reason of a failed start, in bytes.
 const LOG_READ_BYTES: u64 = 16 * 1024;
@@ -38,10 +41,37 @@ fn logged_error(log: &Path, begin: u64) -> Option<String> {
     Some(harmless(&error.replace("'--label <KEY=VALUE>'", "GREY_WORKER_LABELS")))
 }
 
+/// Refuses a directory in which this user can neither start nor reach a local cluster.
+pub(super) fn check_directory(directory: &Path) -> Result<(), CliError> {
+    let shown = directory.display();
+    grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
+    if directory.symlink_metadata().is_ok() && !directory.is_dir() {
+        let error = CliError::failed(format!("{shown} is a file, or a link without a target"));
+        return Err(error.hint("name a directory in GREY_DATA or --data-dir"));
+    }
+    let is_foreign = rustix::fs::access(directory.join(SOCKET_FILE), Access::WRITE_OK) == Err(Errno::ACCESS);
+    if is_foreign && is_locked(directory) {
+        let error = CliError::failed(format!("another user runs the local cluster in {shown}"));
+        return Err(
+            error.hint("that user can end it with `grey down`; then `chown -R` gives its files back to you")
+        );
+    }
+    Ok(())
+}
+
+/// A warning for root, whose files would keep the owner of the directory from starting its cluster.
+pub fn warning_for_root(directory: &Path) -> Option<String> {
+    let owner = directory.join(LOG_FILE).metadata().ok()?.uid();
+    (owner != 0 && rustix::process::geteuid().is_root()).then(|| {
+        let shown = directory.display();
+        format!("{shown} belongs to user {owner}, and now gets files of root; after `grey down`, run `chown -R {owner} {shown}`")
+    })
+}
+
 /// Starts the background process, and returns whether it runs now. If another process holds the directory, it does
 /// not: another command is starting the cluster, or the cluster is about to end.
 pub fn start(directory: &Path) -> Result<bool, CliError> {
-    grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
+    check_directory(directory)?;
     match report(directory)? {
         StartReport::Ready => Ok(true),
         StartReport::Locked => Ok(false),

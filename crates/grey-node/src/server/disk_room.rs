@@ -10,6 +10,9 @@ use grey_api::{ErrorCode, Problem};
 use grey_store::StoreError;
 use rustix::fs::FallocateFlags;
 
+use crate::error::NodeError;
+use crate::format::FORMAT_FILE;
+
 /// The free space that new work must leave: 5 % of the disk, within these limits.
 const MIN_FLOOR_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FLOOR_BYTES: u64 = 256 * 1024 * 1024;
@@ -65,6 +68,11 @@ impl DiskRoom {
     /// The reason to refuse new work, if there is one. Each call queries the file system, which takes about 1 µs.
     pub(crate) fn refusal(&self) -> Option<Problem> {
         let free = self.free_bytes();
+        if free >= self.floor_bytes && grey_store::lacks_inodes(&self.directory) {
+            let detail = format!("the disk of {} has no free inodes", self.directory.display());
+            let problem = Problem::new(ErrorCode::DiskFull, detail);
+            return Some(problem.hint("remove some files from that disk").retry_after_ms(5_000));
+        }
         (free < self.floor_bytes).then(|| {
             let detail = format!(
                 "{} bytes are free in {}; the node accepts new work when at least {} bytes are free",
@@ -98,6 +106,14 @@ impl DiskRoom {
                     self.give_up();
                 }
             }
+        }
+    }
+
+    /// Fails if the data directory was removed or moved. Writes to its open files would succeed, and be lost.
+    pub(crate) fn check_directory(&self) -> Result<(), NodeError> {
+        match self.directory.join(FORMAT_FILE).try_exists() {
+            Ok(false) => Err(NodeError::DirectoryGone { directory: self.directory.display().to_string() }),
+            _ => Ok(()),
         }
     }
 
