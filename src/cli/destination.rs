@@ -38,6 +38,24 @@ fn make_parent(path: &Path) -> Result<(), CliError> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritable(path, &error))
 }
 
+/// A file that is removed after an error or a signal, because a part must not look like the whole file.
+struct Part<'a>(Option<&'a Path>);
+
+impl Drop for Part<'_> {
+    fn drop(&mut self) {
+        drop(self.0.map(std::fs::remove_file));
+    }
+}
+
+/// Adds the command that saves the results later to an error.
+pub fn with_way_to_results(error: CliError, job: &str) -> CliError {
+    let later = format!(
+        "the cluster keeps the results; `grey job result {job} --results DIRECTORY` saves all of them"
+    );
+    let hint = error.hint.as_ref().map_or_else(|| later.clone(), |hint| format!("{hint}; {later}"));
+    error.hint(hint)
+}
+
 impl Destination {
     /// The destination that an option names. Writes nothing.
     pub fn of(path: &Path) -> Result<Destination, CliError> {
@@ -85,9 +103,7 @@ impl Destination {
         let name = path.to_str().filter(|name| !name.contains(|letter: char| letter.is_ascii_control()));
         let name = name.ok_or_else(|| {
             let reason = "a key must be UTF-8 text without control characters";
-            CliError::failed(format!("cannot write {path:?} below {prefix}: {reason}")).hint(
-                "the cluster keeps the results; `grey job result JOB --results DIRECTORY` saves all of them",
-            )
+            CliError::failed(format!("cannot write {path:?} below {prefix}: {reason}"))
         })?;
         Ok(prefix.below(name))
     }
@@ -134,14 +150,11 @@ impl Destination {
                 let path = directory.join(path);
                 make_parent(&path)?;
                 let mut file = std::fs::File::create(&path).map_err(|error| unwritable(&path, &error))?;
-                let copied = async {
-                    while let Some(piece) = body.next().await? {
-                        file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
-                    }
-                    Ok::<(), CliError>(())
-                };
-                // A part must not look like the whole file.
-                copied.await.inspect_err(|_| drop(std::fs::remove_file(&path)))?;
+                let mut part = Part(Some(&path));
+                while let Some(piece) = body.next().await? {
+                    file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
+                }
+                part.0.take();
                 if executable {
                     make_executable(&path).map_err(|error| unwritable(&path, &error))?;
                 }

@@ -31,7 +31,7 @@ pub enum Format {
     Table,
     /// Table with all columns
     Wide,
-    /// One JSON document
+    /// One JSON document; streams, such as `events` and `submit -`, print one per line
     Json,
     /// One line of JSON per result
     Jsonl,

@@ -10,7 +10,7 @@ use grey_api::{
     TaskExplanation, TaskRequest, TaskResult, TaskStatus, TreeRequest,
 };
 
-use super::destination::Destination;
+use super::destination::{Destination, with_way_to_results};
 use super::error::{CliError, RUN_FAILED};
 use super::inputs::Inputs;
 use super::job::note_duplicate;
@@ -292,6 +292,16 @@ impl StopSignals {
 
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     writable("--proof", arguments.proof.as_deref())?;
+    let constraints = &arguments.constraints;
+    let is_contradicted = |(key, value): &&(String, String)| {
+        constraints.iter().any(|other| other.0 == *key && other.1 != *value)
+    };
+    if let Some((key, _)) = constraints.iter().find(is_contradicted) {
+        return Err(CliError::usage(format!(
+            "--constraint names 2 values of `{}`, and a worker has only 1",
+            harmless(key)
+        )));
+    }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let gather = || {
         let mut inputs = Inputs::gather(&arguments.inputs, arguments.stdin.as_deref())?;
@@ -346,7 +356,13 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
                 live.complete(result).await?;
             }
-            finish(arguments, results.as_ref(), &inputs, &client, &status, output).await
+            tokio::select! {
+                finished = finish(arguments, results.as_ref(), &inputs, &client, &status, output) => finished,
+                () = stops.recv() => {
+                    output.note(&format!("the task has ended; `grey job result {}` has its results", created.job));
+                    Ok(130)
+                }
+            }
         };
         left.await.map_err(|error: CliError| {
             if !has_ended(&client) {
@@ -575,10 +591,13 @@ async fn finish(
     if output.is_for_programs() {
         output.result(result, String::new)?;
     }
+    // A failure here must not cost the summary and the proof.
+    let mut saved = Ok(());
     if let Some(results) = results {
-        let fetching = save_outputs(client, result, results);
-        output.during("fetching the output files", fetching).await?;
-        output.note(&format!("{} output file(s) in {results}", result.files.len()));
+        let fetching = output.during("fetching the output files", save_outputs(client, result, results));
+        saved = fetching
+            .await
+            .map(|()| output.note(&format!("{} output file(s) in {results}", result.files.len())));
     }
     summarise(result, output);
     if let Some(advice) = advice(&arguments.command, &inputs.files, result) {
@@ -602,7 +621,7 @@ async fn finish(
     } else if result.exit_code == 0 {
         output.note(&format!("next: grey task proof {} --out proof.json", status.id));
     }
-    Ok(result.exit_code)
+    saved.map(|()| result.exit_code).map_err(|error| with_way_to_results(error, &result.job))
 }
 
 /// Why an attempt failed, in a few words.

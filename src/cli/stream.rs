@@ -14,6 +14,7 @@ use super::error::CliError;
 use super::output::{Output, harmless};
 use super::run::fresh_key;
 use super::submit::SubmitArguments;
+use super::system::interrupts;
 use super::task_file;
 
 const PIECE_BYTES: usize = 256 * 1024;
@@ -194,14 +195,14 @@ pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, CliError> 
     }
 }
 
-/// Submits every line, and prints each job once it is durable. Returns the jobs.
+/// Submits every line, and prints each job once it is durable. Returns the jobs, or `None` after an interrupt.
 pub async fn send(
     lines: Box<dyn Read + Send>,
     client: &Client,
     arguments: &SubmitArguments,
     usual_tenant: Option<String>,
     output: &Output,
-) -> Result<Vec<String>, CliError> {
+) -> Result<Option<Vec<String>>, CliError> {
     let (file, tenant) = (arguments.file.as_path(), arguments.tenant.clone().or(usual_tenant));
     let wrong = WrongLine::default();
     let pieces = pieces(lines, wrong.clone());
@@ -214,8 +215,18 @@ pub async fn send(
     let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
     let mut stream = TaskStream::new(client, &path, &key, pieces);
     let (mut jobs, mut duplicates) = (Vec::new(), 0u64);
+    let mut interrupts = interrupts()?;
     loop {
-        let job = match stream.next().await {
+        let next = tokio::select! {
+            next = stream.next() => next,
+            _ = interrupts.recv() => {
+                if let Some(last) = jobs.last() {
+                    output.note(&format!("{last} and the jobs before it continue; {}", accepted(stream.so_far(), &key)));
+                }
+                return Ok(None);
+            }
+        };
+        let job = match next {
             Ok(Some(job)) => job,
             Ok(None) => break,
             Err(error) => {
@@ -237,7 +248,14 @@ pub async fn send(
     if duplicates > 0 {
         output.note(&format!("{duplicates} of them were already submitted with this key"));
     }
-    Ok(jobs)
+    Ok(Some(jobs))
+}
+
+fn accepted(StreamEnd { lines, jobs, .. }: &StreamEnd, key: &str) -> String {
+    format!(
+        "the cluster accepted {jobs} job(s) of the first {lines} line(s); to continue without duplicates, \
+         send all lines again with `--key {key}`"
+    )
 }
 
 /// The error of an interrupted stream, with a hint how to continue. Accepted jobs stay.
@@ -261,11 +279,7 @@ fn cut_short(
     if so_far.jobs == 0 {
         return told;
     }
-    let StreamEnd { lines, jobs, .. } = so_far;
-    let accepted = format!(
-        "the cluster accepted {jobs} job(s) of the first {lines} line(s); to continue without duplicates, \
-         send all lines again with `--key {key}`"
-    );
+    let accepted = accepted(so_far, key);
     let hint = told.hint.as_ref().map_or_else(|| accepted.clone(), |hint| format!("{hint}; {accepted}"));
     told.hint(hint)
 }

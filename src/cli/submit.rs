@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_api::{JobCreated, JobStatus};
+use grey_api::{Client, JobCreated, JobStatus};
 use serde::Serialize;
 
-use super::destination::Destination;
+use super::destination::{Destination, with_way_to_results};
 use super::error::{ANSWER_IS_NO, CliError};
 use super::job::{INTERRUPTED, note_duplicate, wait};
 use super::job_results::save_results;
@@ -16,6 +16,7 @@ use super::run::{connect, submit_job, writable};
 use super::session::{Target, runtime};
 use super::standard_input::{PipedFile, StandardInput};
 use super::stream;
+use super::system::interrupts;
 use super::task_file::{self, Prepared};
 use super::units;
 
@@ -213,13 +214,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             }
             return Ok(INTERRUPTED);
         };
-        if let Some(results) = &results {
-            let fetching = save_results(&client, &created.job, "", results, output);
-            output.during("fetching the results", fetching).await?;
-        }
-        if let Some(path) = &arguments.junit {
-            let writing = junit::write(&client, &created.job, path);
-            output.during("writing the JUnit report", writing).await?;
+        if save(&client, &created.job, arguments.junit.as_deref(), results.as_ref(), output).await?.is_none()
+        {
+            return Ok(INTERRUPTED);
         }
         if status != 0 {
             let job = &created.job;
@@ -229,6 +226,34 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         }
         Ok(status)
     })
+}
+
+/// Writes the report and the results of an ended job. `None` after an interrupt.
+async fn save(
+    client: &Client,
+    job: &str,
+    report: Option<&Path>,
+    results: Option<&Destination>,
+    output: &Output,
+) -> Result<Option<()>, CliError> {
+    let saving = async {
+        // The report comes first, so that CI has it even if object storage fails.
+        if let Some(path) = report {
+            output.during("writing the JUnit report", junit::write(client, job, path)).await?;
+        }
+        let Some(results) = results else { return Ok(()) };
+        let fetching = output.during("fetching the results", save_results(client, job, "", results, output));
+        fetching.await.map_err(|error| with_way_to_results(error, job))
+    };
+    // The wait has replaced the default action of the signal for good.
+    let mut interrupts = interrupts()?;
+    tokio::select! {
+        saved = saving => saved.map(Some),
+        _ = interrupts.recv() => {
+            output.note(&format!("{job} has ended; `grey job result {job}` has its results"));
+            Ok(None)
+        }
+    }
 }
 
 /// Advice for a missing file whose name looks like a command.
@@ -261,7 +286,9 @@ fn stream(
     runtime()?.block_on(async {
         let results = results(arguments).await?;
         let client = connect(target, output).await?;
-        let jobs = stream::send(lines, &client, arguments, target.tenant(), output).await?;
+        let Some(jobs) = stream::send(lines, &client, arguments, target.tenant(), output).await? else {
+            return Ok(INTERRUPTED);
+        };
         if !arguments.wait {
             return Ok(0);
         }
@@ -269,8 +296,8 @@ fn stream(
         for job in &jobs {
             let Some(status) = wait(&client, job, output).await? else { return Ok(INTERRUPTED) };
             worst = worst.max(status);
-            if let Some(results) = &results {
-                save_results(&client, job, "", results, output).await?;
+            if save(&client, job, None, results.as_ref(), output).await?.is_none() {
+                return Ok(INTERRUPTED);
             }
         }
         Ok(worst)

@@ -108,3 +108,9 @@ fn values_of_variables_items_and_patterns_are_no_commands() {
         .collect();
     check(&home, &items, "items");
 }
+
+#[test]
+fn constraints_that_contradict_each_other_are_refused() {
+    let ran = Home::new().grey(&["run", "--constraint", "zone=a", "--constraint", "zone=b", "true"]);
+    assert!(ran.status != 0 && ran.errors.contains("2 values of `zone`"), "{}", ran.errors);
+}

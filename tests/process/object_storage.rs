@@ -4,19 +4,35 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 
+use crate::support::metrics::ask;
 use crate::support::python::{installed, python};
-use crate::support::{Home, Ran};
+use crate::support::{Home, Ran, finish, kill};
 
 const PACKAGES: [&str; 3] = ["moto[s3]==5.2.5", "flask==3.1.3", "flask-cors==6.0.5"];
 
 /// Starts a server with a bucket, prints its port, and ends with standard input. `large` needs several requests.
 const SERVER: &str = r#"
 import sys
+import threading
 import urllib.request
 from moto.moto_server.threaded_moto_server import ThreadedMotoServer
+from moto.s3.models import S3Backend
 
+put_object, upload_part = S3Backend.put_object, S3Backend.upload_part
+
+def stalling(self, bucket, key, *rest, **named):
+    if key.startswith("stalled/"):
+        print("stalled", flush=True)
+        threading.Event().wait(60)
+    return put_object(self, bucket, key, *rest, **named)
+
+def failing(self, bucket, upload, number, *rest, **named):
+    assert bucket != "broken" or number == 1
+    return upload_part(self, bucket, upload, number, *rest, **named)
+
+S3Backend.put_object, S3Backend.upload_part = stalling, failing
 server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
 server.start()
 host, port = server.get_host_and_port()
@@ -35,6 +51,7 @@ for path, content in [
     url = f"http://127.0.0.1:{port}/data{path}".replace(" ", "%20")
     headers = {"content-type": "application/octet-stream"}
     urllib.request.urlopen(urllib.request.Request(url, content, headers, method="PUT"))
+urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/broken", method="PUT"))
 print(port, flush=True)
 sys.stdin.read()
 server.stop()
@@ -43,6 +60,8 @@ server.stop()
 /// A server with the bucket `data`, and a user with its credentials.
 struct Storage {
     server: Child,
+    /// The server prints a line for each request that it leaves without an answer.
+    stalled: BufReader<ChildStdout>,
     port: u16,
     home: Home,
 }
@@ -55,23 +74,28 @@ impl Storage {
         let server = server.args(["-c", SERVER]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut server = server.stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
-        BufReader::new(server.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        Some(Storage { server, port: line.trim().parse().unwrap(), home: Home::new() })
+        let mut stalled = BufReader::new(server.stdout.take().unwrap());
+        stalled.read_line(&mut line).unwrap();
+        Some(Storage { server, stalled, port: line.trim().parse().unwrap(), home: Home::new() })
     }
 
     fn grey(&self, arguments: &[&str]) -> Ran {
         self.grey_with(&[], arguments)
     }
 
-    /// Runs the binary with additional variables. Its requests for objects go to the server of this test only.
     fn grey_with(&self, variables: &[(&str, &str)], arguments: &[&str]) -> Ran {
+        Ran::of(self.command(arguments).envs(variables.iter().copied()).output().unwrap())
+    }
+
+    /// The binary, whose requests for objects go to the server of this test only.
+    fn command(&self, arguments: &[&str]) -> Command {
         let mut command = without_proxy(self.home.command(arguments));
         command.env("HOME", self.home.path(""));
         command
             .env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", self.port))
             .env("AWS_ALLOW_HTTP", "true");
         command.env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test");
-        Ran::of(command.envs(variables.iter().copied()).output().unwrap())
+        command
     }
 }
 
@@ -202,4 +226,36 @@ fn output_name_that_is_no_key_fails_with_a_way_to_the_results() {
     let ran = storage.grey(&["run", "--out", "*", "--results", "s3://data/out", "--", "sh", "-c", script]);
     assert_eq!(ran.status, 125, "{}", ran.errors);
     assert!(ran.errors.contains("--results DIRECTORY"), "{}", ran.errors);
+}
+
+#[test]
+fn failed_upload_leaves_no_parts_and_costs_no_proof() {
+    let Some(storage) = Storage::start() else { return };
+    let (script, proof) = ("head -c 9000000 /dev/zero >$GREY_OUT/large", storage.home.path("proof.json"));
+    let options = ["run", "--out", "*", "--results", "s3://broken/out", "--proof", proof.to_str().unwrap()];
+    let ran = storage.grey(&[&options[..], &["--", "sh", "-c", script]].concat());
+    assert!(ran.errors.contains("try again later; the cluster keeps the results"), "{}", ran.errors);
+    assert!(ran.status == 125 && proof.exists());
+    let (status, uploads) = ask(storage.port, "GET /broken?uploads HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n");
+    assert!(
+        uploads.contains("ListMultipartUploadsResult") && !uploads.contains("out/large"),
+        "{status} {uploads}"
+    );
+}
+
+#[test]
+fn interrupt_ends_a_command_that_writes_results() {
+    let Some(mut storage) = Storage::start() else { return };
+    let file = storage.home.path("job.toml");
+    std::fs::write(&file, "version = 1\n[[task]]\ncommand = ['echo']\n").unwrap();
+    for arguments in [
+        &["run", "--out", "*", "--results", "s3://data/stalled", "--", "sh", "-c", "date >$GREY_OUT/a"][..],
+        &["submit", file.to_str().unwrap(), "--wait", "--results", "s3://data/stalled"],
+    ] {
+        let child = storage.command(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        storage.stalled.read_line(&mut String::new()).unwrap();
+        kill(i32::try_from(child.id()).unwrap(), "INT");
+        let ran = finish(child);
+        assert!(ran.status == 130 && ran.errors.contains("has its results"), "{}", ran.errors);
+    }
 }

@@ -7,15 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3Builder, AwsCredential};
-use object_store::buffered::BufWriter;
 use object_store::path::Path;
 use object_store::{
     Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig, StaticCredentialProvider,
 };
-use tokio::io::AsyncWriteExt;
 
 use super::Location;
 use super::settings::Settings;
+use super::upload::Parts;
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
 
@@ -23,8 +22,6 @@ use crate::cli::output::harmless;
 const PIECE_BYTES: u64 = 8 * 1024 * 1024;
 /// The most parts of an upload. S3 accepts 10,000.
 const MAX_PARTS: u64 = 9_000;
-/// Parts of an upload that are sent at once.
-const PARTS_IN_FLIGHT: usize = 2;
 /// Retries of a request, and their time.
 const MAX_RETRIES: usize = 4;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +37,7 @@ pub struct Bucket {
 /// An object to write. It exists once `finish` returns.
 pub struct Upload {
     location: Location,
-    writer: BufWriter,
+    parts: Parts,
 }
 
 fn parsed(location: &Location) -> Result<Path, CliError> {
@@ -84,8 +81,13 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
         Error::Precondition { .. } => {
             CliError::failed(said("it changed while it was read")).hint("run the command again")
         }
-        _ => CliError::failed(said(&reason(&text)))
-            .hint("AWS_ENDPOINT_URL and AWS_REGION set the server's address"),
+        _ => CliError::failed(said(&reason(&text))).hint(if text.contains("status code: 5") {
+            "the server is in trouble; try again later"
+        } else if text.contains("status code: 400") {
+            "check AWS_REGION, and renew AWS_SESSION_TOKEN if it has expired"
+        } else {
+            "try again, or check the server's address: AWS_ENDPOINT_URL and AWS_REGION"
+        }),
     }
 }
 
@@ -214,32 +216,25 @@ impl Bucket {
     /// Begins to write an object of about this size.
     pub fn write(&self, location: &Location, size_bytes: u64) -> Result<Upload, CliError> {
         let part_bytes = usize::try_from(PIECE_BYTES.max(size_bytes / MAX_PARTS)).unwrap_or(usize::MAX);
-        let writer = BufWriter::with_capacity(self.store.clone(), parsed(location)?, part_bytes);
-        let writer = writer.with_max_concurrency(PARTS_IN_FLIGHT);
-        Ok(Upload { location: location.clone(), writer })
+        let parts = Parts::new(self.store.clone(), parsed(location)?, part_bytes);
+        Ok(Upload { location: location.clone(), parts })
     }
 }
 
 impl Upload {
     pub async fn put(&mut self, piece: Bytes) -> Result<(), CliError> {
-        let written = self.writer.put(piece).await;
+        let written = self.parts.put(piece).await;
         written.map_err(|error| refused(&self.location, "write", &error))
     }
 
     /// Gives up an object that cannot be completed. Otherwise the server would store its parts for ever.
     pub async fn abandon(mut self) {
-        // The user reads the error that came before.
-        drop(self.writer.abort().await);
+        self.parts.abandon().await;
     }
 
     pub async fn finish(mut self) -> Result<(), CliError> {
-        self.writer.shutdown().await.map_err(|error| {
-            // The library wraps its error.
-            let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-            match inner {
-                Some(inner) => refused(&self.location, "write", inner),
-                None => CliError::io("write", &self.location, &error),
-            }
-        })
+        let Err(error) = self.parts.finish().await else { return Ok(()) };
+        self.parts.abandon().await;
+        Err(refused(&self.location, "write", &error))
     }
 }

@@ -4,6 +4,7 @@
 mod bucket;
 mod inputs;
 mod settings;
+mod upload;
 
 use std::fmt;
 use std::path::Path;
@@ -30,9 +31,12 @@ impl fmt::Display for Location {
     }
 }
 
-/// Whether a path is meant as that of an object, also if it is misspelt.
+/// Whether a path is meant as that of an object, also if it is misspelt or has the scheme of another service.
 pub fn is_object(path: &str) -> bool {
+    let is_scheme =
+        |scheme: &str| scheme.len() > 1 && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
     path.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("s3:"))
+        || path.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme))
 }
 
 fn wrong(text: &str, reason: &str) -> CliError {
@@ -46,7 +50,10 @@ impl Location {
         let Some(text) = path.to_str() else { return Ok(None) };
         let Some(rest) = text.strip_prefix(SCHEME) else {
             return match is_object(text) && !path.exists() {
-                true => Err(wrong(text, "it must begin with `s3://`, in small letters")),
+                true => Err(wrong(
+                    text,
+                    "it must begin with `s3://`, in small letters; Grey supports no other service",
+                )),
                 false => Ok(None),
             };
         };
@@ -106,13 +113,22 @@ mod tests {
 
     #[test]
     fn misspelt_location_is_refused_with_the_right_form() {
-        for text in
-            ["S3://b/k", "s3:/b/k", "s3:b/k", "s3://", "s3:///k", "s3://b c/k", "s3://b//k", "s3://b/../k"]
-        {
+        for text in [
+            "S3://b/k",
+            "s3:/b/k",
+            "s3:b/k",
+            "s3://",
+            "s3:///k",
+            "s3://b c/k",
+            "s3://b//k",
+            "s3://b/../k",
+            "gs://b/k",
+            "https://example.com/x",
+        ] {
             let error = Location::of(Path::new(text)).unwrap_err();
             assert!(error.hint.unwrap().contains("s3://BUCKET/KEY"), "{text}");
         }
-        for text in ["data.csv", "./s3/x", "s3", "https://example.com/x"] {
+        for text in ["data.csv", "./s3/x", "s3", "C://x", "./gs://x"] {
             assert_eq!(Location::of(Path::new(text)).unwrap(), None, "{text}");
         }
     }

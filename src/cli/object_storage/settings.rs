@@ -87,7 +87,10 @@ impl Settings {
     }
 
     fn of(variable: impl Fn(&str) -> Option<String>) -> Result<Settings, CliError> {
-        let set = |name: &str| variable(name).filter(|value| !value.is_empty());
+        // Secrets of CI systems and `.env` files often end with a line end.
+        let set = |name: &str| {
+            variable(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
         let is_unsigned = is_on("AWS_SKIP_SIGNATURE", set("AWS_SKIP_SIGNATURE"))?;
         let allow_http = is_on("AWS_ALLOW_HTTP", set("AWS_ALLOW_HTTP"))?;
         let profile = profile(&set)?;
@@ -124,7 +127,36 @@ impl Settings {
             }
         }
         let region = set("AWS_REGION").or_else(|| set("AWS_DEFAULT_REGION")).or_else(|| kept("region"));
-        Ok(Settings { credential, region, endpoint, allow_http })
+        Settings { credential, region, endpoint, allow_http }.checked()
+    }
+
+    /// Refuses values that no request can have, because the library panics at them.
+    fn checked(self) -> Result<Settings, CliError> {
+        let is_visible = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_region =
+            |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        let is_url = |text: &str| {
+            is_visible(text)
+                && !text.contains(['"', '<', '>', '`', '\\', '^'])
+                && reqwest::Url::parse(text).is_ok()
+        };
+        let credential = self.credential.as_ref();
+        for (name, is_usable) in [
+            ("AWS_ACCESS_KEY_ID", credential.is_none_or(|credential| is_visible(&credential.key_id))),
+            (
+                "AWS_SESSION_TOKEN",
+                credential.and_then(|credential| credential.token.as_deref()).is_none_or(is_visible),
+            ),
+            ("AWS_REGION", self.region.as_deref().is_none_or(is_region)),
+            ("AWS_ENDPOINT_URL", self.endpoint.as_deref().is_none_or(is_url)),
+        ] {
+            if !is_usable {
+                let error =
+                    CliError::usage(format!("{name}, or its key in the profile, has an invalid value"));
+                return Err(error.hint("remove spaces, line ends and quotation marks from it"));
+            }
+        }
+        Ok(self)
     }
 }
 
@@ -186,6 +218,22 @@ mod tests {
         assert_eq!(read(&[KEYS[0], KEYS[1], ("AWS_REGION", "r")]), expected("a", "b", "r"));
         let error = settings(directory.path(), &[("AWS_PROFILE", "absent")]).err().unwrap();
         assert!(error.message.contains("`absent`"), "{}", error.message);
+    }
+
+    #[test]
+    fn line_end_of_a_value_is_dropped_and_one_inside_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let read = |variable: (&str, &str)| settings(directory.path(), &[variable, KEYS[0], KEYS[1]]);
+        assert_eq!(read(("AWS_REGION", "r\r\n")).ok().unwrap().region.as_deref(), Some("r"));
+        for variable in [
+            ("AWS_ACCESS_KEY_ID", "a\nb"),
+            ("AWS_SESSION_TOKEN", "a\nb"),
+            ("AWS_REGION", "\"r\""),
+            ("AWS_ENDPOINT_URL", "https://a b"),
+            ("AWS_ENDPOINT_URL", "https://a:port"),
+        ] {
+            assert!(read(variable).err().unwrap().message.starts_with(variable.0), "{variable:?}");
+        }
     }
 
     #[test]

@@ -86,6 +86,9 @@ async fn plain(
     let mut snapshot = first;
     for number in 1..=count {
         output.item(&snapshot, || screen(&snapshot, None, None))?;
+        if output.is_closed() {
+            break;
+        }
         if number < count {
             tokio::time::sleep(every).await;
             snapshot = look(client).await?;
