@@ -13,6 +13,7 @@ use crate::call_filter::Sockets;
 use crate::confinement::Confinement;
 use crate::directory::{HANDED_OVER, OUT, TEMPORARY, WORK};
 use crate::entrances::Entrances;
+use crate::gateway::Started;
 use crate::guard::Failure;
 use crate::network_namespace;
 use crate::plan::{Plan, Stage};
@@ -52,7 +53,7 @@ pub(crate) fn try_out(
     })
 }
 
-/// Gives the attempt's files to its user, and enters its root file system. Returns standard input.
+/// Gives the attempt's files to its user, and enters its root file system. Returns standard input, and the gateway.
 ///
 /// A task can open its standard input again, for reading and writing. So it gets a copy.
 pub(crate) fn enter(
@@ -62,7 +63,7 @@ pub(crate) fn enter(
     entrances: &Entrances,
     streams: [&OwnedFd; 2],
     copy: impl FnOnce(File, File) -> io::Result<()>,
-) -> Result<File, Failure> {
+) -> Result<(File, Option<Started>), Failure> {
     let stdin = plan.directory.join(STDIN);
     if let Some(source) = &plan.stdin {
         let copied = File::open(source).and_then(|source| {
@@ -74,14 +75,14 @@ pub(crate) fn enter(
         hand_over(plan, user, streams).map_err(Failure::at(Stage::Fence))?;
     }
     let entered = network_namespace::enter(thread, confinement, plan.network.as_ref(), entrances);
-    entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
+    let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     private_root::enter(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let opened = match &plan.stdin {
         // Opened here, the file belongs to the new root file system, which Landlock can check.
         Some(_) => File::open(&stdin).and_then(|file| std::fs::remove_file(&stdin).map(|()| file)),
         None => File::open("/dev/null"),
     };
-    opened.map_err(Failure::at(Stage::Stdin))
+    Ok((opened.map_err(Failure::at(Stage::Stdin))?, gateway))
 }
 
 /// Gives a user the files of an attempt. The attempt's directory itself stays Grey's, with the captured output.

@@ -142,7 +142,7 @@ fn guard(
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
     lay_inputs(channel, &plan)?;
     let entrances = Entrances::open(&plan).map_err(Failure::at(Stage::Process))?;
-    let stdin = match &plan.confinement {
+    let (stdin, gateway) = match &plan.confinement {
         None => {
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
             let refused = raise_fence(thread, fence).map_err(Failure::at(Stage::Fence))?;
@@ -150,7 +150,7 @@ fn guard(
                 send(channel, Report::Probed(refused.map_or(0, Errno::raw_os_error)));
                 return Ok(());
             }
-            stdin
+            (stdin, None)
         }
         Some(confinement) if plan.probe => {
             confine::try_out(thread, &plan.directory, confinement, plan.network.as_ref())?;
@@ -174,6 +174,7 @@ fn guard(
         lease,
         &plan,
         &Opened { stdin, stdout, stderr, entrances, is_terminal: false },
+        gateway,
         channel,
     )
 }

@@ -10,7 +10,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
 use crate::confinement::Confinement;
 use crate::entrances::Entrances;
-use crate::gateway::{self, DEVICE_MTU};
+use crate::gateway::{self, DEVICE_MTU, Started};
 use crate::netlink::Netlink;
 use crate::system::{self, SingleThread};
 use crate::task_network::{Gateway, Network, PREFIX_V4, PREFIX_V6, TASK_V4, TASK_V6};
@@ -21,18 +21,19 @@ const DEVICES: &str = "/dev/net/tun";
 const DEVICE: &str = "grey0";
 const LOOPBACK: &str = "lo";
 
-/// Enters the network namespace of a task. `entrances` are those of its control groups.
+/// Enters the network namespace of a task. `entrances` are those of its control groups. Returns its gateway, if it
+/// has one.
 pub(crate) fn enter(
     thread: &SingleThread,
     confinement: &Confinement,
     network: Option<&Network>,
     entrances: &Entrances,
-) -> io::Result<()> {
+) -> io::Result<Option<Started>> {
     match (network, &confinement.network) {
-        (Some(Network::Host), _) => Ok(()),
-        (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, entrances),
-        (None, Some(file)) => file.enter(LinkNameSpaceType::Network),
-        (None, None) => system::unshare(thread, UnshareFlags::NEWNET),
+        (Some(Network::Host), _) => Ok(None),
+        (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, entrances).map(Some),
+        (None, Some(file)) => file.enter(LinkNameSpaceType::Network).map(|()| None),
+        (None, None) => system::unshare(thread, UnshareFlags::NEWNET).map(|()| None),
     }
 }
 
@@ -48,7 +49,7 @@ fn connect(
     user: Option<u32>,
     plan: &Gateway,
     entrances: &Entrances,
-) -> io::Result<()> {
+) -> io::Result<Started> {
     let gateway = gateway::start(thread, user, plan, entrances)?;
     system::unshare(thread, UnshareFlags::NEWNET)?;
     // The device belongs to the namespace in which the file was opened.
@@ -64,5 +65,5 @@ fn connect(
     let _ = netlink
         .add_address(device, IpAddr::V6(TASK_V6), PREFIX_V6)
         .and_then(|()| netlink.add_default_route(device, IpAddr::V6(TASK_V6)));
-    gateway.hand_over(&packets)
+    gateway.hand_over(&packets).map(|()| gateway)
 }

@@ -10,6 +10,7 @@ use rustix::pipe::PipeFlags;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use crate::exec::{self, Programs};
+use crate::gateway::Started;
 use crate::guard::{Failure, Opened, send};
 use crate::lease::{Lease, set_timer};
 use crate::plan::{CONTROL_EXEC, CONTROL_TERMINATE, Fence, Plan, Report, Stage};
@@ -22,6 +23,7 @@ pub(crate) fn supervise(
     lease: &Lease,
     plan: &Plan,
     opened: &Opened,
+    gateway: Option<Started>,
     channel: &OwnedFd,
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
@@ -42,7 +44,8 @@ pub(crate) fn supervise(
     };
     drop(answer);
     let programs = Programs::new(thread, plan, opened);
-    let watched = Watched { main, isolated, verdict: Some(verdict), status: None, lease, timer, programs };
+    let watched =
+        Watched { main, isolated, verdict: Some(verdict), status: None, lease, timer, programs, gateway };
     watched.watch(&signals, channel)
 }
 
@@ -57,12 +60,16 @@ struct Watched<'a> {
     /// Expires at the end of the lease, as read last.
     timer: Option<OwnedFd>,
     programs: Programs<'a>,
+    /// The gateway of the task's network, until it ends.
+    gateway: Option<Started>,
 }
 
 impl Watched<'_> {
     fn watch(mut self, signals: &OwnedFd, channel: &OwnedFd) -> Result<(), Failure> {
         let (mut failure, mut is_over) = (None, false);
-        while self.status.is_none() && failure.is_none() {
+        let (has_gateway, mut is_stopped) = (self.gateway.is_some(), false);
+        // A task whose gateway was killed for lack of memory would wait for its network until its timeout.
+        while self.status.is_none() && failure.is_none() && self.gateway.is_some() == has_gateway {
             // The program may have run from here on, so errors are not reported as a failed start.
             let spoken = self.wait(signals, channel).map_err(Failure::at(Stage::Descendants))?;
             if spoken.verdict {
@@ -73,7 +80,9 @@ impl Watched<'_> {
             }
             self.programs.end_abandoned();
             if spoken.control {
-                match exec::receive(channel) {
+                let order = exec::receive(channel);
+                is_stopped |= order.0 != CONTROL_EXEC;
+                match order {
                     (CONTROL_TERMINATE, _) => self.terminate(),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     _ => break,
@@ -86,6 +95,9 @@ impl Watched<'_> {
                 is_over = true;
                 break;
             }
+        }
+        if self.status.is_some() && failure.is_none() && !is_stopped {
+            self.drain_gateway(signals, channel).map_err(Failure::at(Stage::Descendants))?;
         }
         self.kill_everything().map_err(Failure::at(Stage::Descendants))?;
         if is_over {
@@ -104,6 +116,35 @@ impl Watched<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// Waits until the gateway has passed on the last data of the task, which the kernel would deliver on a real
+    /// network. A stop request or the end of the lease ends the wait.
+    fn drain_gateway(&mut self, signals: &OwnedFd, channel: &OwnedFd) -> io::Result<()> {
+        let Some(gateway) = &self.gateway else { return Ok(()) };
+        // Their ends close their connections. `kill_everything` finds those that this pass misses.
+        for pid in parents_by_process()?.into_keys().filter(|pid| ![Pid::INIT, gateway.pid].contains(pid)) {
+            let _ = rustix::process::kill_process(pid, Signal::KILL);
+        }
+        gateway.drain();
+        while self.gateway.is_some() {
+            let waited_for = [Some(signals), Some(channel), self.timer.as_ref()];
+            let mut descriptors: Vec<_> = waited_for
+                .iter()
+                .flatten()
+                .map(|descriptor| PollFd::new(*descriptor, PollFlags::IN))
+                .collect();
+            match poll(&mut descriptors, None) {
+                Ok(_) | Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+            let has_order = descriptors.get(1).is_some_and(|descriptor| !descriptor.revents().is_empty());
+            if (has_order && exec::receive(channel).0 != CONTROL_EXEC) || self.lease_is_over()? {
+                break;
+            }
+            self.reap(signals)?;
+        }
+        Ok(())
     }
 
     fn wait(&self, signals: &OwnedFd, channel: &OwnedFd) -> io::Result<Spoken> {
@@ -170,7 +211,7 @@ impl Watched<'_> {
     fn note(&mut self, pid: Pid, status: i32) {
         if pid == self.main {
             self.status = Some(status);
-        } else {
+        } else if self.gateway.take_if(|gateway| gateway.pid == pid).is_none() {
             self.programs.ended(pid, status);
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
 use rustix::event::PollFlags;
 use rustix::io::Errno;
@@ -41,6 +42,8 @@ struct Pipe {
     socket: SocketHandle,
     /// Whether nothing more comes from outside.
     outside_has_ended: bool,
+    /// Whether the task has closed its half.
+    task_has_closed: bool,
     /// Whether the end of the task's half was passed on.
     task_has_ended: bool,
     /// Whether the TCP stack has no more use for it than a last packet.
@@ -81,6 +84,14 @@ impl Connections {
     pub(super) fn next_in_ns(&mut self) -> Option<u64> {
         let delay = self.interface.poll_delay(now(), &self.sockets)?;
         Some(delay.total_micros().saturating_mul(1_000))
+    }
+
+    /// Whether the sockets outside have all data of the task. The kernel delivers it without this process.
+    pub(super) fn are_drained(&self) -> bool {
+        self.flows.values().all(|connection| match &connection.stage {
+            Stage::Connecting(_) => true,
+            Stage::Connected(pipe) => pipe.task_has_ended,
+        })
     }
 
     /// The sockets outside that can have news.
@@ -161,6 +172,8 @@ impl Connections {
         };
         match rustix::net::sockopt::socket_error(&outside).unwrap_or_else(Err) {
             Ok(()) => {
+                // Until the task ends its half, a close must reset the connection: a part must not look whole.
+                let _ = rustix::net::sockopt::set_socket_linger(&outside, Some(Duration::ZERO));
                 let mut socket = tcp::Socket::new(buffer(), buffer());
                 socket.set_nagle_enabled(false);
                 socket.set_ack_delay(None);
@@ -169,7 +182,13 @@ impl Connections {
                 // It fails for port 0 only, to which nothing connects.
                 let _ = socket.listen(endpoint);
                 let socket = self.sockets.add(socket);
-                let pipe = Pipe { socket, outside_has_ended: false, task_has_ended: false, is_over: false };
+                let pipe = Pipe {
+                    socket,
+                    outside_has_ended: false,
+                    task_has_closed: false,
+                    task_has_ended: false,
+                    is_over: false,
+                };
                 self.flows.insert(flow, Connection { outside, stage: Stage::Connected(pipe) });
                 self.pass(device, &request);
             }
@@ -191,11 +210,17 @@ impl Pipe {
     }
 
     fn step(&mut self, socket: &mut tcp::Socket<'_>, outside: &OwnedFd, is_ready: bool) {
-        if !self.send_outside(socket, outside) || (is_ready && !self.send_to_task(socket, outside)) {
+        self.task_has_closed |=
+            matches!(socket.state(), State::CloseWait | State::Closing | State::LastAck | State::TimeWait);
+        let is_broken =
+            !self.send_outside(socket, outside) || (is_ready && !self.send_to_task(socket, outside));
+        if is_broken {
             // The task gets a reset.
             socket.abort();
         }
-        self.is_over = matches!(socket.state(), State::Closed | State::TimeWait | State::Listen);
+        // The connection to the task can be over while its last data waits for the socket outside.
+        let has_rest = self.task_has_closed && !self.task_has_ended && !is_broken;
+        self.is_over = !has_rest && matches!(socket.state(), State::Closed | State::TimeWait | State::Listen);
     }
 
     /// Passes on data of the task. Returns false if the connection outside is broken.
@@ -213,10 +238,9 @@ impl Pipe {
                 _ => return false,
             }
         }
-        let has_sent_all =
-            matches!(socket.state(), State::CloseWait | State::Closing | State::LastAck | State::TimeWait);
-        if has_sent_all && !self.task_has_ended {
+        if self.task_has_closed && !self.task_has_ended {
             self.task_has_ended = true;
+            let _ = rustix::net::sockopt::set_socket_linger(outside, None);
             // An error means that the other side is gone, which reading shows as well.
             let _ = rustix::net::shutdown(outside, Shutdown::Write);
         }

@@ -2,7 +2,8 @@
 //!
 //! It is a process in the network of the worker. It reads the packets of the task from a network device, ends the TCP
 //! connections in them itself, and opens ordinary sockets for what is allowed. So the machine forwards no packets and
-//! needs no rules for them. The process counts for the task's limits, and ends with the task.
+//! needs no rules for them. The process counts for the task's limits, and ends once it has passed on the
+//! last data of the task.
 
 mod connections;
 mod datagrams;
@@ -10,7 +11,6 @@ mod device;
 mod packet;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -20,6 +20,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::process::Pid;
 
 use self::connections::Connections;
 use self::datagrams::Datagrams;
@@ -37,8 +38,10 @@ pub(crate) const DEVICE_MTU: u32 = 65_520;
 const PACKET_BYTES: usize = DEVICE_MTU as usize;
 /// Packets that are read before the sockets outside get a turn.
 const PACKETS_PER_TURN: usize = 64;
-/// The exit status of a gateway that could not go on. The task then has no network.
+/// The exit status of a gateway that could not go on. The guard then ends the task.
 const FAILED: i32 = 125;
+/// How long the gateway passes on data after the end of its task.
+const DRAIN_NS: u64 = 60_000_000_000;
 const MESSAGE: &[u8] = b"g";
 
 /// A connection of the task, or an exchange of datagrams.
@@ -48,8 +51,11 @@ struct Flow {
     remote: SocketAddr,
 }
 
-/// A gateway that waits for the device of its task.
-pub(crate) struct Started(OwnedFd);
+/// The process of a gateway, as its guard sees it.
+pub(crate) struct Started {
+    pub(crate) pid: Pid,
+    socket: OwnedFd,
+}
 
 /// Forks the gateway, which stays in the present namespaces. `entrances` are those of the task's control groups.
 pub(crate) fn start(
@@ -61,27 +67,30 @@ pub(crate) fn start(
     let (ours, theirs) =
         rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     match system::fork(thread)? {
-        Forked::Parent(_) => Ok(Started(ours)),
+        Forked::Parent(pid) => Ok(Started { pid, socket: ours }),
         Forked::Child => {
-            let served = AssertUnwindSafe(|| attend(thread, user, plan, entrances, &theirs).err());
-            // The task loses its network, and nothing else.
-            let _ = catch_unwind(served);
-            system::exit_now(FAILED)
+            let served = AssertUnwindSafe(|| attend(thread, user, plan, entrances, &theirs));
+            system::exit_now(if matches!(catch_unwind(served), Ok(Ok(()))) { 0 } else { FAILED })
         }
     }
 }
 
 impl Started {
     /// Gives the gateway the device, and waits until it is ready.
-    pub(crate) fn hand_over(self, device: &OwnedFd) -> io::Result<()> {
+    pub(crate) fn hand_over(&self, device: &OwnedFd) -> io::Result<()> {
         let gone = || io::Error::from_raw_os_error(Errno::PIPE.raw_os_error());
-        if datagram::send(&self.0, MESSAGE, &[device.as_fd()]) != Sent::Whole {
+        if datagram::send(&self.socket, MESSAGE, &[device.as_fd()]) != Sent::Whole {
             return Err(gone());
         }
-        match receive(&self.0)? {
+        match receive(&self.socket)? {
             Some(_) => Ok(()),
             None => Err(gone()),
         }
+    }
+
+    /// Tells the gateway that the task has ended. It ends after it has passed on what the task has sent.
+    pub(crate) fn drain(&self) {
+        datagram::send(&self.socket, MESSAGE, &[]);
     }
 }
 
@@ -106,7 +115,7 @@ fn attend(
     plan: &Gateway,
     entrances: &Entrances,
     socket: &OwnedFd,
-) -> io::Result<Infallible> {
+) -> io::Result<()> {
     entrances.enter()?;
     system::close_all_but(thread, &[socket.as_fd()])?;
     system::raise_descriptors();
@@ -118,7 +127,7 @@ fn attend(
     if datagram::send(socket, MESSAGE, &[]) != Sent::Whole {
         return Err(Errno::PIPE.into());
     }
-    Router::new(plan, device, u64::from_ne_bytes(seed)).run()
+    Router::new(plan, device, u64::from_ne_bytes(seed)).run(socket)
 }
 
 /// Whether an address belongs to this machine: a socket can then be bound to it. Any doubt counts as yes.
@@ -170,36 +179,51 @@ impl Router<'_> {
         Router { exits: Exits(plan), device, connections, datagrams: Datagrams::default() }
     }
 
-    fn run(mut self) -> io::Result<Infallible> {
+    fn run(mut self, guard: &OwnedFd) -> io::Result<()> {
         let mut buffer = vec![0; PACKET_BYTES];
+        let mut drain_until_ns: Option<u64> = None;
         loop {
             let now_ns = monotonic_ns();
-            let waits = [self.connections.next_in_ns(), self.datagrams.next_in_ns(now_ns)];
+            let left_ns = drain_until_ns.map(|until_ns| until_ns.saturating_sub(now_ns));
+            let waits = [self.connections.next_in_ns(), self.datagrams.next_in_ns(now_ns), left_ns];
             let timeout = waits.into_iter().flatten().min().map(timespec);
-            let ready = self.wait(timeout.as_ref())?;
+            let (ready, is_told) = self.wait(timeout.as_ref(), Some(guard).filter(|_| left_ns.is_none()))?;
+            if is_told {
+                drain_until_ns = Some(monotonic_ns().saturating_add(DRAIN_NS));
+            }
             for _ in 0..PACKETS_PER_TURN {
                 let Some(length) = self.device.read(&mut buffer)? else { break };
                 self.take(buffer.get(..length).unwrap_or_default());
             }
             self.connections.step(&mut self.device, &ready);
             self.datagrams.step(&mut self.device, &ready, monotonic_ns());
+            if left_ns == Some(0) || (drain_until_ns.is_some() && self.connections.are_drained()) {
+                return Ok(());
+            }
         }
     }
 
-    /// Waits for packets of the task and for the sockets outside. Returns the flows whose sockets are ready.
-    fn wait(&self, timeout: Option<&rustix::event::Timespec>) -> io::Result<BTreeSet<(Transport, Flow)>> {
+    /// Waits for packets of the task and for the sockets outside. Returns the flows whose sockets are ready, and
+    /// whether the guard has a message.
+    fn wait(
+        &self,
+        timeout: Option<&rustix::event::Timespec>,
+        guard: Option<&OwnedFd>,
+    ) -> io::Result<(BTreeSet<(Transport, Flow)>, bool)> {
         let watched: Vec<((Transport, Flow), BorrowedFd<'_>, PollFlags)> =
             self.connections.watched().chain(self.datagrams.watched()).collect();
         let mut descriptors = vec![PollFd::new(self.device.descriptor(), PollFlags::IN)];
         descriptors
             .extend(watched.iter().map(|(_, socket, flags)| PollFd::from_borrowed_fd(*socket, *flags)));
+        descriptors.extend(guard.map(|guard| PollFd::new(guard, PollFlags::IN)));
         match poll(&mut descriptors, timeout) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
         let results = descriptors.iter().skip(1);
         let ready = results.zip(&watched).filter(|(result, _)| !result.revents().is_empty());
-        Ok(ready.map(|(_, (flow, ..))| *flow).collect())
+        let is_told = guard.and(descriptors.last()).is_some_and(|result| !result.revents().is_empty());
+        Ok((ready.map(|(_, (flow, ..))| *flow).collect(), is_told))
     }
 
     fn take(&mut self, bytes: &[u8]) {

@@ -30,6 +30,8 @@ const THERE: &str = "198.51.100.2";
 const FORBIDDEN: &str = "203.0.113.2";
 const ECHO: u16 = 7;
 const CLOSED: u16 = 9;
+/// A slow reader, which tells the next connection how many bytes it got.
+const SINK: u16 = 10;
 const RESOLVER: u16 = 53;
 const LISTENING: u16 = 8_080;
 /// A refusal comes at once. The kernel would repeat an unanswered request after a second.
@@ -41,6 +43,8 @@ pub(crate) fn played(role: &str, rest: &[String]) -> bool {
     match role {
         WORKER => worker(),
         SERVERS => servers(),
+        TASK if rest == ["upload"] => upload(),
+        TASK if rest == ["hoard"] => hoard(),
         TASK => task(rest),
         _ => return false,
     }
@@ -112,6 +116,15 @@ fn servers() {
             std::thread::spawn(move || echo(stream.unwrap()));
         }
     });
+    let sink = TcpListener::bind(("0.0.0.0", SINK)).unwrap();
+    std::thread::spawn(move || {
+        let (mut stream, mut buffer, mut total) = (sink.accept().unwrap().0, vec![0; 64 * 1024], 0);
+        while let Ok(length @ 1..) = stream.read(&mut buffer) {
+            total += length;
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        write!(sink.accept().unwrap().0, "{total}").unwrap();
+    });
     for port in [ECHO, RESOLVER] {
         let socket = UdpSocket::bind(("0.0.0.0", port)).unwrap();
         std::thread::spawn(move || {
@@ -171,6 +184,30 @@ fn worker() {
         assert_eq!(executed.outcome, Outcome::Exited(0), "{executed:?}");
         rig.executor.release(executed.attempt);
     }
+    let run = |role: &str, memory_bytes: Option<u64>| {
+        let mut wanted = connected("internet");
+        wanted.command = ["./test", TASK, role].map(str::to_owned).to_vec();
+        wanted.options.limits = Some(TaskLimits { memory_bytes, ..TaskLimits::default() });
+        let mut wanted = execution(fresh_attempt(), wanted);
+        wanted.inputs = vec![std::env::current_exe().unwrap()];
+        rig.run_execution(wanted)
+    };
+    // The data of a task that exits at once arrives, and a process that it leaves behind does not delay its end.
+    let executed = run("upload", None);
+    assert!(
+        executed.outcome == Outcome::Exited(0) && executed.usage.duration_us < 50_000_000,
+        "{executed:?}"
+    );
+    assert_eq!(
+        std::io::read_to_string(TcpStream::connect((THERE, SINK)).unwrap()).unwrap(),
+        BULK_BYTES.to_string()
+    );
+    // A task ends with its gateway, and not at its timeout.
+    let executed = run("hoard", Some(32 << 20));
+    assert!(
+        executed.outcome == Outcome::OutOfMemory && executed.usage.duration_us < 50_000_000,
+        "{executed:?}"
+    );
     // Nothing of these networks is left to a task without one.
     let mut plain = script("cat /proc/net/route; ls /etc/resolv.conf");
     plain.options = connected("none").options;
@@ -214,6 +251,23 @@ fn exchange(bytes: usize) {
     (&*stream).read_to_end(&mut received).unwrap();
     sender.join().unwrap();
     assert!(received == data, "{} of {bytes} bytes came back, or others", received.len());
+}
+
+fn upload() {
+    let left_open = std::os::fd::OwnedFd::from(TcpStream::connect((THERE, ECHO)).unwrap());
+    drop(Command::new("sleep").arg("100").stdin(left_open).spawn().unwrap());
+    TcpStream::connect((THERE, SINK)).unwrap().write_all(&vec![1; BULK_BYTES]).unwrap();
+}
+
+/// Fills the buffers of many connections in the gateway.
+fn hoard() {
+    let mut streams: Vec<TcpStream> = (0..400).map(|_| TcpStream::connect((THERE, ECHO)).unwrap()).collect();
+    let mut data = vec![1; 64 * 1024];
+    for stream in &mut streams {
+        for _ in 0..4 {
+            stream.write_all(&data).and_then(|()| stream.read_exact(&mut data)).unwrap();
+        }
+    }
 }
 
 fn task(arguments: &[String]) {
