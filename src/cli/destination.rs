@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use grey_api::{Body, Client};
@@ -38,12 +39,21 @@ fn make_parent(path: &Path) -> Result<(), CliError> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritable(path, &error))
 }
 
-/// A file that is removed after an error or a signal, because a part must not look like the whole file.
-struct Part<'a>(Option<&'a Path>);
+/// A file while it is written. It must neither look like the whole file nor replace an earlier copy, so it has another
+/// name, and is removed after an error or a signal.
+struct Part(PathBuf);
 
-impl Drop for Part<'_> {
+impl Part {
+    fn beside(path: &Path) -> Part {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        Part(path.with_file_name(format!(".grey-{}-{number}.part", std::process::id())))
+    }
+}
+
+impl Drop for Part {
     fn drop(&mut self) {
-        drop(self.0.map(std::fs::remove_file));
+        drop(std::fs::remove_file(&self.0));
     }
 }
 
@@ -149,16 +159,16 @@ impl Destination {
             Destination::Directory(directory) => {
                 let path = directory.join(path);
                 make_parent(&path)?;
-                let mut file = std::fs::File::create(&path).map_err(|error| unwritable(&path, &error))?;
-                let mut part = Part(Some(&path));
+                let part = Part::beside(&path);
+                let mut file = std::fs::File::create(&part.0).map_err(|error| unwritable(&path, &error))?;
                 while let Some(piece) = body.next().await? {
                     file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
                 }
-                part.0.take();
                 if executable {
-                    make_executable(&path).map_err(|error| unwritable(&path, &error))?;
+                    make_executable(&part.0).map_err(|error| unwritable(&path, &error))?;
                 }
-                Ok(())
+                drop(file);
+                std::fs::rename(&part.0, &path).map_err(|error| unwritable(&path, &error))
             }
             Destination::Objects(bucket, prefix) => {
                 let mut upload = bucket.write(&Destination::object(prefix, path)?, size_bytes)?;

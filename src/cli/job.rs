@@ -318,7 +318,11 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 if let Some(results) = results {
                     let results = Destination::of(results)?;
                     results.check().await?;
-                    save_results(&client, segment(job)?, &filter, &results, output).await?;
+                    let mut interrupts = interrupts()?;
+                    tokio::select! {
+                        saved = save_results(&client, segment(job)?, &filter, &results, output) => saved?,
+                        _ = interrupts.recv() => return Ok(INTERRUPTED),
+                    }
                 }
                 let mut tasks = Vec::new();
                 every_task(&client, segment(job)?, &filter, async |task| {

@@ -15,6 +15,7 @@ use super::error::{CliError, RUN_FAILED};
 use super::inputs::Inputs;
 use super::job::note_duplicate;
 use super::live_output::LiveOutput;
+use super::object_storage::must_be_local;
 use super::output::{Output, harmless};
 use super::retry::{again, has_ended};
 use super::run_advice::{advice, unsent_stdin};
@@ -435,6 +436,7 @@ async fn check_devices(client: &Client, asked: &[(String, u32)]) -> Result<(), C
 /// Checks the path of a file that an option names, so that a wrong path does not cost a run.
 pub fn writable(option: &str, path: Option<&Path>) -> Result<(), CliError> {
     let Some(path) = path else { return Ok(()) };
+    must_be_local(path)?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if path.is_dir() || !directory.is_dir() {
         return Err(CliError::usage(format!(
@@ -494,11 +496,11 @@ async fn wait(
                     if is_silent && status.state == "running" {
                         output.progress(&format!("{task} runs, {} s", begun.elapsed().as_secs()));
                     }
-                    let reason = status.reason.filter(|_| ["pending", "assigned"].contains(&status.state.as_str()) && !cancelling);
+                    let reason = status.reason.filter(|_| !cancelling);
                     if reason.is_some() && reason != said {
                         let why = harmless(reason.as_deref().unwrap_or_default());
                         output.note(&format!("{task} waits: {why}"));
-                        if said.is_none() {
+                        if said.is_none() && status.state != "running" {
                             note_queue(client, task, output).await;
                         }
                         said = reason;

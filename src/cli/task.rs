@@ -14,6 +14,7 @@ use super::error::{ANSWER_IS_NO, CliError};
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::listing;
 use super::logs::{self, Route};
+use super::object_storage::must_be_local;
 use super::output::{About, Output, harmless, table};
 use super::run::{connect, failure, summarise};
 use super::session::{Target, runtime};
@@ -122,6 +123,7 @@ pub async fn save_proof(
     attempt: Option<u32>,
     path: &Path,
 ) -> Result<&'static str, CliError> {
+    must_be_local(path)?;
     let bytes = proof(client, task, attempt).await?;
     write_whole(path, &bytes)?;
     let root = client.get_bytes("/v1/cluster/root").await?;

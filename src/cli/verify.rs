@@ -10,6 +10,7 @@ use grey_proof::{
 };
 
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
+use super::object_storage::must_be_local;
 use super::output::{Output, harmless};
 use super::root;
 use super::run::fresh_key;
@@ -59,7 +60,9 @@ pub struct VerifyArguments {
 }
 
 pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> CliError {
-    CliError { exit_status: USAGE, ..CliError::io("read", path.display(), error) }
+    must_be_local(path)
+        .err()
+        .unwrap_or_else(|| CliError { exit_status: USAGE, ..CliError::io("read", path.display(), error) })
 }
 
 /// Length and digest of a file, read piece by piece.

@@ -207,6 +207,7 @@ fn a_full_disk_is_named_and_destroys_nothing_and_lets_a_job_be_cancelled() {
          fill 14000
          grey run -- head -c 9m /dev/zero > /dev/null 2>&1 &
          timeout 60 sh -c 'until grep -q \"wait for space\" data/grey.log; do sleep 0.05; done' || exit 11
+         grey task explain t2 | grep -q 'wait for space' || exit 24
          grey job cancel j2; grey job wait j2; [ $? = 1 ] || exit 12
          # Large output leaves room to the server.
          grey run -- sh -c 'until [ -e {go} ]; do sleep 0.05; done; seq 900000' > /dev/null 2>&1 &

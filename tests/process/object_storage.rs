@@ -213,6 +213,8 @@ fn unusable_location_is_refused_with_its_cause() {
     }
     let ran = storage.grey(&["run", "--stdin", "s3://data/set/", "--", "true"]);
     assert!(ran.errors.contains("is a prefix, and this place takes a single object"), "{}", ran.errors);
+    let ran = storage.grey(&["run", "--proof", "s3://data/proof.json", "--", "true"]);
+    assert!(ran.errors.contains("this place takes a local file"), "{}", ran.errors);
     // A missing bucket is found before the task runs.
     let ran = storage.grey(&["run", "--out", "*", "--results", "s3://absent/out", "--", "true"]);
     assert!(ran.errors.contains("there is no bucket `absent`"), "{}", ran.errors);

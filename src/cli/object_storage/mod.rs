@@ -39,6 +39,16 @@ pub fn is_object(path: &str) -> bool {
         || path.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme))
 }
 
+/// Refuses an object where only a file of this machine can stand.
+pub fn must_be_local(path: &Path) -> Result<(), CliError> {
+    if path.to_str().is_some_and(is_object) && !path.parent().is_some_and(Path::exists) {
+        let error =
+            CliError::usage(format!("{} is an object, and this place takes a local file", path.display()));
+        return Err(error.hint("inputs, `--results` and `grey job proof --out` take objects"));
+    }
+    Ok(())
+}
+
 fn wrong(text: &str, reason: &str) -> CliError {
     CliError::usage(format!("`{text}` is not the name of an object: {reason}"))
         .hint("an object is s3://BUCKET/KEY, and all objects below a prefix are s3://BUCKET/PREFIX/")

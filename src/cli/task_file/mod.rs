@@ -29,7 +29,8 @@ use grey_api::{
     TaskRequest, TreeRequest, closest_match,
 };
 use grey_request::{Calendar, check_job, text};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 pub use self::document::Format;
 use self::empty::EmptyTasks;
@@ -109,6 +110,29 @@ struct Settings {
     image: Option<String>,
     #[serde(default)]
     trees: BTreeMap<String, String>,
+}
+
+impl Settings {
+    /// The keys of `defaults` that a task loses, because it has other keys of the same table.
+    fn dropped(&self, defaults: &Settings) -> Vec<String> {
+        fn keys(table: &impl Serialize) -> Vec<String> {
+            let Ok(Value::Object(table)) = serde_json::to_value(table) else { return Vec::new() };
+            let is_set =
+                |value: &Value| !value.is_null() && !value.as_object().is_some_and(|inner| inner.is_empty());
+            table.into_iter().filter(|(_, value)| is_set(value)).map(|(key, _)| key).collect()
+        }
+        fn lost(name: &str, own: &impl Serialize, default: &impl Serialize) -> Vec<String> {
+            // An empty table drops the default on purpose.
+            let own = keys(own);
+            let default = if own.is_empty() { Vec::new() } else { keys(default) };
+            default.iter().filter(|key| !own.contains(key)).map(|key| format!("{name}.{key}")).collect()
+        }
+        [
+            lost("constraints", &self.constraints, &defaults.constraints),
+            lost("trees", &self.trees, &defaults.trees),
+        ]
+        .concat()
+    }
 }
 
 /// A task, or several of a kind.
@@ -392,6 +416,14 @@ impl<'a> Builder<'a> {
             && let Err(error) = inputs.read_stdin(&self.path(stdin))
         {
             self.problems.note(&at(position, &["stdin".into()]), said(error));
+        }
+        let dropped = entry.settings.dropped(defaults);
+        if !dropped.is_empty() {
+            let (number, dropped) = (position + 1, dropped.join("`, `"));
+            let note = format!(
+                "task {number} replaces a table of `defaults`, so it lacks `{dropped}`; repeat what it needs"
+            );
+            self.prepared.notes.push(note);
         }
         let image = entry.settings.image.take().or_else(|| defaults.image.clone());
         let own = std::mem::take(&mut entry.settings.trees);

@@ -199,6 +199,17 @@ fn habits_of_shells_that_have_no_effect_get_a_note() {
 }
 
 #[test]
+fn task_that_loses_a_key_of_a_default_table_gets_a_note() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "version: 1\ndefaults: { constraints: { sandbox: full } }\ntask:\n- { command: [x] }\n\
+                - { command: [x], constraints: { tier: software } }\n\
+                - { command: [x], constraints: { sandbox: limits } }\n";
+    let notes = prepared(directory.path(), "job.yaml", text).unwrap().notes;
+    let [note] = notes.as_slice() else { panic!("{notes:?}") };
+    assert!(note.starts_with("task 2 ") && note.contains("lacks `constraints.sandbox`"), "{note}");
+}
+
+#[test]
 fn wrong_schedule_is_found_without_a_cluster() {
     let directory = tempfile::tempdir().unwrap();
     for (schedule, expected) in [

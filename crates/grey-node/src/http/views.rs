@@ -15,7 +15,7 @@ use grey_core::{
 use super::after_jobs;
 use super::estimate::{Basis, basis, estimate};
 use super::unfinished::unfinished;
-use super::waiting_reason::{assigned_reason, secrets_reason, waiting_reason};
+use super::waiting_reason::{assigned_reason, disk_reason, secrets_reason, waiting_reason};
 use crate::auth;
 use crate::auth::Scope;
 use crate::node::Node;
@@ -654,7 +654,7 @@ pub(super) fn status_and_attempt(
     let result = latest.as_ref().and_then(|attempt| task_result(facts.task, facts.job, attempt));
     let live = facts.live.as_ref();
     let (state, reason, attempt) = match live {
-        Some(live) => (live.state, live.reason.clone(), live.attempt),
+        Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(node)), live.attempt),
         None => {
             let state = ended_state(node, facts, &attempts, reports)?;
             let reached = latest.as_ref().map_or(0, |attempt| attempt.found.epoch);

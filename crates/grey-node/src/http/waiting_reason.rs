@@ -9,6 +9,8 @@ use grey_core::{
 
 use super::isolation::full_obstacle;
 use super::{after_jobs, quota};
+use crate::node::Node;
+use crate::worker::is_waiting_for_room;
 
 /// Why a task waits for its secrets, if it does.
 pub(super) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
@@ -238,4 +240,11 @@ fn beyond_every_worker(state: &State, needs: &Resources) -> String {
         }
         None => "no single worker has all the resources that it asks for".to_owned(),
     }
+}
+
+/// Why a task on a worker may not go on. A server knows only its own disk, which a local cluster shares with its worker.
+pub(super) fn disk_reason(node: &Node) -> Option<String> {
+    let is_full = is_waiting_for_room() || node.disk.refusal().is_some();
+    is_full
+        .then(|| "the cluster's disk is nearly full, so large inputs and outputs wait for space".to_owned())
 }

@@ -26,6 +26,7 @@ pub(crate) use leader_link::{Here, follow_renewal_calls, link_to_leader};
 pub(crate) use local_logs::LocalLogs;
 pub(crate) use mounts::{Mounts, follow as follow_mounts};
 pub(crate) use programs::attend;
+pub(crate) use room_wait::is_waiting_for_room;
 pub(crate) use server_list::find_servers;
 pub(crate) use thread::{Leader, MAX_ATTEMPTS, MAX_PROCESSES, Worker, WorkerWiring};
 pub(crate) use trees::Trees;

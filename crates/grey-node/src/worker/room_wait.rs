@@ -14,6 +14,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A process has one worker, and so one disk.
 static LACKS_ROOM: AtomicBool = AtomicBool::new(false);
+static LAST_WAIT: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// The delays between the retries of one write. Each is twice as long as the one before, up to the longest.
 pub(crate) struct RoomWait(Duration);
@@ -34,10 +35,17 @@ pub(super) fn take_lack_of_room() -> bool {
     LACKS_ROOM.swap(false, Ordering::Relaxed)
 }
 
+/// Whether a write of this process waits for disk space now.
+pub(crate) fn is_waiting_for_room() -> bool {
+    let last = *LAST_WAIT.lock().unwrap_or_else(PoisonError::into_inner);
+    last.is_some_and(|at| at.elapsed() < MAX_ROOM_RETRY_INTERVAL + ROOM_RETRY_INTERVAL)
+}
+
 /// Notes that something waits for disk space, and logs it at most once per minute.
 pub(crate) fn waits_for_room(error: &dyn Display) {
     static SAID: Mutex<Option<Instant>> = Mutex::new(None);
     LACKS_ROOM.store(true, Ordering::Relaxed);
+    *LAST_WAIT.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     let mut said = SAID.lock().unwrap_or_else(PoisonError::into_inner);
     if said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
         *said = Some(Instant::now());
