@@ -14,7 +14,7 @@ import (
 const streamPause = 500 * time.Millisecond
 
 // maxIdleRetries limits successive retries of a stream without new data.
-const maxIdleRetries = 20
+const maxIdleRetries = 120
 
 // LogReader reads the output of a task while the task writes it.
 type LogReader struct {

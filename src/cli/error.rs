@@ -103,6 +103,8 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
         Some(
             "GREY_CA must name the `ca.pem` of this cluster, or the root certificate of a proxy in front of it",
         )
+    } else if message.contains("ProtocolVersion") {
+        Some("`grey` needs TLS 1.3, also from a proxy; for nginx, write `ssl_protocols TLSv1.2 TLSv1.3;`")
     } else if message.contains("not valid for name") {
         Some("write the host as in the server's `--advertise`: its certificate has only that name")
     } else if has(["Expired", "certificate expired"]) {

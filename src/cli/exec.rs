@@ -124,7 +124,7 @@ pub async fn exec(
                 ExecFrame::Stderr(data) => write(io::stderr().lock(), &data)?,
                 ExecFrame::End(ExecEnd { exit_code, problem }) => {
                     drop(raw);
-                    problem.iter().for_each(|problem| output.note(&harmless(problem)));
+                    problem.iter().for_each(|problem| output.line_on_stderr(&harmless(problem)));
                     return Ok(exit_code);
                 }
                 _ => {}

@@ -40,7 +40,17 @@ fn followed_output_states_its_length_to_a_client_without_frames() {
 }
 
 #[test]
-fn command_outlasts_a_proxy_without_a_server() {
+fn wait_outlasts_a_proxy_without_a_server() {
+    after_refusals(3, &["job", "wait", "j1"]);
+}
+
+#[test]
+fn followed_log_outlasts_the_10_s_for_which_nginx_avoids_a_failed_server() {
+    assert_eq!(after_refusals(24, &["task", "logs", "--follow", "t1"]).text, "one\ntwo\n");
+}
+
+/// Runs a command that succeeds, through a proxy that refuses its first requests.
+fn after_refusals(refusals: usize, arguments: &[&str]) -> Ran {
     let home = with_waiting_task();
     std::fs::write(home.path("go"), "").unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -48,15 +58,16 @@ fn command_outlasts_a_proxy_without_a_server() {
     let socket = home.data().join("grey.sock");
     std::thread::spawn(move || {
         let mut clients = listener.incoming().map(Result::unwrap);
-        for (status, mut client) in [502, 503, 504].into_iter().zip(&mut clients) {
+        for (status, mut client) in [502, 503, 504].into_iter().cycle().take(refusals).zip(&mut clients) {
             BufReader::new(&client).lines().find(|line| line.as_ref().unwrap().is_empty());
             write!(client, "HTTP/1.1 {status} No\r\nContent-Length: 0\r\nConnection: close\r\n\r\n").unwrap();
         }
         clients.for_each(|client| pass_on(client, UnixStream::connect(&socket).unwrap()));
     });
-    let mut command = home.command(&["job", "wait", "j1"]);
+    let mut command = home.command(arguments);
     let ran = Ran::of(command.env("GREY_ADDR", address).env_remove("GREY_DATA").output().unwrap());
     assert_eq!(ran.status, 0, "{}", ran.errors);
+    ran
 }
 
 fn pass_on(mut client: TcpStream, mut server: UnixStream) {

@@ -4,6 +4,7 @@ import re
 import statistics
 import time
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -411,3 +412,21 @@ def test_back_button_restores_the_tenant_and_audit_fits_a_phone(
     page.set_viewport_size({"width": 375, "height": 700})
     page.goto(address(page, "/ui/audit"))
     assert page.evaluate("document.documentElement.scrollWidth") <= 375
+
+
+def test_output_continues_after_a_proxy_has_cut_and_refused_it(
+    local: Cluster, page: Page
+) -> None:
+    """A stream that ends early looks like a whole one."""
+    job = local.submit({"task": [{"command": ["sh", "-c", "echo one two; sleep 80"]}]})
+    answers: list[dict[str, Any]] = [
+        {"body": "one", "headers": {"grey-attempt": "1"}},
+        {"status": 503},
+    ]
+    page.route(
+        re.compile("follow=true"),
+        lambda route: route.fulfill(**answers.pop(0)) if answers else route.continue_(),
+    )
+    page.goto(local.link(job))
+    expect(page.locator(".log")).to_have_text("one two")
+    local.grey("job", "cancel", job)

@@ -235,7 +235,7 @@ impl ProcessExecutor {
     /// When the attempt does not run here, began under an earlier version, or the machine lacks a resource.
     pub fn exec(&self, attempt: AttemptId, order: &ExecOrder) -> std::io::Result<ExecStreams> {
         if !self.shared.state().running.contains_key(&attempt) {
-            return Err(std::io::Error::other("the attempt does not run here"));
+            return Err(std::io::Error::other("the task has not started yet, or its program has ended"));
         }
         if !self.shared.shim_client.takes_programs() {
             return Err(std::io::Error::other("the attempt began under an earlier version of Grey"));

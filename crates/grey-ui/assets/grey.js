@@ -162,6 +162,13 @@ function plain(text) {
   return text.replace(sequences, "").replace(overwritten, "").replace(/\r/g, "");
 }
 
+/** Throws while a server or a proxy is in trouble, so that the caller tries again. */
+async function fetchOutput(address, signal) {
+  const response = await fetch(address, { signal });
+  if (response.status >= 500 || response.status === 429) throw new Error(`status ${response.status}`);
+  return response;
+}
+
 class Output {
   constructor(section) {
     this.section = section;
@@ -241,7 +248,7 @@ class Output {
   async readEnd(signal) {
     const hidden = Number(this.section.dataset[this.stream] ?? 0) - LAST_BYTES;
     this.received ||= Math.max(0, hidden);
-    const response = await fetch(`${this.address()}&offset=${this.received}`, { signal });
+    const response = await fetchOutput(`${this.address()}&offset=${this.received}`, signal);
     if (response.ok) await this.take(response);
     this.hasEnded = true;
     if (response.status === 410) this.say("This output is no longer kept.");
@@ -253,7 +260,7 @@ class Output {
   async follow(signal) {
     if (!this.letters) this.say("Waiting for output.");
     const address = `${this.address()}&follow=true&after=${this.after}&offset=${this.received}`;
-    const response = await fetch(address, { signal });
+    const response = await fetchOutput(address, signal);
     if (response.status === 204 || !response.ok) {
       // No further attempt comes.
       this.hasEnded = true;
@@ -272,7 +279,10 @@ class Output {
       }
     }
     this.attempt = attempt;
+    const before = this.received;
     await this.take(response);
+    // A proxy can end a broken stream like a whole one, so only a response without news ends the attempt.
+    if (this.received > before) return;
     this.after = attempt;
     this.received = 0;
   }
