@@ -67,7 +67,7 @@ struct Watched<'a> {
 impl Watched<'_> {
     fn watch(mut self, signals: &OwnedFd, channel: &OwnedFd) -> Result<(), Failure> {
         let (mut failure, mut is_over) = (None, false);
-        let (has_gateway, mut is_stopped) = (self.gateway.is_some(), false);
+        let (has_gateway, mut is_killed) = (self.gateway.is_some(), false);
         // A task whose gateway was killed for lack of memory would wait for its network until its timeout.
         while self.status.is_none() && failure.is_none() && self.gateway.is_some() == has_gateway {
             // The program may have run from here on, so errors are not reported as a failed start.
@@ -81,7 +81,7 @@ impl Watched<'_> {
             self.programs.end_abandoned();
             if spoken.control {
                 let order = exec::receive(channel);
-                is_stopped |= order.0 != CONTROL_EXEC;
+                is_killed |= kills(order.0);
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
@@ -96,7 +96,7 @@ impl Watched<'_> {
                 break;
             }
         }
-        if self.status.is_some() && failure.is_none() && !is_stopped {
+        if self.status.is_some() && failure.is_none() && !is_killed {
             self.drain_gateway(signals, channel).map_err(Failure::at(Stage::Descendants))?;
         }
         self.kill_everything().map_err(Failure::at(Stage::Descendants))?;
@@ -119,7 +119,7 @@ impl Watched<'_> {
     }
 
     /// Waits until the gateway has passed on the last data of the task, which the kernel would deliver on a real
-    /// network. A stop request or the end of the lease ends the wait.
+    /// network. The end of the lease, or of the grace time of a stop, ends the wait.
     fn drain_gateway(&mut self, signals: &OwnedFd, channel: &OwnedFd) -> io::Result<()> {
         let Some(gateway) = &self.gateway else { return Ok(()) };
         // Their ends close their connections. `kill_everything` finds those that this pass misses.
@@ -139,7 +139,7 @@ impl Watched<'_> {
                 Err(error) => return Err(error.into()),
             }
             let has_order = descriptors.get(1).is_some_and(|descriptor| !descriptor.revents().is_empty());
-            if (has_order && exec::receive(channel).0 != CONTROL_EXEC) || self.lease_is_over()? {
+            if (has_order && kills(exec::receive(channel).0)) || self.lease_is_over()? {
                 break;
             }
             self.reap(signals)?;
@@ -272,6 +272,11 @@ impl Watched<'_> {
             }
         }
     }
+}
+
+/// Whether an order of the shim ends the attempt at once.
+fn kills(order: u8) -> bool {
+    ![CONTROL_TERMINATE, CONTROL_EXEC].contains(&order)
 }
 
 #[derive(Default)]

@@ -118,12 +118,14 @@ fn servers() {
     });
     let sink = TcpListener::bind(("0.0.0.0", SINK)).unwrap();
     std::thread::spawn(move || {
-        let (mut stream, mut buffer, mut total) = (sink.accept().unwrap().0, vec![0; 64 * 1024], 0);
-        while let Ok(length @ 1..) = stream.read(&mut buffer) {
-            total += length;
-            std::thread::sleep(Duration::from_millis(5));
+        loop {
+            let (mut stream, mut buffer, mut total) = (sink.accept().unwrap().0, vec![0; 64 * 1024], 0);
+            while let Ok(length @ 1..) = stream.read(&mut buffer) {
+                total += length;
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            write!(sink.accept().unwrap().0, "{total}").unwrap();
         }
-        write!(sink.accept().unwrap().0, "{total}").unwrap();
     });
     for port in [ECHO, RESOLVER] {
         let socket = UdpSocket::bind(("0.0.0.0", port)).unwrap();
@@ -198,10 +200,20 @@ fn worker() {
         executed.outcome == Outcome::Exited(0) && executed.usage.duration_us < 50_000_000,
         "{executed:?}"
     );
-    assert_eq!(
-        std::io::read_to_string(TcpStream::connect((THERE, SINK)).unwrap()).unwrap(),
-        BULK_BYTES.to_string()
-    );
+    let delivered = || std::io::read_to_string(TcpStream::connect((THERE, SINK)).unwrap()).unwrap();
+    assert_eq!(delivered(), BULK_BYTES.to_string());
+    // So does the data that a task sends in the grace time of its stop.
+    let mut stopped = spec(&[
+        "bash",
+        "-c",
+        &format!(
+            "trap 'head -c {BULK_BYTES} /dev/zero >/dev/tcp/{THERE}/{SINK}; exit' TERM; sleep 100 & wait"
+        ),
+    ]);
+    (stopped.options, stopped.timeout_ms) = (connected("internet").options, 2_000);
+    stopped.options.stop_grace_ms = Some(30_000);
+    assert_eq!(rig.run(stopped).outcome, Outcome::TimedOut);
+    assert_eq!(delivered(), BULK_BYTES.to_string());
     // A task ends with its gateway, and not at its timeout.
     let executed = run("hoard", Some(32 << 20));
     assert!(
