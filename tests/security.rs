@@ -168,17 +168,33 @@ fn test_hardware_attestation() {
 fn restarted_worker_gets_no_task_by_the_tier_of_its_last_run() {
     let (cluster, _enclave) = laboratory();
     start_attested(&cluster, "w1");
-    wait_until("the worker is there", || is_present(&cluster, "w1"));
+    let submit = |command: &[&str]| {
+        let task =
+            serde_json::json!({ "command": command, "cpu": "100m", "constraints": { "tier": "hardware" } });
+        std::fs::write(
+            cluster.path("job.json"),
+            serde_json::json!({ "version": 1, "task": [task] }).to_string(),
+        )
+        .unwrap();
+        assert_eq!(cluster.grey(&["submit", cluster.path("job.json").to_str().unwrap()]).status, 0);
+    };
+    let state = |task: &str| cluster.json(&["task", "status", task]).unwrap()["state"].clone();
+    submit(&["sleep", "300"]);
+    wait_until("a task runs", || state("t1") == "running");
     cluster.terminate("w1");
-    let job = serde_json::json!({ "version": 1, "task": [{ "executor": "noop", "constraints": { "tier": "hardware" } }] });
-    std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", cluster.path("job.json").to_str().unwrap()]).status, 0);
+    let started = cluster.path("started");
+    submit(&["touch", started.to_str().unwrap()]);
     // When: it comes back without its enclave. Then: it runs only what needs none.
     cluster.restart_worker("w1");
     assert_eq!(cluster.grey(&["run", "true"]).status, 0);
     assert_eq!(cluster.node("w1").unwrap()["tier"], "software");
-    assert_eq!(cluster.json(&["task", "status", "t1"]).unwrap()["state"], "pending");
+    wait_until("both tasks wait", || state("t1") == "pending" && state("t2") == "pending");
+    assert!(!started.exists());
     assert_eq!(cluster.grey(&["task", "verify", "t999", "--wait"]).status, 3);
+    std::fs::rename(cluster.path("w1"), cluster.path("moved")).unwrap();
+    wait_until("the worker ends without its directory", || {
+        cluster.said("w1").contains("was removed or moved")
+    });
 }
 
 #[test]

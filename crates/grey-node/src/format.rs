@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
 
 /// The file with the format's number.
-pub(crate) const FORMAT_FILE: &str = "format";
+const FORMAT_FILE: &str = "format";
 /// Data directories of format 1 have this file, and no format file.
 const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.
@@ -24,6 +25,14 @@ pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
         return Err(NodeError::NotLocal { directory: data_dir.display().to_string() });
     }
     Ok(())
+}
+
+/// Returns when a data directory was removed or moved. Writes to its open files would succeed, and be lost.
+pub(crate) async fn until_directory_is_gone(data_dir: &Path) -> NodeError {
+    while data_dir.join(FORMAT_FILE).try_exists().unwrap_or(true) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    NodeError::DirectoryGone { directory: data_dir.display().to_string() }
 }
 
 /// Like [`check_format`], for a server or worker. It refuses the directory of a local cluster: a founder would declare

@@ -350,6 +350,8 @@ async fn start_worker(
     let agent = Agent::new(agent_options, key, outbox, &[])?;
     let wiring = WorkerWiring {
         disk_pause: None,
+        has_registered: Arc::default(),
+        is_appraised: None,
         leader: Leader::Here(threads.control.clone()),
         itself,
         process: process.clone(),

@@ -14,6 +14,7 @@ use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::config::Retention;
 use crate::error::NodeError;
+use crate::format::until_directory_is_gone;
 use crate::node::Node;
 use crate::retention::{Agreement, CollectorWiring, LiveReferences, RetentionState, collector_thread};
 use crate::server::ServerThreads;
@@ -96,14 +97,15 @@ pub(crate) async fn wait_for_end(
     let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
     let mut look = tokio::time::interval(CHECK_INTERVAL);
+    let mut gone = core::pin::pin!(until_directory_is_gone(&node.data_dir));
     loop {
         tokio::select! {
+            error = &mut gone => return Err(error),
             () = node.shutdown.notified() => return Ok(()),
             () = ended.notified() => return Ok(()),
             _ = terminated.recv() => return Ok(()),
             _ = interrupted.recv() => return Ok(()),
             _ = look.tick() => {
-                node.disk.check_directory()?;
                 node.disk.look();
                 if idle_exit.is_some_and(|longest| node.activity.idle() >= longest) {
                     // Live jobs and schedules keep a node running, even without requests.

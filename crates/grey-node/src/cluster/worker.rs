@@ -1,6 +1,7 @@
 //! A worker of a cluster.
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,9 +25,11 @@ use crate::attestation::PlatformSources;
 use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::config::{AttestationConfig, Join, WorkerConfig};
-use crate::credentials::{NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed};
+use crate::credentials::{
+    FirstRenewal, NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed,
+};
 use crate::error::NodeError;
-use crate::format::check_node_directory;
+use crate::format::{check_node_directory, until_directory_is_gone};
 use crate::measurement::Measurement;
 use crate::membership::RenewalCall;
 use crate::messages::WorkerMessage;
@@ -189,7 +192,15 @@ async fn work(
     let meters = Arc::new(Meters::new());
     let teller = SpanSource { cluster, node: signer.node, name: Some(&config.name), role: "worker" };
     let traces = Traces::start(config.traces.as_ref(), &teller, meters.clone())?;
+    // The machine may have booted another system, or the policy may have changed. So the tier of the last run earns no
+    // task before new evidence was appraised.
+    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
+    let has_registered = Arc::new(AtomicBool::new(false));
+    let first = attests
+        .then(|| FirstRenewal { has_registered: has_registered.clone(), is_appraised: Arc::default() });
     let wiring = WorkerWiring {
+        has_registered: has_registered.clone(),
+        is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
         leader: Leader::Elsewhere(say),
         itself: itself.clone(),
         process,
@@ -219,18 +230,8 @@ async fn work(
     let seed = crate::random::seed()?;
     let (link, (tells, call)) = (Arc::new(link), watch::channel(RenewalCall::default()));
     let configured = config.servers.iter().map(ToString::to_string).collect();
-    spawn_task("find-servers", find_servers(configured, dialler.clone(), found.clone()));
-    // The machine may have booted another system, or the policy may have changed. So the tier of the last run earns no
-    // task before new evidence was appraised.
-    let attests = signer.tier != Tier::Software.name() || config.attestation != AttestationConfig::default();
-    let (first, appraised) = attests.then(oneshot::channel).unzip();
-    let linking = link_to_leader(link.clone(), cluster, found, said, here, seed);
-    spawn_task("link", async move {
-        if let Some(appraised) = appraised {
-            drop(appraised.await);
-        }
-        linking.await;
-    });
+    spawn_task("find-servers", find_servers(configured, dialler.clone(), found.clone(), has_registered));
+    spawn_task("link", link_to_leader(link.clone(), cluster, found, said, here, seed));
     spawn_task("follow-renewal-calls", follow_renewal_calls(link, tells));
     let (papers, agent) = (Arc::new(Mutex::new(papers)), itself.clone());
     spawn_task(
@@ -264,6 +265,7 @@ async fn work(
     let asked = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), asked);
     let told = tokio::select! {
         told = told_to_end(&ended, &itself, config.drain_on_term) => told,
+        gone = until_directory_is_gone(directory) => Err(gone),
         () = doubt.until_removed(&asked, &own_key) => Err(NodeError::Removed { directory: directory.display().to_string() }),
     };
     drop(itself.send(WorkerMessage::End));

@@ -14,4 +14,4 @@ pub(crate) use issuing::{Issuing, certificate_id, kept};
 pub(crate) use local_identity::{Identity, Signing};
 pub(crate) use node_credentials::{CA_FILE, NODE_FILE, NodeCredentials, node_secret, proof_key, tls_seed};
 pub use rekey::certify;
-pub(crate) use renewal::renew;
+pub(crate) use renewal::{FirstRenewal, renew};

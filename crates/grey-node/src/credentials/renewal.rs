@@ -1,12 +1,13 @@
 //! Renews a node's certificate through the leader: after half of its lifetime, and when the issuing key or the trust
 //! policy changes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_trust::IdentityHandle;
 use grey_trust::join::{Reject, RejectCode};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use super::node_credentials::NodeCredentials;
 use crate::clock::wall_ms;
@@ -15,11 +16,19 @@ use crate::node_client::{Answered, Dialler, Joining};
 
 /// How often a node checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while a node waits for its first renewal. Its running tasks live on their lease meanwhile.
-const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while a worker waits for its first renewal.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The shortest time between 2 renewals for the same reasons. The server that named them and the one that renewed may
 /// lag behind, and each renewal costs a log entry.
 const AGAIN: Duration = Duration::from_secs(60);
+
+/// The renewal with which a worker sends new evidence at its start.
+pub(crate) struct FirstRenewal {
+    /// The renewal waits for this, because only a registered worker gets the orders to stop tasks if its tier falls.
+    pub(crate) has_registered: Arc<AtomicBool>,
+    /// Set when a server has accepted or refused the evidence.
+    pub(crate) is_appraised: Arc<AtomicBool>,
+}
 
 /// An answered request for a renewal.
 struct Asked {
@@ -41,15 +50,14 @@ impl Asked {
     }
 }
 
-/// Renews a node's certificate whenever that is due, until the node ends. With `first`, it renews at once, and reports
-/// when a server has accepted or refused the evidence.
+/// Renews a node's certificate whenever that is due, until the node ends.
 pub(crate) async fn renew(
     papers: Arc<Mutex<NodeCredentials>>,
     handle: IdentityHandle,
     joining: Joining,
     dialler: Dialler,
     (mut places, mut call): (watch::Receiver<Vec<ServerPlace>>, watch::Receiver<RenewalCall>),
-    mut first: Option<oneshot::Sender<()>>,
+    mut first: Option<FirstRenewal>,
     renewed: impl Fn(&NodeCredentials) + Send + Sync + 'static,
 ) {
     let mut look = tokio::time::interval(CHECK_INTERVAL);
@@ -88,7 +96,10 @@ pub(crate) async fn renew(
         is_kept = now_kept;
         asked = asked.filter(|asked| asked.covers(current, wall_ms()));
         let due = match &asked {
-            None => wanted || current.appraisal_outdated || first.is_some(),
+            None => {
+                let is_first_due = first.as_ref().map(|first| first.has_registered.load(Ordering::Relaxed));
+                wanted || is_first_due.unwrap_or(current.appraisal_outdated)
+            }
             // The server has appraised refused evidence under the new policy, too.
             Some(asked) => wanted && asked.was_refused,
         };
@@ -136,8 +147,7 @@ pub(crate) async fn renew(
             }
         }
         if let Some(first) = first.take_if(|_| asked.is_some()) {
-            // The receiver is gone only when the node ends.
-            let _ = first.send(());
+            first.is_appraised.store(true, Ordering::Release);
             // A renewal for no other reason must not delay the next one.
             asked = asked.filter(|asked| asked.was_refused || wanted || current.appraisal_outdated);
         }

@@ -10,9 +10,6 @@ use grey_api::{ErrorCode, Problem};
 use grey_store::StoreError;
 use rustix::fs::FallocateFlags;
 
-use crate::error::NodeError;
-use crate::format::FORMAT_FILE;
-
 /// The free space that new work must leave: 5 % of the disk, within these limits.
 const MIN_FLOOR_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FLOOR_BYTES: u64 = 256 * 1024 * 1024;
@@ -106,14 +103,6 @@ impl DiskRoom {
                     self.give_up();
                 }
             }
-        }
-    }
-
-    /// Fails if the data directory was removed or moved. Writes to its open files would succeed, and be lost.
-    pub(crate) fn check_directory(&self) -> Result<(), NodeError> {
-        match self.directory.join(FORMAT_FILE).try_exists() {
-            Ok(false) => Err(NodeError::DirectoryGone { directory: self.directory.display().to_string() }),
-            _ => Ok(()),
         }
     }
 

@@ -1,6 +1,8 @@
 //! A worker's list of the servers. It must be current when the leader fails, because any server may lead next.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grey_wire::{NodePlaneClient, ServersReply, ServersRequest};
@@ -53,6 +55,7 @@ pub(crate) async fn find_servers(
     configured: Vec<String>,
     dialler: Dialler,
     places: watch::Sender<Vec<ServerPlace>>,
+    has_registered: Arc<AtomicBool>,
 ) {
     for round in (1..).take_while(|_: &u64| !places.is_closed()) {
         let mut reasons = Vec::new();
@@ -63,7 +66,7 @@ pub(crate) async fn find_servers(
             }
         }
         // A server that lags refuses a worker that has just joined, so the first round proves nothing.
-        if round == 2 && !reasons.is_empty() {
+        if round == 2 && !reasons.is_empty() && !has_registered.load(Ordering::Relaxed) {
             tracing::warn!(
                 reasons = reasons.join("; "),
                 "no server of --join answers this worker. It has an identity in its data directory, so it uses no join \

@@ -56,6 +56,10 @@ pub(crate) struct WorkerWiring {
     pub(crate) inputs: Inputs,
     /// `None` in a local cluster, where no other worker could take the tasks.
     pub(crate) disk_pause: Option<DiskPause>,
+    /// Set once the leader has accepted this worker.
+    pub(crate) has_registered: Arc<AtomicBool>,
+    /// The worker takes no tasks until this is set. `None` if it does not wait for an appraisal, or not any more.
+    pub(crate) is_appraised: Option<Arc<AtomicBool>>,
     /// Exports traces, if they are on.
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) runtime: Handle,
@@ -134,11 +138,12 @@ impl Worker {
     }
 
     fn turns(&mut self, messages: &Receiver<WorkerMessage>) -> Result<(), NodeError> {
+        if self.wiring.is_appraised.is_some() {
+            self.agent.pause(|_| false);
+        }
         loop {
             self.end_drain();
-            if let Some(pause) = &mut self.wiring.disk_pause {
-                pause.check(&mut self.agent);
-            }
+            self.check_pause();
             self.act()?;
             let wake = self.agent.next_wake_us().map_or(MAX_SLEEP, Duration::from_micros);
             let mut next = match messages.recv_timeout(wake.min(MAX_SLEEP)) {
@@ -160,6 +165,20 @@ impl Worker {
                 self.announced = Instant::now();
                 self.agent.announce();
             }
+        }
+    }
+
+    /// Ends the pause before the first appraisal. Afterwards the disk decides about pauses.
+    fn check_pause(&mut self) {
+        if self.agent.is_registered() {
+            self.wiring.has_registered.store(true, Ordering::Relaxed);
+        }
+        if let Some(is_appraised) = &self.wiring.is_appraised {
+            if is_appraised.load(Ordering::Acquire) && self.agent.resume() {
+                self.wiring.is_appraised = None;
+            }
+        } else if let Some(pause) = &mut self.wiring.disk_pause {
+            pause.check(&mut self.agent);
         }
     }
 
