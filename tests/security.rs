@@ -327,8 +327,13 @@ fn test_trust_verification() {
     let shown = cluster.grey(&["node", "show", "w1"]);
     assert!(shown.text.contains("evidence  sgx") && shown.text.contains("laboratory"), "{}", shown.text);
     // When: the policy changes. Then: the worker is appraised again at once and gets no tasks, and everybody sees why.
+    let long = cluster.task_file("long", "sleep 300");
+    assert_eq!(cluster.grey(&["submit", long.to_str().unwrap()]).status, 0);
+    let state = || cluster.json(&["task", "status", "t1"]).unwrap()["state"].clone();
+    wait_until("a task runs", || state() == "running");
     set_policy(&cluster, &enclave.policy(MEASUREMENT + 1));
     wait_until("the tier falls", || cluster.node("w1").unwrap()["tier"] == "none");
+    wait_until("the task without a tier is stopped, too", || state() == "pending");
     assert!(appraisal()["note"].as_str().unwrap().contains("measurement_not_allowed"), "{}", appraisal());
     let file = cluster.task_file("waits", "true");
     let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();

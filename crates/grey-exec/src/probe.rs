@@ -14,7 +14,7 @@ use crate::clock::{monotonic_ns, timespec};
 use crate::confine;
 use crate::confinement::Confinement;
 use crate::confiner::{Confiner, Sees, Unconfinable};
-use crate::connection::Outgoing;
+use crate::connection::{Found, Outgoing};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
 use crate::mailbox::{Ending, Mailbox};
@@ -56,6 +56,16 @@ enum Answer {
     },
     /// With the position of the failure.
     Refused(io::Error, u64),
+}
+
+/// Releases the probe of a worker that ended at its start, and returns the other attempts. The shim would take the next
+/// probe for a repeated attempt, and end all of them.
+pub(crate) fn without_earlier_probe(shim_client: &ShimClient, mut held: Vec<Found>) -> Vec<Found> {
+    for earlier in held.extract_if(.., |found| found.attempt == PROBE) {
+        wait(&earlier.mailbox);
+        shim_client.release(PROBE);
+    }
+    held
 }
 
 /// Tries the fences, the strongest first, without those above `highest`.

@@ -25,7 +25,7 @@ use crate::exec::{self, ExecOrder, ExecStreams};
 use crate::image_root;
 use crate::pending_control::PendingControl;
 use crate::plan::Fence;
-use crate::probe::{Unconnectable, probe, probe_full, probe_internet};
+use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
 use crate::task_network::NetworkOptions;
@@ -157,6 +157,7 @@ impl ProcessExecutor {
         let (shim_client, held) = opened.map_err(|error| {
             ExecError::of_launch(&options.launcher, options.shim_socket.as_deref(), &error)
         })?;
+        let held = without_earlier_probe(&shim_client, held);
         let going_on: Vec<AttemptId> = held.iter().map(|found| found.attempt).collect();
         work.sweep(&going_on)?;
         let probed = probe(&shim_client, highest)?;

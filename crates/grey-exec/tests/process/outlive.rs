@@ -20,6 +20,7 @@ use crate::shim::{kill, processes, wait_until};
 pub(crate) const TESTS: &[Test] = &[
     ("attempt_survives_killed_worker", attempt_survives_killed_worker),
     ("next_worker_gets_result_of_ended_attempt", next_worker_gets_result_of_ended_attempt),
+    ("probe_of_a_killed_worker_costs_no_attempt", probe_of_a_killed_worker_costs_no_attempt),
     ("timeout_applies_without_worker", timeout_applies_without_worker),
     ("adopted_attempt_can_be_stopped", adopted_attempt_can_be_stopped),
     (
@@ -276,6 +277,24 @@ fn next_worker_gets_result_of_ended_attempt() {
         assert!((300_000..650_000).contains(&duration_us), "it is not its own time: {duration_us}");
         next.ends();
     }
+}
+
+fn probe_of_a_killed_worker_costs_no_attempt() {
+    const PROBE: AttemptId = AttemptId { task: TaskId(0), epoch: Epoch(0) };
+    let level = SandboxLevel::PidNamespace;
+    let next = First::new(level, LONG_MS, LONG_MS, "sleep 60").kill().next();
+    // Given: a worker that has ended before it released its probe.
+    next.executor().start(execution(PROBE, script("true")));
+    assert_eq!(next.expect_finished().attempt, PROBE);
+    let Next { executor, root, .. } = next;
+    drop(executor);
+    let is_free = || std::fs::File::open(root.path().join("work")).unwrap().try_lock().is_ok();
+    wait_until("the last thread of the worker has ended", is_free);
+    let next = Left { root, level }.next();
+    next.adopt("sleep 60");
+    next.executor().stop(ATTEMPT, StopReason::Cancelled);
+    assert_eq!(next.expect_finished().outcome, Outcome::Cancelled);
+    next.ends();
 }
 
 fn timeout_applies_without_worker() {
