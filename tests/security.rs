@@ -370,7 +370,8 @@ fn security_module_raises_tier_until_its_registers_change() {
     std::fs::write(cluster.path("enclave.toml"), configuration).unwrap();
     // When: it joins. Then: it has the tier of its module.
     start_attested(&cluster, "w1");
-    wait_until("the worker is there", || is_present(&cluster, "w1"));
+    // The renewal at its start must not overlap with the one below.
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
     let appraisal = cluster.node("w1").unwrap()["appraisal"].clone();
     assert_eq!(
         (&appraisal["claimed"], &appraisal["tier"]),
