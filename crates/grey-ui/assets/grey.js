@@ -265,6 +265,8 @@ class Output {
       // No further attempt comes.
       this.hasEnded = true;
       if (!this.letters) this.say("Nothing was written.");
+      // The next task may have started already, while this output could not give way yet.
+      if (main.dataset.live) changed();
       return;
     }
     const attempt = Number(response.headers.get("grey-attempt") ?? 1);
