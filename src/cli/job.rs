@@ -315,21 +315,25 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 let state = state.as_ref().map(|state| segment(state)).transpose()?;
                 let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
-                if let Some(results) = results {
-                    let results = Destination::of(results)?;
-                    results.check().await?;
-                    let mut interrupts = interrupts()?;
-                    tokio::select! {
-                        saved = save_results(&client, segment(job)?, &filter, &results, output) => saved?,
-                        _ = interrupts.recv() => return Ok(INTERRUPTED),
-                    }
-                }
                 let mut tasks = Vec::new();
-                every_task(&client, segment(job)?, &filter, async |task| {
-                    tasks.push(task);
-                    Ok(())
-                })
-                .await?;
+                let reading = async {
+                    if let Some(results) = results {
+                        let results = Destination::of(results)?;
+                        results.check().await?;
+                        save_results(&client, segment(job)?, &filter, &results, output).await?;
+                    }
+                    every_task(&client, segment(job)?, &filter, async |task| {
+                        tasks.push(task);
+                        Ok(())
+                    })
+                    .await
+                };
+                // The default action of the signal would leave a part of a file.
+                let mut interrupts = interrupts()?;
+                tokio::select! {
+                    read = reading => read?,
+                    _ = interrupts.recv() => return Ok(INTERRUPTED),
+                }
                 output.results(&tasks, || tasks_table(&tasks, output))?;
                 Ok(0)
             }

@@ -419,11 +419,12 @@ impl<'a> Builder<'a> {
         }
         let dropped = entry.settings.dropped(defaults);
         if !dropped.is_empty() {
-            let (number, dropped) = (position + 1, dropped.join("`, `"));
-            let note = format!(
-                "task {number} replaces a table of `defaults`, so it lacks `{dropped}`; repeat what it needs"
-            );
-            self.prepared.notes.push(note);
+            let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
+            // A generated file can have 100,000 such tasks.
+            if !self.prepared.notes.iter().any(|note| note.contains(&loss)) {
+                let note = format!("task {} {loss}; repeat what it and later such tasks need", position + 1);
+                self.prepared.notes.push(note);
+            }
         }
         let image = entry.settings.image.take().or_else(|| defaults.image.clone());
         let own = std::mem::take(&mut entry.settings.trees);

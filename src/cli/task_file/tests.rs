@@ -203,6 +203,7 @@ fn task_that_loses_a_key_of_a_default_table_gets_a_note() {
     let directory = tempfile::tempdir().unwrap();
     let text = "version: 1\ndefaults: { constraints: { sandbox: full } }\ntask:\n- { command: [x] }\n\
                 - { command: [x], constraints: { tier: software } }\n\
+                - { command: [y], constraints: { tier: software } }\n\
                 - { command: [x], constraints: { sandbox: limits } }\n";
     let notes = prepared(directory.path(), "job.yaml", text).unwrap().notes;
     let [note] = notes.as_slice() else { panic!("{notes:?}") };
