@@ -40,6 +40,11 @@ impl Meter {
         self.0.set(HEADER_BYTES);
     }
 
+    /// Whether the parser has read nothing since [`Meter::headers`].
+    pub(crate) fn is_before_headers(&self) -> bool {
+        self.0.get() == HEADER_BYTES
+    }
+
     /// The content of an entry is read next, which somebody else bounds.
     pub(crate) fn content(&self) {
         self.0.set(u64::MAX);

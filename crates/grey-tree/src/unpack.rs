@@ -110,9 +110,15 @@ impl Target {
         let (reader, meter) = Metered::new(archive);
         let mut archive = Archive::new(reader);
         let mut written = is_layer.then(BTreeSet::new);
+        let mut follows_file = false;
         meter.headers();
         for entry in archive.entries().map_err(TreeError::parser)? {
-            let mut entry = entry.map_err(TreeError::parser)?;
+            let mut entry = match entry {
+                // `umoci insert` ends a layer right after the content of its last file, and Docker accepts that.
+                Err(_) if is_layer && follows_file && meter.is_before_headers() => break,
+                entry => entry.map_err(TreeError::parser)?,
+            };
+            follows_file = entry.header().entry_type().is_file();
             meter.content();
             allowance.entry()?;
             self.add(&mut entry, written.as_mut(), allowance)?;

@@ -324,6 +324,19 @@ fn layers_of_an_image_add_replace_and_remove() {
 }
 
 #[test]
+fn layer_may_end_without_padding_and_not_inside_of_a_file() {
+    let layer = tar(&[("a", EntryType::Regular, "whole")]);
+    let config = json!({ "architecture": architecture(), "os": "linux" });
+    let cut = |bytes: usize| Unpacked::of(&oci(&[gzip(&layer[..512 + bytes])], &config));
+    let unpacked = cut(5);
+    assert!(unpacked.outcome.is_ok(), "{:?}", unpacked.outcome);
+    assert_eq!(unpacked.text("a").as_deref(), Some("whole"));
+    assert!(cut(4).refusal().contains("ends inside of its file `a`"));
+    // A plain archive has no digest that tells a cut from its end.
+    Unpacked::of(&layer[..512 + 5]).refusal();
+}
+
+#[test]
 fn image_of_another_processor_and_several_images_are_refused() {
     let layer = tar(&[("a", Regular, "1")]);
     let other = oci(std::slice::from_ref(&layer), &json!({ "architecture": "s390x" }));
