@@ -355,13 +355,28 @@ fn waiting_task_keeps_its_retries_when_its_worker_restarts() {
 #[test]
 fn task_that_fails_with_its_worker_says_so() {
     let cluster = with_worker();
-    let task = serde_json::json!({ "command": ["sleep", "600"], "retries": { "infrastructure": 0 } });
-    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
-        .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
-    wait_until("the task runs", || runs(&cluster, "j1"));
+    // The first attempt of j2 fails by itself.
+    for script in ["sleep 600", "test $GREY_ATTEMPT = 1 && exit 7; sleep 600"] {
+        let task = serde_json::json!({
+            "command": ["sh", "-c", script], "cpu": "100m", "retries": { "failure": 1, "infrastructure": 0 },
+        });
+        let job = serde_json::json!({ "version": 1, "task": [task] });
+        std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
+        assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    }
+    wait_until("the tasks run", || {
+        runs(&cluster, "j1") && only_task(&cluster, "j2")["attempt"] == 2 && runs(&cluster, "j2")
+    });
     cluster.kill_9("w1");
-    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
     let reason = "it lost its worker, and `retries.infrastructure` (0) allows no further attempt";
-    assert_eq!(only_task(&cluster, "j1")["reason"], reason);
+    for (job, attempt, earlier) in [("j1", 1, ""), ("j2", 2, "; attempt 1 had failed: exit code 7")] {
+        assert_eq!(cluster.grey(&["job", "wait", job]).status, 1);
+        let task = only_task(&cluster, job);
+        assert_eq!(
+            (&task["reason"], &task["attempt"]),
+            (&format!("{reason}{earlier}").into(), &attempt.into())
+        );
+        assert_eq!(cluster.grey(&["job", "logs", job]).status, 0);
+        assert_eq!(cluster.grey(&["job", "result", job, "--results", job]).status, 0);
+    }
 }

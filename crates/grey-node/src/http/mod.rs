@@ -41,6 +41,7 @@ mod snapshot;
 mod stages;
 mod submit;
 mod task_bounds;
+mod task_end;
 mod task_filter;
 mod task_stream;
 mod tasks;

@@ -8,12 +8,13 @@ use grey_api::{
     TaskResult, TaskStatus,
 };
 use grey_core::{
-    Broken, Content, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, Outcome, Phase, State, TaskId,
-    TaskRange, TaskSpec, TenantId, Usage,
+    Broken, Content, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, Phase, State, TaskId, TaskRange,
+    TaskSpec, TenantId, Usage,
 };
 
 use super::after_jobs;
 use super::estimate::{Basis, basis, estimate};
+use super::task_end::{End, end_of, ended_reason};
 use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, disk_reason, secrets_reason, waiting_reason};
 use crate::auth;
@@ -23,9 +24,6 @@ use crate::problems::unreadable;
 use crate::records::FoundAttempt;
 use crate::reports::{Attempt, LastReport};
 use crate::retention::Class;
-
-/// The most attempts that are read to find out how a task ended.
-const MAX_ATTEMPTS_CHECKED: usize = 64;
 
 /// The most tasks that are scanned to count those ahead of another. The scan blocks the control thread.
 const MAX_TASKS_CHECKED: usize = 20_000;
@@ -42,11 +40,11 @@ pub(crate) struct TaskFacts {
     pub(crate) spec: Arc<TaskSpec>,
     /// Its position in its group of equal tasks; `None` if it is alone.
     pub(crate) index: Option<u32>,
-    counts: Counts,
+    pub(super) counts: Counts,
     /// When its job ended, wall clock; `None` while the job is live.
     pub(crate) ended_at_ms: Option<u64>,
     /// Why the cluster cancelled it, if no user did.
-    cancelled_because: Option<String>,
+    pub(super) cancelled_because: Option<String>,
     /// The state of a task that has not ended.
     live: Option<LiveFacts>,
 }
@@ -613,27 +611,6 @@ pub(super) fn stopped_attempt(
     Ok(stopped.into_iter().rfind(|attempt| epoch.is_none_or(|epoch| epoch == attempt.epoch)))
 }
 
-/// The state of an ended task: completed after a success, failed if its retries are used up, and cancelled if a cancel
-/// came between two attempts.
-fn ended_state(
-    node: &Node,
-    facts: &TaskFacts,
-    attempts: &[FoundAttempt],
-    reports: &mut LastReport,
-) -> Result<&'static str, Problem> {
-    let (mut failures, mut losses) = (0u32, 0u32);
-    for found in attempts.iter().rev().take(MAX_ATTEMPTS_CHECKED) {
-        match reports.attempt(&node.records, *found)?.outcome() {
-            Some(outcome) if outcome.is_success() => return Ok("completed"),
-            Some(Outcome::Infrastructure) => losses += 1,
-            _ => failures += 1,
-        }
-    }
-    let retries = facts.spec.retries;
-    let exhausted = failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure);
-    Ok(if exhausted || facts.counts.cancelled == 0 { "failed" } else { "cancelled" })
-}
-
 /// A task as the API shows it.
 pub(crate) fn task_status(
     node: &Node,
@@ -656,29 +633,16 @@ pub(super) fn status_and_attempt(
     let (state, reason, attempt) = match live {
         Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(node)), live.attempt),
         None => {
-            let state = ended_state(node, facts, &attempts, reports)?;
-            let reached = latest.as_ref().map_or(0, |attempt| attempt.found.epoch);
-            let stopped = if state == "cancelled" { stopped_attempt(node, facts.task, None)? } else { None };
-            let reached = stopped.map_or(reached, |found| found.epoch.max(reached));
-            let message = result.as_ref().map(|result| match (result.message.as_str(), result.exit_code) {
-                ("", 1..) if result.outcome == "exited" => format!("exit code {}", result.exit_code),
-                (message, _) => message.to_owned(),
-            });
-            let message = message.filter(|message| !message.is_empty());
-            let because = facts.cancelled_because.clone().filter(|_| state == "cancelled");
-            // The result of a cancelled task belongs to an earlier attempt, which did not end the task.
-            let message = match result.as_ref().filter(|_| state == "cancelled") {
-                Some(result) => message
-                    .map(|text| format!("it was cancelled; attempt {} had failed: {text}", result.attempt)),
-                None => message,
+            let end = end_of(node, facts, &attempts, reports)?;
+            let reported = latest.as_ref().map_or(0, |attempt| attempt.found.epoch);
+            let reached = match end {
+                End::Completed | End::Failed => reported,
+                End::Lost { attempt } => attempt.max(reported + 1),
+                End::Cancelled => {
+                    stopped_attempt(node, facts.task, None)?.map_or(0, |found| found.epoch).max(reported)
+                }
             };
-            let lost = (state == "failed" && latest.is_none()).then(|| {
-                let retries = facts.spec.retries.infrastructure;
-                format!(
-                    "it lost its worker, and `retries.infrastructure` ({retries}) allows no further attempt"
-                )
-            });
-            (state, because.or(message).or(lost), reached)
+            (end.state(), ended_reason(facts, end, result.as_ref()), reached)
         }
     };
     // A task of a rerun is no part of an array, and has its index as a variable.

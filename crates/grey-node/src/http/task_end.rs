@@ -1,0 +1,92 @@
+//! How and why a task has ended. History keeps only its reported attempts and the counts of its job.
+
+use grey_api::{Problem, TaskResult};
+use grey_core::{Outcome, Tier};
+
+use super::views::TaskFacts;
+use crate::node::Node;
+use crate::records::FoundAttempt;
+use crate::reports::LastReport;
+
+/// The most attempts that are read to find out how a task ended.
+const MAX_ATTEMPTS_CHECKED: usize = 64;
+
+/// How a task has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Completed,
+    /// Its reported attempts have used up its retries.
+    Failed,
+    /// Its last attempt was lost. No record exists of such an attempt, so its number follows from the retries.
+    Lost {
+        attempt: u32,
+    },
+    /// A cancel came between two attempts.
+    Cancelled,
+}
+
+impl End {
+    pub(super) fn state(self) -> &'static str {
+        match self {
+            End::Completed => "completed",
+            End::Failed | End::Lost { .. } => "failed",
+            End::Cancelled => "cancelled",
+        }
+    }
+}
+
+pub(super) fn end_of(
+    node: &Node,
+    facts: &TaskFacts,
+    attempts: &[FoundAttempt],
+    reports: &mut LastReport,
+) -> Result<End, Problem> {
+    let (mut failures, mut losses) = (0u32, 0u32);
+    for found in attempts.iter().rev().take(MAX_ATTEMPTS_CHECKED) {
+        match reports.attempt(&node.records, *found)?.outcome() {
+            Some(outcome) if outcome.is_success() => return Ok(End::Completed),
+            Some(Outcome::Infrastructure) => losses += 1,
+            _ => failures += 1,
+        }
+    }
+    let retries = facts.spec.retries;
+    let exhausted = failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure);
+    let attempt = failures + u32::from(retries.infrastructure) + 1;
+    // The worker has reported the last loss itself, after others that have no record.
+    let is_reported = losses > 0 && attempts.last().is_some_and(|last| last.epoch >= attempt);
+    Ok(match (exhausted, facts.counts.cancelled) {
+        (true, _) => End::Failed,
+        (false, 1..) => End::Cancelled,
+        (false, 0) if is_reported || attempts.len() > MAX_ATTEMPTS_CHECKED => End::Failed,
+        (false, 0) => End::Lost { attempt },
+    })
+}
+
+/// The reason for the end of a task. `result` is that of its latest reported attempt.
+pub(super) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResult>) -> Option<String> {
+    let message = result.map(|result| match (result.message.as_str(), result.exit_code) {
+        ("", 1..) if result.outcome == "exited" => format!("exit code {}", result.exit_code),
+        (message, _) => message.to_owned(),
+    });
+    let message = message.filter(|message| !message.is_empty());
+    // The result of a cancelled or lost task belongs to an earlier attempt, which did not end the task.
+    let earlier = result.zip(message.as_ref());
+    let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));
+    match end {
+        End::Completed | End::Failed => message,
+        End::Cancelled => {
+            facts.cancelled_because.clone().or(earlier.map(|earlier| format!("it was cancelled{earlier}")))
+        }
+        End::Lost { .. } => {
+            let (retries, earlier) = (facts.spec.retries.infrastructure, earlier.unwrap_or_default());
+            let tier = if facts.spec.constraints.tier > Tier::Software {
+                ", or its worker lost the required tier"
+            } else {
+                ""
+            };
+            Some(format!(
+                "it lost its worker{tier}, and `retries.infrastructure` ({retries}) allows no further attempt{earlier}"
+            ))
+        }
+    }
+}
