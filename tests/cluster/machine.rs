@@ -115,7 +115,7 @@ impl SmallDisk {
 
     pub fn mount_of_size(at: &Path, mib: u64) -> Option<SmallDisk> {
         std::fs::create_dir(at).unwrap();
-        let script = format!("mount -t tmpfs -o size={mib}m none '{}'", at.display());
+        let script = format!("mount -t tmpfs -o size={mib}m,nr_inodes=2000 none '{}'", at.display());
         let namespace = Namespaces::open(&["--mount"], &script)?;
         Some(SmallDisk { namespace, mounted_at: at.to_owned() })
     }
@@ -154,6 +154,12 @@ impl SmallDisk {
         while free_bytes() > left_bytes {
             file.write_all(&[0; 64 * 1024]).unwrap();
         }
+    }
+
+    /// Creates empty files until no inode is left.
+    pub fn use_up_inodes(&self) {
+        let mut created = (0..).map(|number| File::create(self.seen_at().join(format!("empty{number}"))));
+        assert_eq!(created.find_map(Result::err).map(|error| error.kind()), Some(ErrorKind::StorageFull));
     }
 
     pub fn free(&self) {

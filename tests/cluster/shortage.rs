@@ -93,6 +93,17 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
 }
 
 #[test]
+fn worker_without_inodes_takes_no_tasks() {
+    let cluster = TestCluster::founded(1);
+    let Some(disk) = on_small_disk(&cluster) else { return };
+    disk.use_up_inodes();
+    wait_until("the doctor names the worker", || {
+        cluster.grey(&["doctor"]).text.contains("disk full or leaving (w1)")
+    });
+    cluster.kill_9("w1");
+}
+
+#[test]
 fn result_waits_for_disk_space() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = on_small_disk(&cluster) else { return };

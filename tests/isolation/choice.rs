@@ -2,7 +2,7 @@
 
 use grey_api::ClusterStatus;
 
-use crate::machine::as_each_user;
+use crate::machine::{Who, as_each_user};
 use crate::support::Home;
 
 #[test]
@@ -32,4 +32,25 @@ fn cluster_tenant_and_task_can_demand_the_level() {
 fn doctor_says_whether_the_level_can_be_enforced() {
     let text = Home::new().grey(&["doctor"]).text;
     assert!(text.contains("The level `full`"), "{text}");
+}
+
+#[test]
+fn root_in_the_directory_of_a_user_is_warned_and_named() {
+    as_each_user(|machine| {
+        if machine.who() == Who::Root || !rustix::process::geteuid().is_root() {
+            return;
+        }
+        machine.text(&["down"]);
+        let started = machine.grey_as_tester(&["run", "true"]);
+        assert!(started.errors.contains("now gets files of root"), "{}", started.errors);
+        for arguments in [&["run", "true"][..], &["down"]] {
+            let refused = machine.grey(arguments);
+            assert!(
+                refused.status != 0 && refused.errors.contains("another user runs"),
+                "{}",
+                refused.errors
+            );
+        }
+        assert_eq!(machine.grey_as_tester(&["down"]).status, 0);
+    });
 }

@@ -141,6 +141,11 @@ impl Machine {
         command
     }
 
+    /// Runs the binary as the user of the tests, on the same data directory.
+    pub fn grey_as_tester(&self, arguments: &[&str]) -> Ran {
+        self.home.grey(arguments)
+    }
+
     pub fn grey(&self, arguments: &[&str]) -> Ran {
         Ran::of(self.command(arguments).output().unwrap())
     }

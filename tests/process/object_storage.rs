@@ -260,4 +260,9 @@ fn interrupt_ends_a_command_that_writes_results() {
         let ran = finish(child);
         assert!(ran.status == 130 && ran.errors.contains("has its results"), "{}", ran.errors);
     }
+    let mut result = storage.command(&["job", "result", "j2", "--results", "s3://data/stalled"]);
+    let child = result.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    storage.stalled.read_line(&mut String::new()).unwrap();
+    kill(i32::try_from(child.id()).unwrap(), "INT");
+    assert_eq!(finish(child).status, 130);
 }

@@ -1,9 +1,9 @@
 //! Task files and streams of tasks as people write and save them, through the real binary.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::process::Stdio;
 
-use super::support::{Home, finish};
+use super::support::{Home, finish, kill};
 
 /// The outputs of a job's tasks, in their order.
 fn outputs(home: &Home, job: &str) -> Vec<String> {
@@ -151,6 +151,21 @@ fn stream_lines_may_have_keys_of_task_files_and_any_encoding() {
         .unwrap();
     let ran = home.grey(&["submit", "twice.ndjson"]);
     assert!(ran.status == 3 && ran.errors.contains("line 1: duplicate key `A`"), "{}", ran.errors);
+}
+
+#[test]
+fn interrupt_ends_a_stream_and_says_how_to_continue() {
+    let home = Home::new();
+    let mut submit = home.command(&["submit", "-", "--key", "mine", "--json"]);
+    let mut submit =
+        submit.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = submit.stdin.take().unwrap();
+    lines.write_all(b"{\"command\":[\"true\"]}\n").unwrap();
+    submit.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    kill(i32::try_from(submit.id()).unwrap(), "INT");
+    let ran = finish(submit);
+    assert!(ran.status == 130 && ran.errors.contains("again with `--key mine`"), "{}", ran.errors);
+    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 0);
 }
 
 #[test]

@@ -143,6 +143,17 @@ fn top_exits_on_key_or_signal_and_restores_terminal() {
 }
 
 #[test]
+fn top_ends_when_its_reader_has_gone() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let mut top = home.command(&["top", "--json", "-n", "100000", "--every", "100ms"]);
+    let mut top = top.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    top.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    let ran = finish(top);
+    assert_eq!((ran.status, ran.errors.as_str()), (0, ""));
+}
+
+#[test]
 fn top_marks_last_view_as_stale_when_cluster_stops_answering() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
