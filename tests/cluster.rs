@@ -26,6 +26,8 @@ mod expired_certificates;
 mod falsify;
 #[path = "cluster/follow.rs"]
 mod follow;
+#[path = "cluster/founder.rs"]
+mod founder;
 #[path = "cluster/hung_servers.rs"]
 mod hung_servers;
 #[path = "cluster/lag.rs"]

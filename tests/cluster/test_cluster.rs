@@ -81,7 +81,7 @@ impl TestCluster {
         cluster.led()
     }
 
-    fn led(self) -> TestCluster {
+    pub fn led(self) -> TestCluster {
         let cluster = self;
         cluster.start_server("s1");
         wait_until("the first server leads", || {
@@ -203,7 +203,7 @@ impl TestCluster {
         self.switch.as_ref().unwrap()
     }
 
-    fn grown(self) -> TestCluster {
+    pub fn grown(self) -> TestCluster {
         let cluster = self;
         for number in 2..=3 {
             let token = cluster.token("server");

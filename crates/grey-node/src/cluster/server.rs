@@ -475,7 +475,7 @@ async fn serve(
     let others = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), places);
     let ended = tokio::select! {
         ended = wait_for_end(&node, &threads.ended, None) => ended,
-        () = doubt.until_removed(&others, &own_key) => {
+        () = doubt.until_removed(&others, &own_key, Some(own)) => {
             Err(NodeError::Removed { directory: config.data_dir.display().to_string() })
         }
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),

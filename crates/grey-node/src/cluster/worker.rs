@@ -266,7 +266,7 @@ async fn work(
     let told = tokio::select! {
         told = told_to_end(&ended, &itself, config.drain_on_term) => told,
         gone = until_directory_is_gone(directory) => Err(gone),
-        () = doubt.until_removed(&asked, &own_key) => Err(NodeError::Removed { directory: directory.display().to_string() }),
+        () = doubt.until_removed(&asked, &own_key, None) => Err(NodeError::Removed { directory: directory.display().to_string() }),
     };
     drop(itself.send(WorkerMessage::End));
     let outcome = tokio::task::spawn_blocking(move || thread.join()).await;

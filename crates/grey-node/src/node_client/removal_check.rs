@@ -4,12 +4,16 @@
 //! the leader's answer ends a node: it includes everything that was committed before the request, and a removed node
 //! cannot join again under its key. The request needs no certificate, because that of a node that was removed while it
 //! was off may have expired.
+//!
+//! A founder that starts again from the files of `grey cluster init` leads an empty cluster with the same keys. Its
+//! answer must not end the others, whose error would advise to empty the only copies of the state.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use grey_proof::Digest;
-use grey_wire::Standing;
+use grey_wire::{Standing, StandingRequest};
 use tokio::sync::Notify;
 
 use super::servers::Servers;
@@ -28,22 +32,45 @@ impl RemovalCheck {
     }
 
     /// Returns once the leader reports this TLS key's node as removed. `servers` are dialled without a certificate.
-    pub(crate) async fn until_removed(&self, servers: &Servers, tls_key: &Digest) {
+    /// `number` is that of a server.
+    pub(crate) async fn until_removed(&self, servers: &Servers, tls_key: &Digest, number: Option<u64>) {
+        let tls_key = Bytes::copy_from_slice(&tls_key.0);
+        let asked = StandingRequest { tls_key, server: number.unwrap_or(0) };
         loop {
             self.0.notified().await;
-            let mut is_blocked = false;
+            let mut answers = Vec::new();
             // This node may not know the leader. The other servers forward the request.
             for place in servers.places() {
-                match servers.standing(&place, tls_key).await {
-                    Ok(Standing::Removed) => return,
-                    Ok(standing) => is_blocked |= standing == Standing::Blocked,
+                match servers.standing(&place, asked.clone()).await {
+                    // A removed server may still lead other removed ones, after `grey cluster recover`.
+                    Ok(Standing::Removed) if number.is_some() => return,
+                    Ok(standing) => answers.push((standing, place)),
                     Err(error) => {
                         tracing::debug!(server = place.number, %error, "does not say whether this node belongs");
                     }
                 }
             }
+            let place_of =
+                |standing| answers.iter().find(|answer| answer.0 == standing).map(|answer| &answer.1);
+            let is_blocked = place_of(Standing::Blocked).is_some();
+            let removed = place_of(Standing::Removed);
+            if removed.is_some() && !is_blocked && place_of(Standing::Belongs).is_none() {
+                return;
+            }
+            if let Some(place) = place_of(Standing::Unknown) {
+                tracing::error!(
+                    "the server at {} leads a cluster with the same keys that never had this server: it has started \
+                     from a copy of its first data directory. Stop it, and replace it with `grey node remove` and an \
+                     empty directory. Keep the data of this server",
+                    place.address
+                );
+            }
             if is_blocked {
                 tracing::warn!("this node is blocked; waiting for `grey node unblock`");
+            }
+            if removed.is_some() {
+                // The answers also differ if the node was removed between them.
+                self.raise();
             }
             tokio::time::sleep(MIN_CHECK_INTERVAL).await;
         }

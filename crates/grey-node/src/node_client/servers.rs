@@ -164,10 +164,9 @@ impl Servers {
         }
     }
 
-    /// The standing of the node with this TLS key, according to the leader.
-    pub(crate) async fn standing(&self, place: &ServerPlace, tls_key: &Digest) -> io::Result<Standing> {
+    /// The standing of a node, according to the leader.
+    pub(crate) async fn standing(&self, place: &ServerPlace, asked: StandingRequest) -> io::Result<Standing> {
         let mut client = self.to(place).await?;
-        let asked = StandingRequest { tls_key: Bytes::copy_from_slice(&tls_key.0) };
         Ok(self.answered(place, client.standing(asked)).await?.standing())
     }
 

@@ -248,9 +248,10 @@ impl Plane {
 }
 
 /// The standing of the node with this TLS key. The row of a node exists before its certificate, so a missing row means
-/// that the node was removed permanently.
-fn standing_of(state: &State, tls_key: &Digest) -> Standing {
+/// that the node was removed permanently. `server` is its number, or 0.
+fn standing_of(state: &State, tls_key: &Digest, server: u64) -> Standing {
     match state.node_of_key(tls_key).map(|row| row.standing) {
+        None if server > state.meta().servers_numbered => Standing::Unknown,
         None => Standing::Removed,
         Some(NodeStanding::Blocked) => Standing::Blocked,
         Some(NodeStanding::Admitted | NodeStanding::Leaving) => Standing::Belongs,
@@ -460,13 +461,13 @@ impl NodePlane for Served {
             let leader = self.0.servers.places().into_iter().find(|place| place.number == role.leader);
             let leader = leader.filter(|_| self.0.server(&request).is_err());
             let leader = leader.ok_or_else(|| Status::failed_precondition("this server does not lead"))?;
-            let standing = self.0.servers.standing(&leader, &key).await;
+            let standing = self.0.servers.standing(&leader, request.into_inner()).await;
             let standing = standing.map_err(|error| Status::unavailable(error.to_string()))?;
             return Ok(Response::new(StandingReply { standing: standing.into() }));
         }
-        let (reply, answer) = tokio::sync::oneshot::channel();
+        let ((reply, answer), server) = (tokio::sync::oneshot::channel(), request.get_ref().server);
         let read = Box::new(move |replica: Result<&grey_replica::Replica, grey_replica::ReplicaError>| {
-            let standing = replica.map(|replica| standing_of(replica.state(), &key));
+            let standing = replica.map(|replica| standing_of(replica.state(), &key, server));
             // A requester that has disconnected needs no answer.
             let _ = reply.send(standing.map_err(|error| error.to_string()));
         });

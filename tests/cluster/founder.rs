@@ -1,0 +1,78 @@
+//! A founder that has lost its disk, and still has the files of `grey cluster init`.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::support::{BINARY, Ran, finish, wait_until};
+use crate::test_cluster::TestCluster;
+
+/// A cluster of 3 servers, with a copy of the founder's first directory in `founding`.
+fn with_founding_files() -> TestCluster {
+    let cluster = TestCluster::new(3);
+    cluster.init();
+    std::fs::rename(cluster.path("s1"), cluster.path("founding")).unwrap();
+    let founded = Ran::of(join(&cluster).output().unwrap());
+    assert!(founded.text.contains("founds the cluster"), "{}{}", founded.text, founded.errors);
+    cluster.led().grown()
+}
+
+/// The script with which a container prepares the directory of s1.
+fn join(cluster: &TestCluster) -> Command {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/image");
+    let binaries = Path::new(BINARY).parent().unwrap();
+    let path = format!("{}:{}:{}", scripts.display(), binaries.display(), std::env::var("PATH").unwrap());
+    let mut join = cluster.command_of(&scripts.join("grey-join"), &["server"]);
+    join.env("PATH", path).env("GREY_NODE_NAME", "s1").env("GREY_FOUNDER", "s1");
+    join.env("GREY_DATA", cluster.path("s1")).env("GREY_JOIN_TOKEN_FILE", cluster.path("join.token"));
+    join.env("GREY_FOUNDING", cluster.path("founding")).env("GREY_OPERATOR", cluster.path(""));
+    join
+}
+
+fn lose_disk_of_founder(cluster: &TestCluster) {
+    cluster.kill_9("s1");
+    std::fs::remove_dir_all(cluster.path("s1")).unwrap();
+}
+
+#[test]
+fn container_founds_no_cluster_beside_servers_that_respond() {
+    let cluster = with_founding_files();
+    lose_disk_of_founder(&cluster);
+    wait_until("the others lead", || cluster.grey(&["job", "list"]).status == 0);
+    let token = std::fs::read(cluster.path("operator.token")).unwrap();
+    std::fs::write(cluster.path("operator.token"), "revoked").unwrap();
+    assert_eq!(Ran::of(join(&cluster).output().unwrap()).status, 1);
+    std::fs::write(cluster.path("operator.token"), token).unwrap();
+
+    // Without a majority the script waits for a token.
+    cluster.kill_9("s2");
+    std::fs::remove_file(cluster.path("join.token")).unwrap();
+    let waiting = join(&cluster).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    wait_until("the script has decided", || {
+        cluster.path("join.token").exists() || cluster.path("s1/node.json").exists()
+    });
+    cluster.start_server("s2");
+    let ran = finish(waiting);
+    assert!(ran.text.contains("has a token"), "{}{}", ran.text, ran.errors);
+}
+
+#[test]
+fn founder_that_begins_again_ends_no_other_node() {
+    let cluster = with_founding_files();
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    lose_disk_of_founder(&cluster);
+    wait_until("the others lead", || cluster.grey(&["job", "list"]).status == 0);
+    let copied =
+        Command::new("cp").arg("-a").args(["founding", "s1"].map(|name| cluster.path(name))).status();
+    assert!(copied.unwrap().success());
+    cluster.start_server("s1");
+    wait_until("a server names the second cluster", || {
+        ["s2", "s3"].iter().any(|name| cluster.said(name).contains("never had this server"))
+    });
+    cluster.terminate("w1");
+    cluster.restart_worker("w1");
+    let others = format!("{},{}", cluster.address(2), cluster.address(3));
+    let ran = cluster.grey(&["--addr", &others, "run", "true"]);
+    assert!(ran.status == 0 && ran.errors.contains("job j2"), "{}", ran.errors);
+    assert!(["s2", "s3", "w1"].iter().all(|name| !cluster.said(name).contains("was removed from")));
+}
