@@ -192,9 +192,16 @@ impl TrustPolicy {
     /// Reads a policy that is not in force yet. One that no node can satisfy would stop the cluster.
     ///
     /// # Errors
-    /// As [`TrustPolicy::parse`], and if no section gives the minimum tier.
+    /// As [`TrustPolicy::parse`], if no section gives the minimum tier, and if an advisory could never match.
     pub fn parse_new(file: &[u8]) -> Result<TrustPolicy, PolicyError> {
         let policy = TrustPolicy::parse(file)?;
+        let mistyped = policy.tcb.rejected_advisories.iter().filter(|id| !is_advisory(id)).map(|id| {
+            format!("[tcb] rejected_advisories has {id:?}. Write each ID as Intel does, such as \"INTEL-SA-00615\"")
+        });
+        let mistyped: Vec<String> = mistyped.collect();
+        if !mistyped.is_empty() {
+            return Err(PolicyError::Content(mistyped));
+        }
         let has_hardware = policy.sgx.is_some() || policy.tdx.is_some();
         let sections = match policy.minimum_tier {
             Tier::None | Tier::Software => return Ok(policy),
@@ -283,6 +290,16 @@ impl TrustPolicy {
         }
         problems
     }
+}
+
+/// Whether a text has the form of the IDs in Intel's collateral: `INTEL-SA-00615` or `INTEL-DOC-00006`.
+fn is_advisory(id: &str) -> bool {
+    let id = id.to_ascii_uppercase();
+    id.strip_prefix("INTEL-").and_then(|rest| rest.split_once('-')).is_some_and(|(kind, number)| {
+        ["SA", "TA", "DOC"].contains(&kind)
+            && number.len() == 5
+            && number.bytes().all(|byte| byte.is_ascii_digit())
+    })
 }
 
 fn check_registers<const N: usize>(
@@ -393,5 +410,18 @@ mod tests {
             assert!(TrustPolicy::parse_new(format!("{text}{sgx}").as_bytes()).is_ok());
         }
         assert!(TrustPolicy::parse_new(b"").is_ok());
+    }
+
+    #[test]
+    fn new_policy_refuses_advisories_that_never_match() {
+        let with = |id: &str| format!("[tcb]\nrejected_advisories = [\"{id}\"]\n").into_bytes();
+        for id in ["SA-00615", "INTEL-SA-615", "INTEL-SA-00615 ", "INTEL-SA-00615, INTEL-SA-00289", ""] {
+            assert!(
+                TrustPolicy::parse_new(&with(id)).unwrap_err().to_string().contains("as Intel does"),
+                "{id}"
+            );
+            assert!(TrustPolicy::parse(&with(id)).is_ok(), "a policy in force stays readable");
+        }
+        assert!(TrustPolicy::parse_new(&with("intel-sa-00615")).is_ok());
     }
 }

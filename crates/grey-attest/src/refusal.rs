@@ -29,6 +29,8 @@ pub enum Refusal {
     CollateralTime(String),
     #[error("the collateral is not valid yet: {0}. Check the clocks of the servers")]
     CollateralFuture(String),
+    #[error("a certificate of the endorsement key {0}")]
+    EndorsementTime(String),
     #[error(
         "the collateral has evaluation number {found}, and the trust policy requires at least {minimum}. Fetch it again \
          from Intel or your cache"
@@ -63,7 +65,7 @@ impl Refusal {
             Refusal::Attributes(_) => "attributes_not_allowed",
             Refusal::TcbLevel { .. } => "tcb_level_too_low",
             Refusal::Revoked => "platform_revoked",
-            Refusal::CollateralTime(_) => "collateral_outdated",
+            Refusal::CollateralTime(_) | Refusal::EndorsementTime(_) => "collateral_outdated",
             Refusal::CollateralFuture(_) => "collateral_not_yet_valid",
             Refusal::CollateralReplaced { .. } => "collateral_replaced",
             Refusal::Collateral(_) => "collateral_mismatch",

@@ -150,6 +150,21 @@ fn recorded_quote_is_appraised_without_its_challenge() {
     assert_eq!(code(|quote| quote.registers.truncate(32)), "evidence_malformed");
     assert_eq!(code(|quote| quote.attest[40] ^= 1), "signature_mismatch");
     assert_eq!(code(|quote| quote.endorsement_chain.clear()), "root_not_allowed");
+    let padded =
+        [recorded.endorsement_chain.concat(), recorded.endorsement_chain.concat(), vec![0xff; 99]].concat();
+    assert_eq!(
+        judge(&RecordedQuote { endorsement_chain: vec![padded], ..recorded.clone() }),
+        judge(&recorded)
+    );
+    for (changed, advice) in [
+        (RecordedQuote { endorsement_chain: vec![Vec::new()], ..recorded.clone() }, "PEM or DER"),
+        (RecordedQuote { attestation_public: b"-----BEGIN".to_vec(), ..recorded.clone() }, "tpm2_readpublic"),
+        (RecordedQuote { signature: vec![0x30; 70], ..recorded.clone() }, "tpm2_quote"),
+    ] {
+        assert!(judge(&changed).unwrap_err().to_string().contains(advice), "{advice}");
+    }
+    let early = verify_recorded(&policy, &recorded, 1).unwrap_err().to_string();
+    assert!(early.contains("is not valid before") && !early.contains("Intel"), "{early}");
     let foreign = Authority::new("Others Inc.").policy();
     assert_eq!(verify_recorded(&foreign, &recorded, NOW_S), Err(Refusal::UnknownRoot));
     simulator.extend_register(16);

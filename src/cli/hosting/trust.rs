@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use grey_attest::tpm::{RecordedQuote, is_quote, verify_recorded};
 use grey_attest::{DcapEvidence, HexDigest, RootClass, TrustPolicy, Verified, kind_of, verify_dcap};
+use grey_request::text;
 use serde::Serialize;
 
 use super::error::{ANSWER_IS_NO, CliError};
@@ -59,7 +60,7 @@ impl AppraiseArguments {
     fn recorded(&self, attest: Vec<u8>) -> Result<RecordedQuote, CliError> {
         let read = |file: Option<&PathBuf>, option| needed(file, option, "tpm");
         read(self.endorsement.first(), "--endorsement")?;
-        let chain = self.endorsement.iter().map(|file| read_bounded(file, EVIDENCE_BYTES));
+        let chain = self.endorsement.iter().map(|file| read_bounded(file, EVIDENCE_BYTES).map(plain_pem));
         Ok(RecordedQuote {
             attest,
             signature: read(self.signature.as_ref(), "--signature")?,
@@ -130,6 +131,10 @@ fn explained(policy: &TrustPolicy) -> Vec<String> {
              the tier hardware-degraded",
             policy.tcb.grace_days
         ));
+        if !policy.tcb.rejected_advisories.is_empty() {
+            let advisories = policy.tcb.rejected_advisories.join(", ");
+            facts.push(format!("Intel platforms with one of these advisories are refused: {advisories}"));
+        }
     }
     if policy.lab.is_some() {
         facts.push(
@@ -169,8 +174,8 @@ struct Appraised {
 
 /// A quote that tools wrote as text.
 fn binary(bytes: Vec<u8>) -> Vec<u8> {
-    let text = core::str::from_utf8(&bytes).map(str::trim).unwrap_or_default();
-    let text = text.strip_prefix("0x").unwrap_or(text);
+    let text: String = text::decode(bytes.clone()).unwrap_or_default().split_whitespace().collect();
+    let text = text.strip_prefix("0x").unwrap_or(&text);
     let pairs = text.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok()?;
         HexDigest::<1>::parse(pair).ok().map(|HexDigest([byte])| byte)
@@ -179,6 +184,12 @@ fn binary(bytes: Vec<u8>) -> Vec<u8> {
         Some(decoded) if !decoded.is_empty() => decoded,
         _ => bytes,
     }
+}
+
+/// Certificates in PEM as UTF-8 without a byte order mark. Other files stay as they are.
+fn plain_pem(bytes: Vec<u8>) -> Vec<u8> {
+    let text = text::decode(bytes.clone()).ok().filter(|text| text.contains("-----BEGIN"));
+    text.map_or(bytes, String::into_bytes)
 }
 
 /// Runs `grey trust appraise`.
@@ -250,4 +261,22 @@ fn text_of(appraised: &Appraised) -> String {
         text.push_str(&format!("{name}: {}\n", harmless(value)));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn utf16(text: &str) -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
+    #[test]
+    fn evidence_is_read_as_tools_and_editors_save_it() {
+        for saved in [b"0x03ff00".to_vec(), b"03ff\n00\n".to_vec(), utf16("03 FF\r\n00"), vec![3, 0xff, 0]] {
+            assert_eq!(binary(saved), [3, 0xff, 0]);
+        }
+        assert_eq!(plain_pem(utf16("-----BEGIN")), b"-----BEGIN");
+        assert_eq!(plain_pem(vec![0x30, 0x82]), [0x30, 0x82]);
+    }
 }

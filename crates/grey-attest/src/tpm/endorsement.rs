@@ -11,6 +11,7 @@ use super::endorsement_key::EndorsementKey;
 use super::message::{MAX_CERTIFICATE_BYTES, MAX_CERTIFICATES};
 use super::p521_signature::P521Sha512;
 use crate::appraisal::RootClass;
+use crate::dcap::utc;
 use crate::policy::certificates;
 use crate::refusal::Refusal;
 
@@ -113,13 +114,12 @@ fn end_s(certificate: &X509Certificate<'_>) -> u64 {
 fn refusal(error: &webpki::Error) -> Refusal {
     match error {
         webpki::Error::UnknownIssuer => Refusal::UnknownRoot,
-        webpki::Error::CertExpired { not_after, .. } => Refusal::CollateralTime(format!(
-            "a certificate of the endorsement key ended at {} s after 1970",
-            not_after.as_secs()
-        )),
-        webpki::Error::CertNotValidYet { not_before, .. } => Refusal::CollateralTime(format!(
-            "a certificate of the endorsement key begins at {} s after 1970",
-            not_before.as_secs()
+        webpki::Error::CertExpired { not_after, .. } => {
+            Refusal::EndorsementTime(format!("expired at {}", utc(not_after.as_secs())))
+        }
+        webpki::Error::CertNotValidYet { not_before, .. } => Refusal::EndorsementTime(format!(
+            "is not valid before {}. Check the clocks of the servers",
+            utc(not_before.as_secs())
         )),
         webpki::Error::InvalidSignatureForPublicKey => {
             Refusal::Signature("a certificate of the endorsement key is not signed by its issuer".to_owned())

@@ -3,7 +3,7 @@
 use grey_proof::Digest;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use tpm2_protocol::data::TpmsAttest;
+use tpm2_protocol::data::{TpmsAttest, TpmtPublic, TpmtSignature};
 
 use super::challenge::OpenOffer;
 use super::encoding::decode;
@@ -31,7 +31,7 @@ pub struct RecordedQuote {
     pub registers: Vec<u8>,
     /// The attestation key, `TPMT_PUBLIC` or `TPM2B_PUBLIC`: `tpm2_readpublic --output`.
     pub attestation_public: Vec<u8>,
-    /// Certificates of the endorsement key and of its issuers, the module's own first. DER, or any number as PEM.
+    /// Certificates of the endorsement key and of its issuers, the module's own first. PEM or DER, any number in each.
     pub endorsement_chain: Vec<Vec<u8>>,
 }
 
@@ -51,14 +51,19 @@ pub fn verify_recorded(
     now_s: u64,
 ) -> Result<Verified, Refusal> {
     let tpm = policy.tpm.as_ref().ok_or(Refusal::UnknownRoot)?;
-    let (attestation, _) = attestation_key(without_size(&recorded.attestation_public))?;
+    let wrong_form = |name: &str, command: &str| {
+        Refusal::Malformed(format!(
+            "{name} is not in the TPM's own format; write it by `{command}`, without `-f`"
+        ))
+    };
+    let public = without_size(&recorded.attestation_public);
+    decode::<TpmtPublic>("", public).map_err(|_| wrong_form("the attestation key", "tpm2_readpublic -o"))?;
+    decode::<TpmtSignature>("", &recorded.signature)
+        .map_err(|_| wrong_form("the signature", "tpm2_quote -s"))?;
+    let (attestation, _) = attestation_key(public)?;
     let mut chain = Vec::new();
     for file in &recorded.endorsement_chain {
-        let pem: Vec<_> = CertificateDer::pem_slice_iter(file).filter_map(Result::ok).collect();
-        if pem.is_empty() {
-            chain.push(file.clone());
-        }
-        chain.extend(pem.into_iter().map(|certificate| certificate.to_vec()));
+        chain.extend(certificates_in(file)?);
     }
     let lab_roots = policy.lab.as_ref().map_or("", |lab| &lab.tpm_roots);
     let voucher = verify_endorsement(&tpm.roots, lab_roots, &chain, None, now_s)?;
@@ -78,6 +83,26 @@ pub fn verify_recorded(
     let evidence = TpmEvidence { attest, signature, registers, secret: Vec::new() };
     let open = OpenOffer { attestation, voucher, secret_digest: Digest::of(&[]) };
     verify_quote(policy, &open, &evidence, None)
+}
+
+/// The certificates of a file, PEM or DER.
+fn certificates_in(file: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+    let pem = CertificateDer::pem_slice_iter(file).filter_map(Result::ok);
+    let (mut found, mut rest): (Vec<_>, _) = (pem.map(|certificate| certificate.to_vec()).collect(), file);
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    while let Ok((after, _)) = x509_parser::parse_x509_certificate(rest) {
+        found.push(rest.strip_suffix(after).unwrap_or_default().to_vec());
+        rest = after;
+    }
+    // A module pads a certificate to the size of its memory.
+    if found.is_empty() || rest.iter().any(|byte| ![0, 0xff].contains(byte)) {
+        return Err(Refusal::Malformed(
+            "a file of the endorsement key has no certificates in PEM or DER".to_owned(),
+        ));
+    }
+    Ok(found)
 }
 
 /// A structure without the size that a `TPM2B` begins with.
