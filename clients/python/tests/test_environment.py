@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -171,3 +172,29 @@ def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):
     ):
         with pytest.raises(grey.ConfigurationError, match=reason):
             grey.function(**options)
+
+
+def test_conda_brings_its_time_zones_and_certificates(tmp_path):
+    write(tmp_path, dict.fromkeys(("share/zoneinfo/UTC", "share/man/python.1", "ssl/cert.pem", "include/a.h"), ""))
+    assert not environment.conda_data(tmp_path)
+    (tmp_path / "conda-meta").mkdir()
+    assert sorted(environment.conda_data(tmp_path)) == ["share/zoneinfo/UTC", "ssl/cert.pem"]
+
+
+def test_calls_find_the_commands_of_their_python(client, python):
+    with grey.Executor(client, python=python) as executor:
+        assert executor.submit(shutil.which, "python").result(60) == str(python)
+
+
+def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
+    if not isolates():
+        pytest.skip("this machine has no isolation level `full`")
+    write(tmp_path, {"root/file": "", "text": "no archive"})
+    for options, python, end in (
+        ({"image": tmp_path / "root"}, "missing", "the Python of the image, which is now `missing`"),
+        ({"environment": "local"}, "/opt/missing", "such as /usr; leave out `python` to bring yours"),
+    ):
+        with grey.Executor(client, options=grey.Options(**options), python=python) as executor:
+            assert f"{end} (hint" in str(executor.submit(abs, 1).exception(60))
+    with grey.Executor(client, options=grey.Options(image=tmp_path / "text")) as executor:
+        assert "python=" not in str(executor.submit(abs, 1).exception(60))

@@ -74,6 +74,10 @@ def set_path(archive):
         installed = [packages]
         # For other programs that the calls start.
         os.environ["PYTHONPATH"] = packages
+    # Calls find the commands of this Python's environment, as if it were activated.
+    commands, search = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
+    if commands not in search.split(":"):
+        os.environ["PATH"] = commands + ":" + search
     # Modules of Python itself are found sooner if the archive comes after them.
     is_last = installed and not {is_first} and (packages or "PYTHONPATH" not in os.environ)
     path.insert(path.index(installed[0]) if is_last else 0, archive)

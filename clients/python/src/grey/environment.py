@@ -21,6 +21,9 @@ SUFFIXES = (".py", ".so", ".pyd")
 SYSTEM = ("dev", "proc", "sys", "tmp", "etc", "usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32")
 # Parts of Python that programs do not import, some of them large.
 UNUSED = {"test", "idlelib", "tkinter", "turtledemo", "ensurepip", "site-packages", "dist-packages", "__pycache__"}
+# Packages of conda keep time zones, certificates and other data in these directories.
+CONDA_DATA = ("etc", "share", "ssl")
+CONDA_UNUSED = {"doc", "gtk-doc", "info", "jupyter", "locale", "man", "terminfo"}
 
 
 class Interpreter(NamedTuple):
@@ -51,7 +54,16 @@ def interpreter() -> Interpreter | None:
         return not is_unused and not rest.endswith("__pycache__")
 
     found |= {f"{name}/{below}": file for below, file in files_below(root / name, is_wanted)}
-    return Interpreter(prefix, program, found | compiled(found))
+    return Interpreter(prefix, program, found | compiled(found) | conda_data(root))
+
+
+def conda_data(prefix: Path) -> dict[str, Path]:
+    """The data files of an environment of conda. Other prefixes, such as `~/.local`, have unrelated files there."""
+    return {
+        f"{name}/{below}": file
+        for name in (CONDA_DATA if (prefix / "conda-meta").is_dir() else ())
+        for below, file in files_below(prefix / name, lambda path: path not in CONDA_UNUSED)
+    }
 
 
 def compiled(files: dict[str, Path]) -> dict[str, Path]:

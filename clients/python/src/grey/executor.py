@@ -8,6 +8,7 @@ import functools
 import gc
 import itertools
 import logging
+import os
 import sys
 import threading
 import time
@@ -75,8 +76,9 @@ IS_IN_CALL = Path(__file__).parents[1].name == MODULES
 NESTED_HINT = "return values, and submit calls with them from your program; futures can be arguments of other calls"
 # Functions whose durations an executor remembers.
 MAX_FUNCTIONS = 64
-# These tasks would fail again: the worker has no suitable Python, or cannot get the inputs.
-FINAL_OUTCOMES = frozenset({"command_not_found", "command_not_executable", "input_refused"})
+NO_PYTHON = frozenset({"command_not_found", "command_not_executable"})
+# These tasks would fail again.
+FINAL_OUTCOMES = NO_PYTHON | {"input_refused"}
 
 
 class Executor(futures.Executor):
@@ -93,7 +95,7 @@ class Executor(futures.Executor):
         max_workers: int | None = None,
         options: Options | None = None,
         name: str = "",
-        python: str | None = None,
+        python: str | os.PathLike[str] | None = None,
         modules: Sequence[str] = (),
     ) -> None:
         """Create an executor. The first call opens the connection, and starts a local cluster if necessary.
@@ -120,7 +122,7 @@ class Executor(futures.Executor):
         self.labels = {"client": "python", "executor": uuid.uuid4().hex[:12]}
         self._options = options or Options()
         self._name = name
-        self._builder = TaskBuilder(self.client, python, Bundle(modules))
+        self._builder = TaskBuilder(self.client, os.fspath(python) if python else None, Bundle(modules))
         lock = threading.RLock()
         self._changed = threading.Condition(lock)
         # Only polls wait for it, so that they do not wake up for each call.
@@ -715,10 +717,8 @@ class Executor(futures.Executor):
                 self._changed.notify_all()
             return
         reason = entry.get("reason") or outcome or entry["state"]
-        if outcome in FINAL_OUTCOMES and task.function.surroundings:
-            python = task.function.surroundings.python
-            reason += f"; `Executor(python=...)` names the workers' Python, which is now `{python}`"
-            reason += ', and `Options(environment="local")` brings yours'
+        if outcome in NO_PYTHON and task.function.surroundings:
+            reason += f"; {self._builder.advice(task.function.options, task.function.surroundings.python)}"
         if errors := self._last_errors(entry):
             reason += f"; stderr ends with:\n{errors}\n"
         for call in task.calls:

@@ -126,6 +126,21 @@ class TaskBuilder:
             variables = {"PYTHONPATH": os.environ["PYTHONPATH"]}
         return Surroundings(python, members | ({"trees": trees} if trees else {}), variables, self.bundle.partial)
 
+    def advice(self, options: Options, python: str) -> str:
+        """How to give a Python to calls that did not find `python`."""
+        if options.image:
+            return f"`Executor(python=...)` names the Python of the image, which is now `{python}`"
+        advice = f"`Executor(python=...)` names the workers' Python, which is now `{python}`"
+        if self.python and (options.is_isolated or options.environment):
+            advice += "; at the level `full`, calls see only system directories of the worker, such as /usr"
+        if not options.environment:
+            return advice + ', and `Options(environment="local")` brings yours'
+        if self.python:
+            return advice + "; leave out `python` to bring yours"
+        if python == VERSION and self._environment:
+            return advice + f"; yours is not sent, because {sys.base_prefix} is in a system directory, such as /tmp"
+        return advice
+
     def _default_python(self, options: Options) -> str:
         """The workers' interpreter: this one if the task sees it, else one of the same version."""
         is_visible = not options.is_isolated or sys.executable.split("/")[1] in environment.SYSTEM

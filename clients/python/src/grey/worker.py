@@ -379,7 +379,8 @@ def explained(error: BaseException) -> BaseException:
         return error
     name = (error.name or "").partition(".")[0]
     message = (
-        f'the worker has no module `{error.name}`. Send your packages: grey.Options(environment="local"); '
+        f'the worker has no module `{error.name}`. Send your packages: grey.Options(environment="local"), '
+        "or install them in your image; "
         f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"]); '
         f"or name another Python than {sys.executable}: grey.Executor(python=PATH)"
     )
