@@ -14,12 +14,11 @@ import (
 	"time"
 )
 
-const (
-	// silence is the longest time without a byte. The cluster sends a comment every 15 s.
-	silence = time.Minute
-	// maxEventBytes limits a line of a stream.
-	maxEventBytes = 1 << 20
-)
+// silence is the longest time without a byte. The cluster sends a comment every 15 s. Tests shorten it.
+var silence = time.Minute
+
+// maxEventBytes limits a line of a stream.
+const maxEventBytes = 1 << 20
 
 // EventKind is the kind of an event. Later versions can add others.
 type EventKind string

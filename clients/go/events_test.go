@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestJobEventsContinueAfterTheLastOneUntilTheEnd(t *testing.T) {
@@ -57,6 +58,25 @@ func TestEventsReportAGapWhenTheyBreakBeforeTheFirstOne(t *testing.T) {
 	}
 	if events.Next() || events.Err() == nil || !strings.Contains(events.Err().Error(), "cannot be read") {
 		t.Error(events.Event(), events.Err())
+	}
+}
+
+func TestEventsAskAgainWhenTheServerStaysSilent(t *testing.T) {
+	defer func(usual time.Duration) { silence = usual }(silence)
+	silence = time.Second
+	ended := make(chan struct{})
+	defer close(ended)
+	_, client := serve(t, answering("event: submitted\nid: 1.1\ndata: {}\n\n"),
+		func(http.ResponseWriter) { <-ended }, answering("event: job_ended\nid: 2.1\ndata: {}\n\n"))
+	events, err := client.Events(within(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer events.Close()
+	for _, kind := range []EventKind{EventSubmitted, EventJobEnded} {
+		if !events.Next() || events.Event().Kind != kind {
+			t.Fatal(events.Event(), events.Err())
+		}
 	}
 }
 
