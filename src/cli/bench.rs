@@ -1,18 +1,26 @@
 //! `grey bench`: measures a temporary cluster in an empty data directory, or a given cluster.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskRequest};
+use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskRequest, TaskStatus};
 use serde::Serialize;
 
 use super::error::CliError;
 use super::hosting::start;
-use super::output::Output;
-use super::run::fresh_key;
+use super::job::INTERRUPTED;
+use super::output::{Output, harmless};
+use super::run::{StopSignals, fresh_key};
 use super::session::{Remote, Target, runtime};
+
+/// A task that waits for so long gets a note with its reason.
+const NOTE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `grey bench`.
 #[derive(clap::Args)]
@@ -141,9 +149,61 @@ struct Bench<'a> {
     tenant: Option<String>,
     /// The node's process; `None` for a remote cluster.
     process_id: Option<u32>,
+    open: OpenJobs,
+}
+
+/// The submitted jobs that may not have ended, each with its first task.
+#[derive(Clone, Default)]
+struct OpenJobs(Rc<RefCell<BTreeMap<String, String>>>);
+
+impl OpenJobs {
+    fn add(&self, created: &JobCreated) {
+        self.0.borrow_mut().insert(created.job.clone(), created.first_task.clone());
+    }
+
+    /// Waits until a job has ended.
+    async fn ended(&self, client: &Client, job: &str) -> Result<JobStatus, CliError> {
+        loop {
+            let status: JobStatus = client.get(&format!("/v1/jobs/{job}?wait_ms=30000")).await?;
+            if status.ended {
+                self.0.borrow_mut().remove(job);
+                return Ok(status);
+            }
+        }
+    }
+
+    fn first_task(&self) -> Option<String> {
+        self.0.borrow().values().next().cloned()
+    }
 }
 
 impl Bench<'_> {
+    /// Notes once why a task waits, such as in a cluster without workers. Never ends.
+    async fn note_waiting(&self) -> Infallible {
+        loop {
+            let before = self.open.first_task();
+            tokio::time::sleep(NOTE_AFTER).await;
+            let Some(task) = self.open.first_task().filter(|task| Some(task) == before.as_ref()) else {
+                continue;
+            };
+            let status = self.client().get::<TaskStatus>(&format!("/v1/tasks/{task}")).await;
+            if let Some(reason) = status.ok().and_then(|status| status.reason) {
+                self.output.note(&format!("{task} waits: {}", harmless(&reason)));
+                return core::future::pending().await;
+            }
+        }
+    }
+
+    /// Cancels the open jobs, which would go on in a cluster that stays.
+    async fn cancel(&self) -> Result<(), CliError> {
+        let client = self.client();
+        for job in self.open.0.take().into_keys() {
+            let (path, key) = (format!("/v1/jobs/{job}/cancel"), fresh_key()?);
+            client.post::<_, serde_json::Value>(&path, &serde_json::json!({}), Some(&key)).await?;
+        }
+        Ok(())
+    }
+
     fn client(&self) -> Client {
         self.target.client(self.output)
     }
@@ -175,30 +235,44 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
             }
             output.note(&format!("measuring the cluster at {remote}"));
             let (shown, target) = (remote.to_string(), Target::Remote(Box::new(remote)));
-            let bench = Bench { target: &target, output, tenant: target.tenant(), process_id: None };
-            let report = runtime()?.block_on(measure(&bench, arguments))?;
-            Report { cluster: Some(shown), ..report }
+            let (tenant, open) = (target.tenant(), OpenJobs::default());
+            let bench = Bench { target: &target, output, tenant, process_id: None, open };
+            let report = runtime()?.block_on(async {
+                let mut signals = StopSignals::watch()?;
+                let report = until_signal(&bench, arguments, &mut signals).await?;
+                tokio::select! {
+                    cancelled = bench.cancel() => cancelled?,
+                    () = signals.recv() => {}
+                }
+                Ok::<_, CliError>(report)
+            })?;
+            report.map(|report| Report { cluster: Some(shown), ..report })
         }
         None => measure_own(arguments, output)?,
     };
+    let Some(report) = report else { return Ok(INTERRUPTED) };
     output.result(&report, || shown(&report))?;
     Ok(0)
 }
 
 /// Measures a temporary cluster, then stops and removes it.
-fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Report, CliError> {
+fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Option<Report>, CliError> {
     let parent = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
+    // The background process has another working directory.
+    let parent = std::path::absolute(&parent).map_err(|error| CliError::io("use", "--dir", &error))?;
     let directory = parent.join(format!("grey-bench-{}", fresh_key()?));
     output.note(&format!("measuring a temporary cluster in {}", directory.display()));
-    if !start(&directory)? {
-        return Err(CliError::failed(format!("another process uses {}", directory.display())));
-    }
     runtime()?.block_on(async {
+        let mut signals = StopSignals::watch()?;
+        if !start(&directory)? {
+            return Err(CliError::failed(format!("another process uses {}", directory.display())));
+        }
         let target = Target::Local(directory.clone());
         let client = target.client(output);
         let status: ClusterStatus = client.get("/v1/cluster").await?;
-        let bench = Bench { target: &target, output, tenant: None, process_id: Some(status.process_id) };
-        let report = measure(&bench, arguments).await;
+        let (process_id, open) = (Some(status.process_id), OpenJobs::default());
+        let bench = Bench { target: &target, output, tenant: None, process_id, open };
+        let report = until_signal(&bench, arguments, &mut signals).await;
         let ended =
             client.post::<_, serde_json::Value>("/v1/cluster/shutdown", &serde_json::json!({}), None).await;
         if ended.is_ok() {
@@ -206,12 +280,25 @@ fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Report, Cl
                 if facts(status.process_id).is_none() {
                     break;
                 }
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
         }
         drop(std::fs::remove_dir_all(&directory));
         report
     })
+}
+
+/// Measures; `None` after a signal.
+async fn until_signal(
+    bench: &Bench<'_>,
+    arguments: &BenchArguments,
+    signals: &mut StopSignals,
+) -> Result<Option<Report>, CliError> {
+    tokio::select! {
+        report = measure(bench, arguments) => report.map(Some),
+        never = bench.note_waiting() => match never {},
+        () = signals.recv() => Ok(None),
+    }
 }
 
 async fn measure(bench: &Bench<'_>, arguments: &BenchArguments) -> Result<Report, CliError> {
@@ -248,16 +335,6 @@ fn noop(bench: &Bench<'_>) -> JobRequest {
     JobRequest { tasks: vec![task], tenant: bench.tenant.clone(), ..JobRequest::default() }
 }
 
-/// Waits until a job has ended.
-async fn ended(client: &Client, job: &str) -> Result<JobStatus, CliError> {
-    loop {
-        let status: JobStatus = client.get(&format!("/v1/jobs/{job}?wait_ms=30000")).await?;
-        if status.ended {
-            return Ok(status);
-        }
-    }
-}
-
 async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
     let client = bench.client();
     let mut taken = Vec::new();
@@ -267,7 +344,8 @@ async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
         let created: JobCreated = client.post("/v1/jobs", &request, key.as_deref()).await?;
         taken.push(micros(begun));
         // Wait for the job, so that samples do not overlap.
-        ended(&client, &created.job).await?;
+        bench.open.add(&created);
+        bench.open.ended(&client, &created.job).await?;
     }
     Ok(latency(taken))
 }
@@ -279,7 +357,8 @@ async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliEr
         let (request, key) = (noop(bench), key(bench.process_id.is_some())?);
         let begun = Instant::now();
         let created: JobCreated = client.post("/v1/jobs", &request, key.as_deref()).await?;
-        let status = ended(&client, &created.job).await?;
+        bench.open.add(&created);
+        let status = bench.open.ended(&client, &created.job).await?;
         if status.counts.completed != 1 {
             return Err(CliError::failed(format!("job {} did not complete", created.job)));
         }
@@ -324,7 +403,7 @@ async fn throughput(
     let (mut connections, local) = (tokio::task::JoinSet::new(), tokio::task::LocalSet::new());
     for _ in 0..arguments.connections {
         let (client, next, path, batch) = (bench.client(), next.clone(), path.clone(), arguments.batch);
-        let is_own = bench.process_id.is_some();
+        let (is_own, open) = (bench.process_id.is_some(), bench.open.clone());
         let connection = async move {
             let mut jobs = Vec::new();
             loop {
@@ -336,11 +415,12 @@ async fn throughput(
                 let key = key(is_own)?;
                 let created = client.post_bytes(&path, "application/x-ndjson", body, key.as_deref());
                 let created: JobCreated = created.await?;
+                open.add(&created);
                 jobs.push(created.job);
             }
             // Others may use the same cluster, so wait only for these jobs. Most have ended before the last one.
             for job in jobs.iter().rev() {
-                ended(&client, job).await?;
+                open.ended(&client, job).await?;
             }
             Ok::<_, CliError>(())
         };

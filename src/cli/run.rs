@@ -245,7 +245,7 @@ pub async fn connect(target: &Target, output: &Output) -> Result<Client, CliErro
 }
 
 /// Signals to `grey run`. The first one cancels the task, and the second one ends the command.
-struct StopSignals {
+pub struct StopSignals {
     interrupts: Interrupts,
     end_requests: EndRequests,
     /// A signal came before the task existed.
@@ -253,13 +253,13 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    fn watch() -> Result<StopSignals, CliError> {
+    pub fn watch() -> Result<StopSignals, CliError> {
         let end_requests =
             watch_end_requests().map_err(|error| CliError::io("watch", "for signals", &error))?;
         Ok(StopSignals { interrupts: interrupts()?, end_requests, is_early: false })
     }
 
-    async fn recv(&mut self) {
+    pub async fn recv(&mut self) {
         if core::mem::take(&mut self.is_early) {
             return;
         }

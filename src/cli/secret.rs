@@ -12,14 +12,13 @@ use grey_api::{
 use grey_request::limits;
 
 use super::error::CliError;
+use super::job::INTERRUPTED;
 use super::output::{Output, harmless, table};
 use super::run::connect;
 use super::session::{Target, runtime};
 use super::system::{InputMode, interrupts};
 use super::tenant::path_of;
 
-/// The exit status after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 /// How often the command looks whether all secrets have the next key.
 const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The tenant of tasks that name none.

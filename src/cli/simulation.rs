@@ -68,9 +68,14 @@ fn shown(result: &WhatIf) -> String {
 
 /// Runs `grey whatif`.
 pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let mut more_workers = BTreeMap::<String, u32>::new();
+    for (worker, count) in &arguments.more {
+        let sum = more_workers.entry(worker.clone()).or_default();
+        *sum = sum.saturating_add(*count);
+    }
     let request = WhatIfRequest {
         weights: arguments.weights.iter().cloned().collect::<BTreeMap<_, _>>(),
-        more_workers: arguments.more.iter().cloned().collect(),
+        more_workers,
         without_workers: arguments.without.clone(),
         over_ms: Some(arguments.over),
     };

@@ -1,8 +1,11 @@
 //! `grey bench` against a cluster that runs already.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use grey_api::ClusterStatus;
 
-use crate::support::Home;
+use crate::support::{Home, finish, kill};
 
 #[test]
 fn bench_measures_named_cluster_and_reports_its_address() {
@@ -41,4 +44,30 @@ fn bench_measures_named_cluster_and_reports_its_address() {
     let refused = home.grey(&["bench", "--addr", &address, "--dir", "elsewhere"]);
     assert_eq!(refused.status, 2);
     assert!(refused.errors.contains("--dir sets the directory of a temporary cluster"), "{}", refused.errors);
+}
+
+/// Runs the benchmark until it prints a text, and ends it by a signal.
+fn stop_at(home: &Home, arguments: &[&str], text: &str, signal: &str) {
+    let mut bench =
+        home.command(&[&["bench", "--only", "commit", "--samples", "10000000"], arguments].concat());
+    let mut bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    assert!(BufReader::new(bench.stderr.as_mut().unwrap()).lines().any(|line| line.unwrap().contains(text)));
+    kill(i32::try_from(bench.id()).unwrap(), signal);
+    assert_eq!(finish(bench).status, 130);
+}
+
+#[test]
+fn stopped_bench_leaves_no_directory_and_no_jobs() {
+    let home = Home::new();
+    std::fs::create_dir(home.path("own")).unwrap();
+    stop_at(&home, &["--dir", "own"], "commit latency", "INT");
+    assert_eq!(std::fs::read_dir(home.path("own")).unwrap().count(), 0);
+
+    // This task takes the only place of the tenant.
+    assert_eq!(home.grey(&["tenant", "quota", "default", "--max-concurrent", "1"]).status, 0);
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let address = format!("unix:{}", home.data().join("grey.sock").display());
+    stop_at(&home, &["--addr", &address], "t2 waits: ", "TERM");
+    assert_eq!(home.json(&["job", "status", "j2", "--json"])["state"], "cancelled");
 }

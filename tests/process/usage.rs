@@ -212,6 +212,8 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     assert!(weighed[1][1] > weighed[0][1] * 2, "{weighed:?}");
     let more = started(&["--more", &format!("{worker}=1")]);
     assert!(more[0][1] + more[1][1] > (more[0][0] + more[1][0]) * 3 / 2, "{more:?}");
+    let twice = started(&["--more", &format!("{worker}=1"), "--more", &format!("{worker}=1")]);
+    assert!(twice[0][1] + twice[1][1] > (more[0][1] + more[1][1]) * 5 / 4, "{twice:?}");
     let without = started(&["--without", worker]);
     assert!(without[0][1] + without[1][1] <= 1, "{without:?}");
     let wrong = home.grey(&["whatif", "--weight", "rde=5"]);
