@@ -153,6 +153,7 @@ pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError
             }
             contexts.write()?;
             output.note(&format!("`{name}` is now the default context"));
+            note_override(name, output);
         }
         ContextCommand::Remove { name } => {
             if contexts.named.remove(name).is_none() {
@@ -205,10 +206,22 @@ fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Res
     }
     contexts.write()?;
     output.note(&format!("saved context `{name}`"));
-    if !arguments.and_use {
-        output.note(&format!("next: grey context use {name}"));
+    match arguments.and_use {
+        true => note_override(name, output),
+        false => output.note(&format!("next: grey context use {name}")),
     }
     Ok(())
+}
+
+/// Notes a variable that takes precedence over the default context `name`.
+pub fn note_override(name: &str, output: &Output) {
+    let overrides = |variable: &&str| {
+        let is_same = *variable == "GREY_DATA" && name == LOCAL;
+        !is_same && std::env::var_os(variable).is_some_and(|value| !value.is_empty() && value != name)
+    };
+    if let Some(variable) = ["GREY_ADDR", "GREY_CONTEXT", "GREY_DATA"].into_iter().find(overrides) {
+        output.note(&format!("{variable} is set and takes precedence; unset it to use `{name}`"));
+    }
 }
 
 fn given_token(given: &str) -> Result<String, CliError> {

@@ -57,15 +57,25 @@ pub fn outside() -> Result<reqwest::Client, CliError> {
     client.map_err(|error| CliError::failed(format!("cannot connect to identity providers: {error}")))
 }
 
+/// The error of a request, with its first cause.
+fn no_answer(error: reqwest::Error) -> CliError {
+    // The path and the query of a request can have a secret.
+    let at = error.url().map(|url| format!(" at {}", url.origin().ascii_serialization())).unwrap_or_default();
+    let error = error.without_url();
+    let causes = core::iter::successors(Some(&error as &dyn core::error::Error), |cause| cause.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    let failed = CliError::failed(format!("the identity provider{at} does not answer: {}", harmless(&cause)));
+    match cause.contains("UnknownIssuer") {
+        true => failed.hint("SSL_CERT_FILE must name a PEM file with the root certificate of the provider"),
+        false => failed,
+    }
+}
+
 /// Sends a request and reads a JSON document. Answers with an error are documents, too.
 pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, CliError> {
-    let failed = |error: reqwest::Error| {
-        // The URL of a request can have a secret.
-        CliError::failed(format!("the identity provider does not answer: {}", error.without_url()))
-    };
-    let mut response = request.header("accept", "application/json").send().await.map_err(failed)?;
+    let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
     let (status, mut body) = (response.status(), Vec::new());
-    while let Some(part) = response.chunk().await.map_err(failed)? {
+    while let Some(part) = response.chunk().await.map_err(no_answer)? {
         body.extend_from_slice(&part);
         if body.len() > ANSWER_BYTES {
             return Err(CliError::failed("the identity provider's answer is too long"));
@@ -74,6 +84,9 @@ pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Re
     // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
     serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
         Ok(answer) if answer.error.is_some() => answer.refusal(),
+        _ if [401, 403].contains(&status.as_u16()) => CliError::failed(format!(
+            "the identity provider refused the credentials of the request: {status}"
+        )),
         _ if error.is_data() => {
             let shown: String = harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
             CliError::failed(format!(

@@ -8,6 +8,8 @@ use grey_api::{
 };
 use serde::Deserialize;
 
+use super::choice::{Choice, Said};
+use super::context::note_override;
 use super::contexts::{Context, Contexts, check_name, read_trust};
 use super::error::CliError;
 use super::identity_provider::{ProviderClient, answer, outside};
@@ -33,7 +35,7 @@ Examples:
 The command shows an address and a code. Open the address in any browser, and log in. The context then has a token that
 ends soon.")]
 pub struct LoginArguments {
-    /// Name of the context to create or to renew [default: the current one]
+    /// Name of the context to create or to renew [default: that of --context or GREY_CONTEXT, or the current one]
     name: Option<String>,
     /// The cluster's servers, such as https://grey.example.com:7654 [default: those of the context]
     #[arg(value_name = "ADDRESS")]
@@ -102,8 +104,27 @@ struct GithubToken {
 }
 
 /// The context to log in to, with its name.
-fn context(arguments: &LoginArguments, contexts: &Contexts) -> Result<(String, Context), CliError> {
-    let name = arguments.name.clone().or_else(|| contexts.current.clone());
+fn context(
+    arguments: &LoginArguments,
+    said: &Said,
+    contexts: &Contexts,
+) -> Result<(String, Context), CliError> {
+    let name = match (&arguments.name, &said.flag_context) {
+        (Some(name), Some(other)) if name != other => {
+            return Err(CliError::usage(format!("`{name}` and --context name different contexts"))
+                .hint("leave one out"));
+        }
+        (Some(name), _) => Some(name.clone()),
+        (None, _) => match said.choice(|| Ok(None))? {
+            Choice::Context { name, .. } => Some(name),
+            Choice::Local => contexts.current.clone(),
+            Choice::Addresses(addresses) => {
+                let error =
+                    CliError::usage("--addr or GREY_ADDR selects a cluster, and a login needs a context");
+                return Err(error.hint(format!("grey login NAME {addresses} --ca ca.pem")));
+            }
+        },
+    };
     let name = name.ok_or_else(|| {
         CliError::usage("there is no default context to log in to")
             .hint("grey login NAME https://grey.example.com:7654 --ca ca.pem")
@@ -268,14 +289,18 @@ async fn request(
     let providers: LoginProviders = client.get("/v1/login/oidc").await?;
     let name = arguments.provider.as_deref();
     if arguments.github_actions {
+        let is_for_programs = |last: &&str| {
+            providers.providers.iter().any(|provider| provider.name == *last && provider.client_id.is_none())
+        };
+        let name = name.or(context.provider.as_deref().filter(is_for_programs));
         return Ok(LoginRequest { id_token: of_github(providers, name).await?, nonce: None });
     }
     of_person(&chosen(providers, name, context.provider.as_deref())?, arguments.browser, output).await
 }
 
 /// Logs in and stores the token in a context.
-pub fn login(arguments: &LoginArguments, output: &Output) -> Result<u8, CliError> {
-    let (name, context) = context(arguments, &Contexts::read()?)?;
+pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result<u8, CliError> {
+    let (name, context) = context(arguments, said, &Contexts::read()?)?;
     let client = client(&context, output)?;
     let created: TokenCreated = runtime()?.block_on(async {
         let request = request(arguments, &context, &client, output).await?;
@@ -297,5 +322,8 @@ pub fn login(arguments: &LoginArguments, output: &Output) -> Result<u8, CliError
     output.note(&format!("logged in as {}, {}{tenant}", harmless(&status.name), status.role_name()));
     let until = grey_proof::utc(status.expires_at_ms).unwrap_or_default();
     output.note(&format!("the token in the context `{name}` is valid until {until}"));
+    if arguments.and_use {
+        note_override(&name, output);
+    }
     Ok(0)
 }

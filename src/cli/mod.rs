@@ -260,9 +260,13 @@ pub fn main() -> ExitCode {
     };
     let format = if arguments.global.json { Format::Json } else { arguments.global.output };
     let output = Output::new(format, arguments.global.quiet);
+    let context = arguments.global.context.clone();
     match dispatch(arguments, &output) {
         Ok(status) => ExitCode::from(status),
-        Err(error) => {
+        Err(mut error) => {
+            if let Some((hint, context)) = error.hint.as_mut().zip(context) {
+                *hint = hint.replace("`grey login`", &format!("`grey login {context}`"));
+            }
             let given: Vec<OsString> = std::env::args_os().collect();
             let error = field_options::explain(error, &Arguments::command(), &given);
             output.complain(&error);
@@ -350,7 +354,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Trust(command) => trust::trust(&command, target, output),
         Command::Config(command) => hosting::config(&command, output),
         Command::Context(command) => context::context(&command, output),
-        Command::Login(arguments) => login::login(&arguments, output),
+        Command::Login(arguments) => login::login(&arguments, &session::said(&global)?, output),
         Command::Doctor => doctor::doctor(target().as_ref(), output),
         Command::Bench(bench) => bench::bench(&bench, Target::elsewhere(&global)?, output),
         Command::Sim(arguments) => hosting::sim(&arguments, output),

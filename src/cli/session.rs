@@ -239,7 +239,8 @@ fn environment_trust() -> Result<Option<Trust>, CliError> {
     Ok(Some(trust))
 }
 
-fn said(global: &Global) -> Result<Said, CliError> {
+/// The options and variables that select the cluster.
+pub fn said(global: &Global) -> Result<Said, CliError> {
     Said::with_environment(global.addr.clone(), global.context.clone(), global.data_dir.clone())
 }
 

@@ -114,6 +114,17 @@ fn people_and_ci_jobs_log_in_and_get_the_rights_of_their_rules() {
     claims["team"] = "nobody".into();
     let ran = site.grey(&login, Some(("ID_TOKEN", &site.provider.token("k1", &claims))));
     assert!(ran.errors.contains("the tenant `nobody`, which does not exist"), "{}", ran.errors);
+    // `blue` is the current context.
+    for (arguments, variable) in
+        [(&["--context", "ci", "login"][..], None), (&["login"], Some(("GREY_CONTEXT", "ci")))]
+    {
+        let ran = site.grey(arguments, variable);
+        assert!(ran.errors.contains("the token in the context `ci`"), "{}", ran.errors);
+    }
+    assert_eq!(site.grey(&["login"], Some(("GREY_ADDR", &address))).status, 2);
+    assert_eq!(site.grey(&["context", "add", "empty", &address, "--ca", ca], None).status, 0);
+    let ran = site.grey(&["--context", "empty", "job", "list"], None);
+    assert!(ran.errors.contains("run `grey login empty`"), "{}", ran.errors);
     let ran = site.grey(&["login", "missing"], None);
     assert!(ran.status == 2 && ran.errors.contains("no context `missing`"), "{}", ran.errors);
 }
@@ -357,4 +368,33 @@ fn trouble_of_the_provider_is_told_apart_from_a_wrong_login() {
     site.provider.fail_once("/token", 502, "Bad Gateway");
     let entered = log_in();
     assert_eq!(entered.status, 0, "{}", entered.errors);
+}
+
+#[test]
+fn job_of_github_keeps_its_provider_and_learns_why_it_gets_no_token() {
+    let issuer = Provider::new(vec![("k1", Key::ed25519())], json!({}));
+    let other = format!(
+        "[oidc.enterprise]\nissuer = \"{}\"\naudience = \"g\"\n\
+         [[oidc.enterprise.rule]]\nclaims = {{ sub = \"job\" }}\nrole = \"operator\"\n",
+        issuer.issuer()
+    );
+    let site = Site::with(vec![("k1", Key::ed25519())], "", &other);
+    let (address, ca) = (site.cluster.address(1), site.cluster.path("ca.pem"));
+    let log_in = |url: &str, options: &[&str]| {
+        let login = ["login", "ci", &address, "--ca", ca.to_str().unwrap(), "--github-actions"];
+        let mut command = site.cluster.command(&[&login, options].concat());
+        command.env("ACTIONS_ID_TOKEN_REQUEST_URL", url).env("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "t");
+        Ran::of(command.output().unwrap()).errors
+    };
+    let url = format!("{}/job", issuer.issuer());
+    let claims = json!({ "iss": issuer.issuer(), "aud": "g", "sub": "job", "exp": now_s() + 300 });
+    issuer.fail_once("/job", 200, json!({ "value": issuer.token("k1", &claims) }).to_string().leak());
+    let said = log_in(&url, &["--provider", "enterprise"]);
+    assert!(said.contains("logged in"), "{said}");
+    issuer.fail_once("/job", 401, r#"{"message": "no"}"#);
+    let said = log_in(&url, &[]);
+    assert!(said.contains("refused the credentials"), "{said}");
+    // The cluster's certificate leads to no root of the machine.
+    let said = log_in(&format!("{address}/secret"), &[]);
+    assert!(said.contains(&address) && said.contains("SSL_CERT_FILE") && !said.contains("secret"), "{said}");
 }

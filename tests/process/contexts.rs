@@ -78,6 +78,8 @@ fn explicit_local_cluster_overrides_current_context() {
         let ran = grey(&home, arguments, &variables);
         assert_eq!((ran.status, ran.text.as_str()), (0, "here\n"), "{}", ran.errors);
     }
+    let used = grey(&home, &["context", "use", "away"], &[("GREY_DATA", &data)]);
+    assert!(used.errors.contains("GREY_DATA is set and takes precedence"), "{}", used.errors);
     assert_eq!(grey(&home, &["context", "use", "local"], &[]).status, 0);
     assert_eq!(grey(&home, &["context", "show"], &[]).status, 1);
 }

@@ -92,7 +92,12 @@ impl Outbound {
         let stream: Box<dyn Wire> = if url.is_https {
             let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
             let stream = TlsConnector::from(self.tls()?).connect(name, stream).await;
-            Box::new(TokioIo::new(stream.map_err(|error| format!("TLS failed: {error}"))?))
+            Box::new(TokioIo::new(stream.map_err(|error| match error.to_string() {
+                reason if reason.contains("UnknownIssuer") => format!(
+                    "TLS failed: {reason}; an operator can name the root certificate in SSL_CERT_FILE of the servers"
+                ),
+                reason => format!("TLS failed: {reason}"),
+            })?))
         } else {
             Box::new(TokioIo::new(stream))
         };

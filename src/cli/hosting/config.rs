@@ -1,5 +1,6 @@
 //! `grey config`.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use grey_node::config::{Configuration, NodeKind};
@@ -8,6 +9,7 @@ use serde::Serialize;
 use super::error::{ANSWER_IS_NO, CliError};
 use super::node_config::wrong;
 use super::output::Output;
+use crate::cli::contexts::read_trust;
 
 /// Subcommands of `grey config`.
 #[derive(clap::Subcommand)]
@@ -31,9 +33,17 @@ struct Checked<'a> {
 /// Runs a subcommand of `grey config`.
 pub fn config(command: &ConfigCommand, output: &Output) -> Result<u8, CliError> {
     let ConfigCommand::Check { file } = command;
-    let checked = Configuration::read(file).and_then(|configuration| configuration.check());
-    let kinds =
+    let checked = Configuration::read(file).and_then(|read| Ok((read.check()?, read.traces()?)));
+    let (kinds, traces) =
         checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..wrong(file.display(), &error) })?;
+    let ca_file = traces.and_then(|traces| traces.ca_file.filter(|_| traces.endpoint.starts_with("https:")));
+    // The configuration can be that of another machine, which alone has the file.
+    if let Some(ca_file) = ca_file.filter(|path| path.is_file() && File::open(path).is_ok()) {
+        read_trust(&ca_file).map_err(|error| {
+            let message = format!("{}: `traces.ca_file`: {}", file.display(), error.message);
+            CliError { exit_status: ANSWER_IS_NO, ..CliError::failed(message) }
+        })?;
+    }
     let names: Vec<&str> = kinds.iter().copied().map(NodeKind::name).collect();
     let text = format!("{}: valid configuration for a {}", file.display(), names.join(" and a "));
     if output.is_for_programs() {
@@ -97,6 +107,22 @@ mod tests {
             }
         }
         assert!(missing.is_empty(), "{missing:?}");
+    }
+
+    #[test]
+    fn config_check_reads_the_certificates_of_the_collector() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, ca_file) = (directory.path().join("grey.toml"), directory.path().join("ca.der"));
+        let text = format!(
+            "[server]\ndata_dir = '/d'\nlisten = '127.0.0.1:1'\n[traces]\nendpoint = 'https://c:1'\nca_file = '{}'\n",
+            ca_file.display()
+        );
+        std::fs::write(&file, text).unwrap();
+        let output = Output::new(super::super::output::Format::Table, true);
+        let check = || config(&ConfigCommand::Check { file: file.clone() }, &output);
+        assert_eq!(check().unwrap(), 0);
+        std::fs::write(&ca_file, [0x30, 0x82]).unwrap();
+        assert!(check().unwrap_err().message.contains("`traces.ca_file`"));
     }
 
     #[test]

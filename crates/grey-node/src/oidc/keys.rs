@@ -52,7 +52,8 @@ pub(super) struct Documents {
     published: Mutex<(Option<Published>, Option<Instant>)>,
 }
 
-/// Sends a request to a provider. Only a provider that the operator names by an address of this machine may lead there.
+/// Sends a request to a provider. Only a provider that the operator names by an address of this machine, or as
+/// `localhost`, may lead there.
 pub(super) async fn ask<T: DeserializeOwned>(
     outbound: &Outbound,
     issuer: &str,
@@ -65,7 +66,10 @@ pub(super) async fn ask<T: DeserializeOwned>(
         return Err("the provider names a URL without TLS".to_owned());
     }
     let own: Option<IpAddr> = of_issuer.host.parse().ok();
-    let may_reach = |address: IpAddr| !is_machine_local(address) || own == Some(address);
+    let is_localhost = of_issuer.host.eq_ignore_ascii_case("localhost");
+    let may_reach = |address: IpAddr| {
+        !is_machine_local(address) || own == Some(address) || (is_localhost && address.is_loopback())
+    };
     let (status, body) = outbound.send(&url, request, DOCUMENT_BYTES, may_reach).await?;
     if !status.is_success() {
         let error = serde_json::from_slice::<Value>(&body).ok();
