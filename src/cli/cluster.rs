@@ -4,9 +4,10 @@ use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred, LeastIsolation,
+    FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred, LeastIsolation, NodeList,
     QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork,
 };
+use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::error::CliError;
 use super::hosting::{
@@ -244,6 +245,22 @@ pub fn isolated(least: Option<&str>) -> String {
     }
 }
 
+/// The reason why the feature level stays at `level`.
+fn no_newer_level(level: u16, listed: &NodeList) -> String {
+    let servers = || listed.nodes.iter().filter(|node| node.server.is_some());
+    let newest = servers().filter_map(|node| node.feature_level).fold(NEWEST_FEATURE_LEVEL, u16::max);
+    if level >= newest {
+        return "this version has no newer feature level".to_owned();
+    }
+    let earlier = servers().filter(|node| node.feature_level.is_none_or(|understood| understood <= level));
+    match earlier.map(|node| harmless(&node.name)).collect::<Vec<_>>().join(", ") {
+        _ if listed.nodes.is_empty() => {
+            "the local cluster runs an earlier version; after `grey down` it starts with this one".to_owned()
+        }
+        names => format!("these servers run an earlier version: {names}"),
+    }
+}
+
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     runtime()?.block_on(async {
@@ -275,10 +292,8 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let nothing = serde_json::json!({});
                 let now: FeatureLevelRaised = client.post("/v1/cluster/upgrade", &nothing, None).await?;
                 if now.feature_level == now.before {
-                    output.note(
-                        "no newer feature level is supported by all servers; nothing was changed. \
-                         `grey node list` shows the version of each server",
-                    );
+                    let why = no_newer_level(now.feature_level, &client.get("/v1/nodes").await?);
+                    output.note(&format!("nothing was changed: {why}"));
                 }
                 output.result(&now, || format!("feature level {} is in force\n", now.feature_level))?;
             }

@@ -1,6 +1,7 @@
 //! `grey doctor`: shows which limits and sandboxes this machine enforces, and why others are missing.
 
 use grey_api::ClusterStatus;
+use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::backup;
 use super::error::{ANSWER_IS_NO, CliError};
@@ -81,6 +82,10 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
     let client = target.client(output).with_retries(Some(RETRIES));
     let status = runtime()?.block_on(client.get::<ClusterStatus>("/v1/cluster"));
     if let Ok(status) = &status {
+        if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
+            let says = "the local cluster runs an earlier version; after `grey down` it starts with this one";
+            findings.push(finding("version", true, says));
+        }
         let (history, blobs) = kept(&status.retention);
         findings.push(finding("kept", true, history));
         findings.push(finding("kept", true, blobs));

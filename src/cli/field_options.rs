@@ -29,8 +29,20 @@ fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> 
     })
 }
 
-/// Explains the field of a server's refusal that has no other advice.
+/// Whether a server does not know a route, a parameter or a field that this program has written.
+fn is_of_earlier_version(message: &str) -> bool {
+    let is_field = message.starts_with("the ") && message.contains("cannot be read: unknown field");
+    is_field || message == "there is no such endpoint" || message.contains("` is not a parameter of ")
+}
+
+/// Explains a server's refusal in the terms of the command line.
 pub fn explain(mut error: CliError, command: &Command, arguments: &[OsString]) -> CliError {
+    if error.code.is_some() && is_of_earlier_version(&error.message) {
+        return error.hint(
+            "the cluster runs an earlier version than this command: upgrade its servers, or end a local cluster with \
+             `grey down`",
+        );
+    }
     if error.code.is_some() && error.hint.is_none() {
         error.hint = option_of_field(command, arguments, &error.message);
     }

@@ -133,6 +133,7 @@ pub fn doing(node: &NodeStatus) -> String {
 fn listed(nodes: &[NodeStatus], wide: bool) -> String {
     let row = |node: &NodeStatus| {
         let number = node.server.map(|number| number.to_string());
+        let version = node.version.as_ref().zip(node.feature_level);
         vec![
             if wide { node.id.clone() } else { node.id.chars().take(SHOWN_DIGITS).collect() },
             harmless(&node.name),
@@ -141,7 +142,7 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
             doing(node),
             harmless(&node.tier),
             node.held.map(|held| held.to_string()).unwrap_or_default(),
-            node.version.as_deref().map(harmless).unwrap_or_default(),
+            version.map(|(name, level)| format!("{}, level {level}", harmless(name))).unwrap_or_default(),
             node.address.as_deref().map(harmless).unwrap_or_default(),
         ]
     };

@@ -129,7 +129,7 @@ fn described(tenant: &TenantStatus) -> String {
         harmless(&tenant.name),
         standing(tenant),
         tenant.weight_milli,
-        limits_text(&tenant.quota.limits),
+        limits_text(&tenant.quota.in_force()),
         tenant.waiting_tasks(),
         tenant.running_tasks.unwrap_or(tenant.held_tasks),
         tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores),
@@ -156,7 +156,7 @@ fn listed(tenants: &[TenantStatus]) -> String {
             tenant.running_tasks.unwrap_or(tenant.held_tasks).to_string(),
             format!("{}m", tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores)),
             units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
-            limits_text(&tenant.quota.limits),
+            limits_text(&tenant.quota.in_force()),
         ]
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();

@@ -181,6 +181,13 @@ mod tests {
     }
 
     #[test]
+    fn quota_of_an_earlier_server_is_shown() {
+        let earlier = r#"{"queued_tasks": 500, "rate": {"tasks_per_second": 50, "burst_tasks": 400}}"#;
+        let quota: grey_api::TenantQuota = serde_json::from_str(earlier).unwrap();
+        assert_eq!(limits_text(&quota.in_force()), "500 task(s) may wait; 50 task(s) a second; 400 at once");
+    }
+
+    #[test]
     fn limits_without_effect_are_not_shown() {
         let limits = QuotaLimits {
             max_memory_bytes: Some(UNLIMITED),

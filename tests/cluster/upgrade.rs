@@ -38,7 +38,9 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
         assert!(unrecorded.errors.contains("`grey cluster upgrade`"), "{}", unrecorded.errors);
         let nothing = cluster.grey(&["cluster", "upgrade"]);
         assert_eq!(nothing.status, 0, "{}", nothing.errors);
-        assert!(nothing.errors.contains("nothing was changed"), "{}", nothing.errors);
+        let named = format!("nothing was changed: these servers run an earlier version: {server}");
+        assert!(nothing.errors.contains(&named), "{}", nothing.errors);
+        assert!(cluster.grey(&["node", "list"]).text.contains(&format!(", level {EARLIER} ")));
         cluster.terminate(server);
         cluster.start_server(server);
         wait_until("it is the new version", || understood(&cluster, server) == Some(NEW));

@@ -75,3 +75,29 @@ fn pass_on(mut client: TcpStream, mut server: UnixStream) {
     std::thread::spawn(move || std::io::copy(&mut from, &mut to).and_then(|_| to.shutdown(Shutdown::Both)));
     std::thread::spawn(move || std::io::copy(&mut server, &mut client));
 }
+
+#[test]
+fn server_without_a_parameter_is_named_as_earlier_and_top_does_without_it() {
+    let home = with_waiting_task();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, socket) = (listener.local_addr().unwrap().to_string(), home.data().join("grey.sock"));
+    // The proxy renames the parameter `state`, so that the server does not know it.
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map(Result::unwrap) {
+            let mut server = UnixStream::connect(&socket).unwrap();
+            let (from, mut to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            let mut lines = BufReader::new(from).lines().map_while(Result::ok);
+            std::thread::spawn(move || {
+                lines.try_for_each(|line| write!(to, "{}\r\n", line.replace("state=active", "later=active")))
+            });
+            std::thread::spawn(move || std::io::copy(&mut server, &mut client));
+        }
+    });
+    let grey =
+        |arguments: &[&str]| Ran::of(home.command(arguments).env("GREY_ADDR", &address).output().unwrap());
+    let refused = grey(&["job", "list", "--state", "active"]);
+    assert!(refused.errors.contains("runs an earlier version"), "{}", refused.errors);
+    let top = grey(&["top"]);
+    assert!(top.status == 0 && top.text.contains("j1"), "{}{}", top.text, top.errors);
+    std::fs::write(home.path("go"), "").unwrap();
+}

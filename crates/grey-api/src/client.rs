@@ -24,7 +24,7 @@ use crate::connect;
 use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions};
-use crate::slow_response::{Observer, SlowResponse, quiet, was_held};
+use crate::slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
 use crate::system::read_exact_at;
 use crate::trust::Trust;
 
@@ -208,7 +208,9 @@ impl Client {
         let tried_for = self.retries.deadline();
         let delay = |waited| {
             let said = self.retries.said();
-            let has_recovered = self.retries.since_failure().is_some_and(|time| was_held(path, time));
+            let outage = self.retries.outage();
+            let has_recovered =
+                self.retries.since_failure().is_some_and(|time| has_recovered(path, outage, time));
             let is_told = (from_the_first || said.is_some()) && !has_recovered;
             // Name the node that failed: `current` may already be the next one.
             let asked = if said.is_some() { &self.asked } else { &self.current };

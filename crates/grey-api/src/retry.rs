@@ -61,6 +61,8 @@ struct State {
     said: Option<String>,
     /// The time of the last failure that was retried.
     failed_at: Option<Instant>,
+    /// The time of the first such failure of the request.
+    first_failed_at: Option<Instant>,
 }
 
 /// The retry budget and the random state of a client.
@@ -83,7 +85,14 @@ impl Retries {
         let left_milli = options.map_or(0, |options| options.tokens.saturating_mul(RETRY_MILLI));
         Retries {
             options,
-            state: Mutex::new(State { left_milli, random, slow_until: None, said: None, failed_at: None }),
+            state: Mutex::new(State {
+                left_milli,
+                random,
+                slow_until: None,
+                said: None,
+                failed_at: None,
+                first_failed_at: None,
+            }),
         }
     }
 
@@ -109,7 +118,14 @@ impl Retries {
         state.left_milli = state.left_milli.checked_sub(RETRY_MILLI)?;
         attempts.ceiling = attempts.ceiling.saturating_mul(2).min(options.longest_wait);
         (state.said, state.failed_at) = (Some(error.to_string()), Some(Instant::now()));
+        state.first_failed_at = state.first_failed_at.or(state.failed_at);
         Some(wait)
+    }
+
+    /// The time between the first and the last failure of the request.
+    pub(crate) fn outage(&self) -> Duration {
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.failed_at.zip(state.first_failed_at).map_or(Duration::ZERO, |(last, first)| last - first)
     }
 
     /// The retry deadline of a request; `None` without retries.
@@ -124,7 +140,8 @@ impl Retries {
 
     /// Forgets the error of the previous request.
     pub(crate) fn forget_said(&self) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).said = None;
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        (state.said, state.first_failed_at) = (None, None);
     }
 
     /// The error of the last attempt, if a retry follows.

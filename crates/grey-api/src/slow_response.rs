@@ -103,6 +103,12 @@ pub(crate) fn was_held(path: &str, time: Duration) -> bool {
     asked > QUIET && (HELD_AFTER..asked.saturating_add(HELD_AFTER)).contains(&time)
 }
 
+/// Whether a long poll waits as it should, `since` its last failure. Its failures lasted for `outage`: a change of the
+/// leader causes a few at once.
+pub(crate) fn has_recovered(path: &str, outage: Duration, since: Duration) -> bool {
+    was_held(path, since) || (quiet(path) > QUIET && outage < QUIET && since < HELD_AFTER)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
@@ -117,6 +123,14 @@ mod tests {
             [false, true, true, false]
         );
         assert!(!held("/j", 8));
+    }
+
+    #[test]
+    fn change_of_the_leader_late_in_a_long_poll_is_no_outage() {
+        let recovered =
+            |path, outage_s| has_recovered(path, Duration::from_secs(outage_s), Duration::from_secs(3));
+        assert_eq!([recovered("/j?wait_ms=30000", 0), recovered("/j?wait_ms=30000", 4)], [true, false]);
+        assert!(!recovered("/j", 0));
     }
 
     type Heard = Arc<Mutex<Vec<Option<Duration>>>>;

@@ -86,6 +86,19 @@ pub struct TenantQuota {
     pub limits: QuotaLimits,
 }
 
+impl TenantQuota {
+    /// The limits in force, also from a server that states only the tenant's own ones.
+    pub fn in_force(&self) -> QuotaLimits {
+        let limits = self.limits.clone();
+        QuotaLimits {
+            max_queued_tasks: limits.max_queued_tasks.or(self.queued_tasks),
+            max_tasks_per_second: limits.max_tasks_per_second.or(self.rate.map(|rate| rate.tasks_per_second)),
+            max_burst_tasks: limits.max_burst_tasks.or(self.rate.map(|rate| rate.burst_tasks)),
+            ..limits
+        }
+    }
+}
+
 /// A limit on the submission rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, JobList, JobStatus, NodeList, NodeStatus, TenantList, TenantStatus,
-    WorkerStatus,
+    Client, ClientError, ClusterStatus, ErrorCode, JobList, JobStatus, NodeList, NodeStatus, TenantList,
+    TenantStatus, WorkerStatus,
 };
 use serde::Serialize;
 
@@ -184,8 +184,15 @@ impl Snapshot {
         let tenants: TenantList = client.get("/v1/tenants").await?;
         let mut jobs = Vec::new();
         if cluster.jobs_live > 0 {
-            let active: JobList = client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await?;
-            for job in &active.jobs {
+            let newest: JobList = match client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await
+            {
+                // An earlier version has no such filter.
+                Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
+                    client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?
+                }
+                newest => newest?,
+            };
+            for job in newest.jobs.iter().filter(|job| !job.ended) {
                 let reason = match waiting_reason(client, job).await {
                     // The job or its tenant is gone since.
                     Err(ClientError::Refused(_)) => None,

@@ -12,6 +12,10 @@ use super::{after_jobs, quota};
 use crate::node::Node;
 use crate::worker::is_waiting_for_room;
 
+/// A worker keeps the shim of its earlier version, and so its abilities, while that shim holds tasks.
+const UPGRADE: &str =
+    "upgrade the workers, and wait for the end of the tasks that they ran during the upgrade";
+
 /// Why a task waits for its secrets, if it does.
 pub(super) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
     state.waits_for_secrets_key(spec).then(|| {
@@ -107,12 +111,12 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     }
     if spec.options.limits.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Limits) {
         let obstacle = state.workers().values().find_map(|worker| LimitsObstacle::among(&worker.options));
-        let why = obstacle.map_or("upgrade the workers", LimitsObstacle::explanation);
+        let why = obstacle.map_or(UPGRADE, LimitsObstacle::explanation);
         return format!("no worker enforces limits: {why}");
     }
     if spec.options.full_isolation.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Full) {
         let obstacle = state.workers().values().find_map(|worker| full_obstacle(&worker.options));
-        let why = obstacle.map_or("upgrade the workers", FullObstacle::explanation);
+        let why = obstacle.map_or(UPGRADE, FullObstacle::explanation);
         return format!("no worker enforces the sandbox level `full`: {why}");
     }
     if let Some(mounts) = &spec.options.mounts
@@ -122,7 +126,7 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     }
     if spec.options.internet.is_some() && !any(&|worker| has_tag(worker, TaskOptions::INTERNET_TAG)) {
         let obstacle = state.workers().values().find_map(|worker| NetworkObstacle::among(&worker.options));
-        let why = obstacle.map_or("upgrade the workers", NetworkObstacle::explanation);
+        let why = obstacle.map_or(UPGRADE, NetworkObstacle::explanation);
         return format!("no worker can give it the network `internet`: {why}");
     }
     if spec.options.trees.is_some() && !any(&|worker| has_tag(worker, TaskOptions::TREES_TAG)) {
@@ -131,7 +135,7 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     }
     for (name, tag) in spec.options.named() {
         if !any(&|worker| has_tag(worker, tag)) {
-            return format!("no worker understands the option `{name}`; upgrade the workers");
+            return format!("no worker understands the option `{name}`; {UPGRADE}");
         }
     }
     "no single worker meets all its requirements".to_owned()
