@@ -29,10 +29,14 @@ fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> 
     })
 }
 
-/// Whether a server does not know a route, a parameter or a field that this program has written.
+/// Whether a server does not know a route, a parameter, a field or a sandbox level that this program has written.
 fn is_of_earlier_version(message: &str) -> bool {
     let is_field = message.starts_with("the ") && message.contains("cannot be read: unknown field");
-    is_field || message == "there is no such endpoint" || message.contains("` is not a parameter of ")
+    let is_sandbox = message.ends_with("is none of none, process-group, pid-namespace");
+    is_field
+        || is_sandbox
+        || message == "there is no such endpoint"
+        || message.contains("` is not a parameter of ")
 }
 
 /// Explains a server's refusal in the terms of the command line.
@@ -47,4 +51,22 @@ pub fn explain(mut error: CliError, command: &Command, arguments: &[OsString]) -
         error.hint = option_of_field(command, arguments, &error.message);
     }
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_of_an_earlier_version_are_told_from_wrong_input() {
+        for (message, expected) in [
+            ("the job cannot be read: unknown field `stop_grace_ms`, expected one of `name`", true),
+            ("there is no such endpoint", true),
+            ("`full` is none of none, process-group, pid-namespace", true),
+            ("`ful` is none of none, process-group, pid-namespace, limits, full", false),
+            ("line 1 cannot be read: unknown field `comand`", false),
+        ] {
+            assert_eq!(is_of_earlier_version(message), expected, "{message}");
+        }
+    }
 }

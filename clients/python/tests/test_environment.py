@@ -160,6 +160,9 @@ def test_calls_see_archives_and_secrets(client, tmp_path):
     with grey.Executor(client, options=options) as executor:
         found = executor.submit(seen, ["/opt/set/one.txt", "/opt/packed/one.txt", str(tmp_path)], "WORD").result(60)
         assert executor.submit(os.listdir, "/opt/set/empty").result(60) == []
+        for name in ("python", "python3"):
+            child = [name, "-c", "import sys, pytest; print(sys.version)"]
+            assert executor.submit(subprocess.check_output, child, text=True).result(60).strip() == sys.version
     assert found == (["1", "1", None], "open sesame")
 
 

@@ -62,6 +62,18 @@ def load(archive):
     return worker["main"]
 
 
+def usual_names():
+    # Else `python3` would be the worker's own, with the packages of another version.
+    directory = os.path.join(os.environ.get("TMPDIR", "/tmp"), "grey-python")
+    os.makedirs(directory, exist_ok=True)
+    for name in ("python", "python3"):
+        try:
+            os.symlink(sys.executable, os.path.join(directory, name))
+        except FileExistsError:
+            pass
+    return directory
+
+
 def set_path(archive):
     path = sys.path
     if not getattr(sys.flags, "safe_path", False):
@@ -75,7 +87,8 @@ def set_path(archive):
         # For other programs that the calls start.
         os.environ["PYTHONPATH"] = packages
     # Calls find the commands of this Python's environment, as if it were activated.
-    commands, search = os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)
+    commands = usual_names() if packages else os.path.dirname(sys.executable)
+    search = os.environ.get("PATH", os.defpath)
     if commands not in search.split(":"):
         os.environ["PATH"] = commands + ":" + search
     # Modules of Python itself are found sooner if the archive comes after them.
