@@ -11,7 +11,6 @@ mod verifier_error;
 use dcap_qvl::quote::{Quote, Report};
 
 use self::collateral::Collateral;
-#[cfg(feature = "lab")]
 pub(crate) use self::collateral::utc;
 pub use self::collect::{CollectError, DcapSources, collect_dcap, read_collateral};
 use crate::appraisal::Verified;
