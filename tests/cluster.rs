@@ -12,6 +12,8 @@ mod bombs;
 mod browser;
 #[path = "cluster/client_certificate.rs"]
 mod client_certificate;
+#[path = "cluster/copied_disks.rs"]
+mod copied_disks;
 #[path = "cluster/cosign.rs"]
 mod cosign;
 #[path = "cluster/damaged_blobs.rs"]
@@ -26,8 +28,6 @@ mod expired_certificates;
 mod falsify;
 #[path = "cluster/follow.rs"]
 mod follow;
-#[path = "cluster/founder.rs"]
-mod founder;
 #[path = "cluster/hung_servers.rs"]
 mod hung_servers;
 #[path = "cluster/lag.rs"]
@@ -413,6 +413,8 @@ fn recover_restarts_cluster_from_one_remaining_server() {
     check_large(&cluster, "again");
     let job = cluster.json(&["job", "status", waits["job"].as_str().unwrap()]).unwrap();
     assert_eq!(job["counts"]["pending"], 1, "{job}");
+    let task = cluster.json(&["task", "status", waits["first_task"].as_str().unwrap()]).unwrap();
+    assert_eq!(task["reason"], "no worker is registered");
     assert_eq!(cluster.grey(&["job", "cancel", waits["job"].as_str().unwrap()]).status, 0);
     // Then: other nodes can join. An earlier server is no member.
     cluster.start_server("s3");

@@ -139,9 +139,19 @@ pub enum NodeError {
     /// The node was removed from the cluster while it ran.
     #[error(
         "this node was removed from the cluster. To join again, empty {directory} and start the node with a \
-         token of `grey cluster token`"
+         token of `grey cluster token`. If the cause is `grey cluster recover`, keep a copy first: a server can have \
+         jobs that the recovered one lacks"
     )]
     Removed {
+        /// The data directory.
+        directory: String,
+    },
+    /// The cluster has seen a later start of this worker.
+    #[error(
+        "another worker has started with a copy of {directory}, and has taken the place of this one. Keep one of them; \
+         the other needs an empty data directory and a token of `grey cluster token`"
+    )]
+    Superseded {
         /// The data directory.
         directory: String,
     },

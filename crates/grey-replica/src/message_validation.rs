@@ -64,7 +64,8 @@ pub(crate) fn validate(message: &Message, engine: &RawNode<RaftLog>) -> Result<(
             // The engine answers a message of an earlier term without reading it.
             ensure(
                 message.term < raft.term || message.commit <= raft.raft_log.last_index(),
-                "it commits what is not there",
+                "it commits entries that this server has acknowledged and lacks, as after a rollback of its disk; remove \
+                 this server with `grey node remove`, and let it join with an empty data directory",
             )
         }
         MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => response(message, engine),

@@ -201,9 +201,10 @@ fn ended(outcome: Result<(), NodeError>) -> Result<u8, CliError> {
         }
         Err(error) => {
             let exit_status = match error {
-                NodeError::NotAdmitted { .. } | NodeError::Removed { .. } | NodeError::Diverged { .. } => {
-                    REFUSED
-                }
+                NodeError::NotAdmitted { .. }
+                | NodeError::Removed { .. }
+                | NodeError::Superseded { .. }
+                | NodeError::Diverged { .. } => REFUSED,
                 _ => ANSWER_IS_NO,
             };
             Err(CliError { exit_status, ..CliError::failed(error.to_string()) })

@@ -41,7 +41,7 @@ use crate::measurement::Measurement;
 use crate::membership::{MembershipView, RenewalCall, ServerPlace};
 use crate::messages::{Message, ProposalOutcome};
 use crate::node::{Node, NodeParts};
-use crate::node_client::{Dialler, Joining, RemovalCheck, Servers};
+use crate::node_client::{Asker, Dialler, Joining, RemovalCheck, Servers};
 use crate::node_rpc::{
     Admission, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Served, WorkerAddresses, dial_servers,
     listen,
@@ -475,9 +475,7 @@ async fn serve(
     let others = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), places);
     let ended = tokio::select! {
         ended = wait_for_end(&node, &threads.ended, None) => ended,
-        () = doubt.until_removed(&others, &own_key, Some(own)) => {
-            Err(NodeError::Removed { directory: config.data_dir.display().to_string() })
-        }
+        removed = doubt.until_removed(&others, &own_key, Asker::Server { number: own }, &config.data_dir) => Err(removed),
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
     };
     // An interrupted founding would leave the new cluster below the newest feature level.

@@ -35,7 +35,7 @@ use crate::membership::RenewalCall;
 use crate::messages::WorkerMessage;
 use crate::metrics::Meters;
 use crate::metrics_listener;
-use crate::node_client::{Dialler, Joining, RemovalCheck, Servers};
+use crate::node_client::{Asker, Dialler, Joining, RemovalCheck, Servers};
 use crate::random::random;
 use crate::spawn::{spawn, spawn_task};
 use crate::startup::runtime;
@@ -164,11 +164,12 @@ async fn work(
     let capabilities = process.capabilities();
     let mounts = Arc::new(Mounts::start(&config.mounts, directory)?);
     follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
+    let incarnation = next_incarnation(directory, wall_ms());
     let options = AgentOptions {
         signer,
         name: config.name.clone(),
         lease: Some(WorkerLeaseOptions::default()),
-        incarnation: next_incarnation(directory, wall_ms()),
+        incarnation,
         capacity: capabilities.resources,
         sandbox: capabilities.sandbox,
         task_options: capabilities.task_options.clone(),
@@ -266,7 +267,7 @@ async fn work(
     let told = tokio::select! {
         told = told_to_end(&ended, &itself, config.drain_on_term) => told,
         gone = until_directory_is_gone(directory) => Err(gone),
-        () = doubt.until_removed(&asked, &own_key, None) => Err(NodeError::Removed { directory: directory.display().to_string() }),
+        removed = doubt.until_removed(&asked, &own_key, Asker::Worker { incarnation }, directory) => Err(removed),
     };
     drop(itself.send(WorkerMessage::End));
     let outcome = tokio::task::spawn_blocking(move || thread.join()).await;

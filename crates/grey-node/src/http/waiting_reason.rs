@@ -84,6 +84,10 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         return reason;
     }
     if !any(&|worker| worker.presence == Presence::Present) {
+        // A recovery removes the nodes, and leaves their workers as lost ones.
+        if !any(&|worker| state.node(&worker.node).is_some()) {
+            return "no worker is registered".to_owned();
+        }
         return "every worker is lost; `grey node list` shows them".to_owned();
     }
     if any(&|worker| worker.suits(spec)) {

@@ -12,7 +12,7 @@ mod transport;
 
 pub(crate) use dial::Dialler;
 pub(crate) use join::{Answered, CHALLENGE_TIMEOUT, JOIN_VERSION, Joining, encode_message};
-pub(crate) use removal_check::RemovalCheck;
+pub(crate) use removal_check::{Asker, RemovalCheck};
 pub(crate) use send::{NotTaken, say};
 pub(crate) use servers::{Servers, content_of, pieces_of};
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! A founder that starts again from the files of `grey cluster init` leads an empty cluster with the same keys. Its
 //! answer must not end the others, whose error would advise to empty the only copies of the state.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +18,17 @@ use grey_wire::{Standing, StandingRequest};
 use tokio::sync::Notify;
 
 use super::servers::Servers;
+use crate::error::NodeError;
 
 /// The shortest time between 2 rounds of requests.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The node that asks.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Asker {
+    Server { number: u64 },
+    Worker { incarnation: u64 },
+}
 
 /// A request to check whether this node still belongs to the cluster.
 #[derive(Debug, Clone, Default)]
@@ -31,11 +40,21 @@ impl RemovalCheck {
         self.0.notify_one();
     }
 
-    /// Returns once the leader reports this TLS key's node as removed. `servers` are dialled without a certificate.
-    /// `number` is that of a server.
-    pub(crate) async fn until_removed(&self, servers: &Servers, tls_key: &Digest, number: Option<u64>) {
-        let tls_key = Bytes::copy_from_slice(&tls_key.0);
-        let asked = StandingRequest { tls_key, server: number.unwrap_or(0) };
+    /// Returns the error to end with, once the leader reports this TLS key's node as removed or superseded. `servers`
+    /// are dialled without a certificate.
+    pub(crate) async fn until_removed(
+        &self,
+        servers: &Servers,
+        tls_key: &Digest,
+        asker: Asker,
+        directory: &Path,
+    ) -> NodeError {
+        let (server, incarnation) = match asker {
+            Asker::Server { number } => (number, 0),
+            Asker::Worker { incarnation } => (0, incarnation),
+        };
+        let asked = StandingRequest { tls_key: Bytes::copy_from_slice(&tls_key.0), server, incarnation };
+        let directory = directory.display().to_string();
         loop {
             self.0.notified().await;
             let mut answers = Vec::new();
@@ -43,7 +62,8 @@ impl RemovalCheck {
             for place in servers.places() {
                 match servers.standing(&place, asked.clone()).await {
                     // A removed server may still lead other removed ones, after `grey cluster recover`.
-                    Ok(Standing::Removed) if number.is_some() => return,
+                    Ok(Standing::Removed) if server > 0 => return NodeError::Removed { directory },
+                    Ok(Standing::Superseded) => return NodeError::Superseded { directory },
                     Ok(standing) => answers.push((standing, place)),
                     Err(error) => {
                         tracing::debug!(server = place.number, %error, "does not say whether this node belongs");
@@ -55,7 +75,7 @@ impl RemovalCheck {
             let is_blocked = place_of(Standing::Blocked).is_some();
             let removed = place_of(Standing::Removed);
             if removed.is_some() && !is_blocked && place_of(Standing::Belongs).is_none() {
-                return;
+                return NodeError::Removed { directory };
             }
             if let Some(place) = place_of(Standing::Unknown) {
                 tracing::error!(

@@ -248,13 +248,18 @@ impl Plane {
 }
 
 /// The standing of the node with this TLS key. The row of a node exists before its certificate, so a missing row means
-/// that the node was removed permanently. `server` is its number, or 0.
-fn standing_of(state: &State, tls_key: &Digest, server: u64) -> Standing {
-    match state.node_of_key(tls_key).map(|row| row.standing) {
-        None if server > state.meta().servers_numbered => Standing::Unknown,
-        None => Standing::Removed,
-        Some(NodeStanding::Blocked) => Standing::Blocked,
-        Some(NodeStanding::Admitted | NodeStanding::Leaving) => Standing::Belongs,
+/// that the node was removed permanently.
+fn standing_of(state: &State, tls_key: &Digest, asked: &StandingRequest) -> Standing {
+    let Some(row) = state.node_of_key(tls_key) else {
+        let never_joined = asked.server > state.meta().servers_numbered;
+        return if never_joined { Standing::Unknown } else { Standing::Removed };
+    };
+    let is_later =
+        |worker: &grey_core::Worker| worker.node == row.node && worker.incarnation > asked.incarnation;
+    match row.standing {
+        NodeStanding::Blocked => Standing::Blocked,
+        _ if asked.incarnation > 0 && state.workers().values().any(is_later) => Standing::Superseded,
+        NodeStanding::Admitted | NodeStanding::Leaving => Standing::Belongs,
     }
 }
 
@@ -465,9 +470,9 @@ impl NodePlane for Served {
             let standing = standing.map_err(|error| Status::unavailable(error.to_string()))?;
             return Ok(Response::new(StandingReply { standing: standing.into() }));
         }
-        let ((reply, answer), server) = (tokio::sync::oneshot::channel(), request.get_ref().server);
+        let ((reply, answer), asked) = (tokio::sync::oneshot::channel(), request.into_inner());
         let read = Box::new(move |replica: Result<&grey_replica::Replica, grey_replica::ReplicaError>| {
-            let standing = replica.map(|replica| standing_of(replica.state(), &key, server));
+            let standing = replica.map(|replica| standing_of(replica.state(), &key, &asked));
             // A requester that has disconnected needs no answer.
             let _ = reply.send(standing.map_err(|error| error.to_string()));
         });

@@ -33,6 +33,9 @@ use crate::messages::{
 use crate::metrics::{Meters, ServerSample, Tally};
 use crate::spawn::spawn;
 
+/// The shortest time between 2 log lines about refused messages.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The channels from the control thread to the rest of the node, and the data that they share.
 pub(crate) struct Wiring {
     pub(crate) log: SyncSender<LogRequest>,
@@ -74,6 +77,7 @@ pub(crate) struct Control {
     waiters: HashMap<JobId, Vec<(Option<TaskId>, oneshot::Sender<()>)>>,
     next_ticket: u64,
     last_elapse: Instant,
+    refusal_logged: Option<Instant>,
     stopping: bool,
     checkpoint_requested: bool,
     ended: bool,
@@ -100,6 +104,7 @@ impl Control {
             waiters: HashMap::new(),
             next_ticket: 1,
             last_elapse: Instant::now(),
+            refusal_logged: None,
             stopping: false,
             checkpoint_requested: false,
             ended: false,
@@ -245,7 +250,11 @@ impl Control {
         match self.server.replica_mut().receive_from(from, bytes) {
             Ok(()) => Ok(()),
             Err(error @ (ReplicaError::BadMessage | ReplicaError::Refused { .. })) => {
-                tracing::warn!(from, %error, "a message of another server was refused");
+                // A leader repeats its message with every heartbeat.
+                if self.refusal_logged.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+                    self.refusal_logged = Some(Instant::now());
+                    tracing::warn!(from, %error, "a message of another server was refused");
+                }
                 Ok(())
             }
             Err(error) => Err(error.into()),

@@ -137,7 +137,7 @@ fn implausible_term_is_refused_and_next_term_is_accepted() {
 #[test]
 fn heartbeat_that_commits_beyond_log_is_refused() {
     let commits = |commit| Message { commit, ..message(MessageType::MsgHeartbeat, 2) };
-    is_refused(follower(), &commits(7), "commits what is not there");
+    is_refused(follower(), &commits(7), "has acknowledged and lacks");
     let mut replica = follower();
     said(&mut replica, &commits(6)).unwrap();
     assert_eq!(replica.commit_index(), 6);

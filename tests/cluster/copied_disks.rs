@@ -1,4 +1,4 @@
-//! A founder that has lost its disk, and still has the files of `grey cluster init`.
+//! Nodes that start from a copy of their data directory, such as a founder from the files of `grey cluster init`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,6 +26,11 @@ fn join(cluster: &TestCluster) -> Command {
     join.env("GREY_DATA", cluster.path("s1")).env("GREY_JOIN_TOKEN_FILE", cluster.path("join.token"));
     join.env("GREY_FOUNDING", cluster.path("founding")).env("GREY_OPERATOR", cluster.path(""));
     join
+}
+
+fn copy(cluster: &TestCluster, from: &str, to: &str) {
+    let copied = Command::new("cp").arg("-a").args([from, to].map(|name| cluster.path(name))).status();
+    assert!(copied.unwrap().success());
 }
 
 fn lose_disk_of_founder(cluster: &TestCluster) {
@@ -62,9 +67,7 @@ fn founder_that_begins_again_ends_no_other_node() {
     assert_eq!(cluster.grey(&["run", "true"]).status, 0);
     lose_disk_of_founder(&cluster);
     wait_until("the others lead", || cluster.grey(&["job", "list"]).status == 0);
-    let copied =
-        Command::new("cp").arg("-a").args(["founding", "s1"].map(|name| cluster.path(name))).status();
-    assert!(copied.unwrap().success());
+    copy(&cluster, "founding", "s1");
     cluster.start_server("s1");
     wait_until("a server names the second cluster", || {
         ["s2", "s3"].iter().any(|name| cluster.said(name).contains("never had this server"))
@@ -75,4 +78,37 @@ fn founder_that_begins_again_ends_no_other_node() {
     let ran = cluster.grey(&["--addr", &others, "run", "true"]);
     assert!(ran.status == 0 && ran.errors.contains("job j2"), "{}", ran.errors);
     assert!(["s2", "s3", "w1"].iter().all(|name| !cluster.said(name).contains("was removed from")));
+}
+
+#[test]
+fn worker_ends_when_its_copy_takes_its_place() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    cluster.terminate("w1");
+    copy(&cluster, "w1", "clone");
+    cluster.restart_worker("w1");
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    cluster.restart_worker("clone");
+    assert_eq!(cluster.status_of("w1"), Some(3));
+    assert!(cluster.said("w1").contains("has started with a copy of"), "{}", cluster.said("w1"));
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+}
+
+#[test]
+fn server_names_the_rollback_of_its_disk_without_flooding_its_log() {
+    let cluster = TestCluster::of_three();
+    cluster.terminate("s3");
+    copy(&cluster, "s3", "earlier");
+    cluster.start_server("s3");
+    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+    wait_until("all servers have the same state", || cluster.states_agree(3));
+    cluster.terminate("s3");
+    std::fs::remove_dir_all(cluster.path("s3")).unwrap();
+    std::fs::rename(cluster.path("earlier"), cluster.path("s3")).unwrap();
+    cluster.start_server("s3");
+    let lines = || cluster.said("s3").matches("rollback of its disk").count();
+    wait_until("the server names the cause", || lines() > 0);
+    wait_until("it is lost", || cluster.grey(&["node", "list"]).text.contains("lost"));
+    assert!(lines() < 10, "{}", cluster.said("s3"));
 }
