@@ -155,3 +155,23 @@ impl Documents {
         found.ok_or_else(|| "the provider publishes no endpoints".to_owned())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_issuer_at_localhost_leads_to_localhost() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
+        let outbound = Outbound::default();
+        let refused = get::<Value>(&outbound, "https://login.example", &url).await.unwrap_err();
+        assert!(refused.contains("only an operator can allow"), "{refused}");
+        tokio::select! {
+            biased;
+            accepted = listener.accept() => drop(accepted.unwrap()),
+            answer = get::<Value>(&outbound, &url, &url) => panic!("{answer:?}"),
+        }
+    }
+}
