@@ -1,7 +1,7 @@
 //! `grey bench`: measures a temporary cluster in an empty data directory, or a given cluster.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskRequest, TaskStatus};
+use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskRequest};
 use serde::Serialize;
 
 use super::error::CliError;
 use super::hosting::start;
-use super::job::INTERRUPTED;
-use super::output::{Output, harmless};
+use super::job::{INTERRUPTED, waiting_reason};
+use super::output::Output;
 use super::run::{StopSignals, fresh_key};
 use super::session::{Remote, Target, runtime};
 
-/// A task that waits for so long gets a note with its reason.
+/// A job that waits for so long gets a note with its reason.
 const NOTE_AFTER: Duration = Duration::from_secs(3);
 
 /// Arguments of `grey bench`.
@@ -152,13 +152,13 @@ struct Bench<'a> {
     open: OpenJobs,
 }
 
-/// The submitted jobs that may not have ended, each with its first task.
+/// The submitted jobs that may not have ended.
 #[derive(Clone, Default)]
-struct OpenJobs(Rc<RefCell<BTreeMap<String, String>>>);
+struct OpenJobs(Rc<RefCell<BTreeSet<String>>>);
 
 impl OpenJobs {
     fn add(&self, created: &JobCreated) {
-        self.0.borrow_mut().insert(created.job.clone(), created.first_task.clone());
+        self.0.borrow_mut().insert(created.job.clone());
     }
 
     /// Waits until a job has ended.
@@ -172,23 +172,23 @@ impl OpenJobs {
         }
     }
 
-    fn first_task(&self) -> Option<String> {
-        self.0.borrow().values().next().cloned()
+    fn first(&self) -> Option<String> {
+        self.0.borrow().first().cloned()
     }
 }
 
 impl Bench<'_> {
-    /// Notes once why a task waits, such as in a cluster without workers. Never ends.
+    /// Notes once why a job waits, such as in a cluster without workers. Never ends.
     async fn note_waiting(&self) -> Infallible {
+        let client = self.client();
         loop {
-            let before = self.open.first_task();
+            let before = self.open.first();
             tokio::time::sleep(NOTE_AFTER).await;
-            let Some(task) = self.open.first_task().filter(|task| Some(task) == before.as_ref()) else {
-                continue;
-            };
-            let status = self.client().get::<TaskStatus>(&format!("/v1/tasks/{task}")).await;
-            if let Some(reason) = status.ok().and_then(|status| status.reason) {
-                self.output.note(&format!("{task} waits: {}", harmless(&reason)));
+            if let Some(job) = before.filter(|job| self.open.first().as_ref() == Some(job))
+                && let Ok(status) = client.get(&format!("/v1/jobs/{job}")).await
+                && let Ok(Some(reason)) = waiting_reason(&client, &status).await
+            {
+                self.output.note(&format!("{job} waits: {reason}"));
                 return core::future::pending().await;
             }
         }
@@ -197,7 +197,7 @@ impl Bench<'_> {
     /// Cancels the open jobs, which would go on in a cluster that stays.
     async fn cancel(&self) -> Result<(), CliError> {
         let client = self.client();
-        for job in self.open.0.take().into_keys() {
+        for job in self.open.0.take() {
             let (path, key) = (format!("/v1/jobs/{job}/cancel"), fresh_key()?);
             client.post::<_, serde_json::Value>(&path, &serde_json::json!({}), Some(&key)).await?;
         }

@@ -245,6 +245,10 @@ pub fn isolated(least: Option<&str>) -> String {
     }
 }
 
+/// The advice for a background process that outlived the installation of a new binary.
+pub const EARLIER_LOCAL: &str =
+    "the local cluster runs an earlier version; after `grey down` it starts with this one";
+
 /// The reason why the feature level stays at `level`.
 fn no_newer_level(level: u16, listed: &NodeList) -> String {
     let servers = || listed.nodes.iter().filter(|node| node.server.is_some());
@@ -252,13 +256,13 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
     if level >= newest {
         return "this version has no newer feature level".to_owned();
     }
-    let earlier = servers().filter(|node| node.feature_level.is_none_or(|understood| understood <= level));
-    match earlier.map(|node| harmless(&node.name)).collect::<Vec<_>>().join(", ") {
-        _ if listed.nodes.is_empty() => {
-            "the local cluster runs an earlier version; after `grey down` it starts with this one".to_owned()
-        }
-        names => format!("these servers run an earlier version: {names}"),
+    if listed.nodes.is_empty() {
+        return EARLIER_LOCAL.to_owned();
     }
+    let earlier = servers().filter(|node| node.feature_level.is_none_or(|understood| understood <= level));
+    let mut names: Vec<String> = earlier.map(|node| harmless(&node.name)).collect();
+    names.sort_unstable();
+    format!("these servers run an earlier version: {}", names.join(", "))
 }
 
 /// Runs a subcommand of `grey cluster`.

@@ -4,6 +4,7 @@ use grey_api::ClusterStatus;
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::backup;
+use super::cluster::EARLIER_LOCAL;
 use super::error::{ANSWER_IS_NO, CliError};
 use super::hosting::{OFF, look_at_directory, look_at_sandbox};
 use super::output::{Output, harmless};
@@ -83,8 +84,7 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
     let status = runtime()?.block_on(client.get::<ClusterStatus>("/v1/cluster"));
     if let Ok(status) = &status {
         if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
-            let says = "the local cluster runs an earlier version; after `grey down` it starts with this one";
-            findings.push(finding("version", true, says));
+            findings.push(finding("version", true, EARLIER_LOCAL));
         }
         let (history, blobs) = kept(&status.retention);
         findings.push(finding("kept", true, history));

@@ -68,6 +68,6 @@ fn stopped_bench_leaves_no_directory_and_no_jobs() {
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
     let address = format!("unix:{}", home.data().join("grey.sock").display());
-    stop_at(&home, &["--addr", &address], "t2 waits: ", "TERM");
+    stop_at(&home, &["--addr", &address], "j2 waits: ", "TERM");
     assert_eq!(home.json(&["job", "status", "j2", "--json"])["state"], "cancelled");
 }
