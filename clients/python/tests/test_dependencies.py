@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import time
 
 import pytest
@@ -74,3 +75,8 @@ def test_large_result_waits_for_a_cluster_that_restarts(executor, monkeypatch):
 
     monkeypatch.setattr(executor.client, "output", fails_once)
     assert (len(large.result()), errors) == (2 << 20, [])
+
+
+def test_future_within_a_function_is_named(executor):
+    with pytest.raises(grey.PickleError, match=r"contains a future.*itertools\.repeat"):
+        executor.submit(functools.partial(max, executor.submit(abs, -3)), 1)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import time
 
 from helper_module import nap
@@ -127,3 +129,19 @@ def test_running_is_true_for_a_call_in_a_waiting_process(client):
             time.sleep(0.01)
         assert call.result(60) == 2
         assert not call.running()
+
+
+def test_followed_output_continues_with_the_attempt_after_a_restart(tmp_path):
+    def talk():
+        attempt = os.environ["GREY_ATTEMPT"]
+        print("attempt", attempt)
+        time.sleep(600 if attempt == "1" else 0)
+
+    with grey.Client(data_dir=tmp_path / "data") as client, grey.Executor(client) as executor:
+        call = executor.submit(talk)
+        pieces = call.follow_logs()
+        first = next(pieces)
+        os.kill(client.cluster()["process_id"], signal.SIGKILL)
+        call.result(60)
+        assert first + b"".join(pieces) == b"attempt 1\nattempt 2\n"
+        client.request("POST", "/v1/cluster/shutdown")

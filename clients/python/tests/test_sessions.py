@@ -87,3 +87,21 @@ def test_waiting_process_does_not_serve_functions_of_modules_that_came_later(cli
             call = executor.submit(late_module.half, 2 * number)
             assert call.result(60) == number
             assert call.task != first.task
+
+
+def test_chain_of_futures_runs_in_waiting_processes(client):
+    with grey.Executor(client) as executor:
+        calls = [executor.submit(abs, 1)]
+        for _ in range(300):
+            calls.append(executor.submit(abs, calls[-1]))
+    assert calls[-1].result() == 1
+    assert len({call.task for call in calls}) < 150
+
+
+def test_waiting_process_does_not_start_again_after_a_restart(tmp_path):
+    with grey.Client(data_dir=tmp_path / "data") as client, grey.Executor(client) as executor:
+        held = warm(executor, square, 3).task
+        assert run("--data-dir", str(tmp_path / "data"), "down").returncode == 0
+        assert executor.submit(square, 4).result(60) == 16
+        assert client.wait_task(held, timeout=20)["attempt"] == 1
+        client.request("POST", "/v1/cluster/shutdown")

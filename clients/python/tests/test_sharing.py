@@ -97,6 +97,20 @@ def test_timeout_holds_for_each_call_of_a_task(client):
     assert [error and error.outcome for error in errors] == [None, None, "timed_out", None]
 
 
+@pytest.mark.parametrize("seconds", [4, 600])
+def test_timeout_holds_for_each_call_of_a_chunk_and_no_call_runs_twice(client, tmp_path, seconds):
+    def noted_nap(number, duration):
+        with (tmp_path / "runs").open("a") as file:
+            file.write(str(number))
+        time.sleep(duration)
+
+    with grey.Executor(client, options=grey.Options(timeout=2)) as executor:
+        calls = executor.map_futures(noted_nap, range(5), [0, seconds, 0, 0, 0], chunksize=5)
+        errors = [call.exception(60) for call in calls]
+    assert [error and error.outcome for error in errors] == [None, "timed_out", None, None, None]
+    assert (tmp_path / "runs").read_text() == "01234"
+
+
 def test_early_results_have_logs_and_a_proof(client):
     with grey.Executor(client) as executor:
         learn(executor, nap, 0)

@@ -183,6 +183,12 @@ def test_refusal_of_a_proxy_is_retried(server, client):
     assert client.submit({"command": ["true"]})["job"] == "j1"
 
 
+def test_size_limit_of_a_proxy_is_named(server, client):
+    server.answers = [(413, {}, b"<html>")]
+    with pytest.raises(grey.GreyError, match="refuses a request of this size"):
+        client.submit({"command": ["true"]})
+
+
 def test_followed_log_continues_after_a_broken_connection_in_the_same_attempt(server, client):
     broken = 200, {"Grey-Attempt": "1", "Content-Length": "9"}, b"one "
     server.answers = [broken, (200, {"Grey-Attempt": "1"}, b"two")]

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
 from . import cluster, programs
-from .errors import BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
+from .errors import AttemptEndedError, BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
 from .operations import Operations
 from .transport import HELD_AFTER, RETRY_DEADLINE, Response, Transport
 
@@ -351,7 +351,8 @@ class Client(Operations):
                 begun = time.monotonic()
                 if response.header("Grey-Attempt") != attempt:
                     response.close()
-                    raise GreyError(f"attempt {attempt} of task {task} has ended before all of its output was read")
+                    message = f"attempt {attempt} of task {task} has ended before all of its output was read"
+                    raise AttemptEndedError(message)
                 for piece in response.pieces():
                     offset, failing_since = offset + len(piece), None
                     yield piece

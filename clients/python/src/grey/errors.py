@@ -32,6 +32,10 @@ class BrokenConnectionError(GreyError):
     """The connection broke before the response was complete. A write may have had an effect."""
 
 
+class AttemptEndedError(GreyError):
+    """A task has begun another attempt before all output of the followed one was read."""
+
+
 class RefusedError(GreyError):
     """The cluster refused a request."""
 

@@ -31,7 +31,7 @@ from .packing import Packing
 from .running import RunningTasks
 from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
 from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size
-from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, read_index
+from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT, read_index
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -261,6 +261,7 @@ class Executor(futures.Executor):
             with self._changed:
                 while self._open:
                     self._changed.wait()
+            self._sessions.retire()
             self._sessions.join()
             for thread in self._threads:
                 thread.join()
@@ -343,7 +344,16 @@ class Executor(futures.Executor):
                 self._sent.notify()
         for call in calls:
             if call.dependencies:
-                when_ready(call, functools.partial(self._queue, [call]))
+                when_ready(call, functools.partial(self._queue_dependent, call))
+
+    def _queue_dependent(self, call: Call) -> None:
+        """Start a call whose arguments are complete. The calls of a chain come singly, like those of a loop."""
+        with self._changed:
+            is_single = not (call.dependencies or self._waiting or self._sessions.is_busy)
+            if not is_single or not self._sessions.take(call, self._ended_calls):
+                self._queue([call])
+            elif self._sessions.is_busy:
+                self._sent.notify()
 
     def forget(self, future: Future[Any] | MappedCall) -> None:
         """Count a call that has ended."""
@@ -474,6 +484,8 @@ class Executor(futures.Executor):
         request = self._requests([Task(function, [call])])[0]
         files = {file.path for file in self._builder.bundle.files()}
         request["command"] = [*request["command"][:-1], HOLD]
+        # No program would connect to a further attempt.
+        request["retries"] = {"infrastructure": 0}
         request["inputs"] = [one for one in request["inputs"] if one["path"] in files]
         for variable in INLINE.values():
             request["env"].pop(variable, None)
@@ -691,7 +703,11 @@ class Executor(futures.Executor):
         outcomes, view = read_index(content), memoryview(content)
         rest = task.calls[len(outcomes) :]
         self._left(task, [outcome.seconds for outcome in outcomes], is_cut=bool(rest))
-        if rest and exit_code != 0:
+        if rest and exit_code == TIMED_OUT:
+            seconds = task.function.request["timeout_ms"] / 1000
+            message = f"the call of `{task.function.name}` ran longer than its timeout of {seconds:g} s"
+            rest.pop(0).future.end(error=CallError(message, identity, "timed_out", exit_code))
+        elif rest and exit_code != 0:
             # By itself, the call that ended the process gets the reason. A cap such as memory sets its own exit code.
             self._run_alone(rest.pop(0))
         self._give_back(task, rest)

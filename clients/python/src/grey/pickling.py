@@ -26,6 +26,7 @@ CACHE_INFO: Any = type(functools.cache(len).cache_info())
 DISPATCHING: CodeType = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
 # The functions of these modules are methods of a global generator. A copy of its state would repeat its numbers.
 RANDOM_MODULES = ("random", "numpy.random")
+FUTURE_HINT = "pass the future as an argument, for example `executor.map(function, itertools.repeat(future), items)`"
 
 # The classes that this program has sent by value.
 _sent_classes: weakref.WeakSet[type] = weakref.WeakSet()
@@ -42,6 +43,10 @@ def travels_by_value(function: Any) -> bool:
     """Whether the tasks of calls cannot import a function."""
     by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
     return function.__module__ in by_value or "<locals>" in function.__qualname__
+
+
+class FutureInFunctionError(TypeError):
+    """Only the futures among the arguments stand for their results."""
 
 
 class Reduced:
@@ -84,6 +89,8 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
             for module in map(sys.modules.get, RANDOM_MODULES):
                 if getattr(module, name, None) is value:
                     return getattr, (module, name)
+        if isinstance(value, futures.Future):
+            raise FutureInFunctionError("it contains a future")
         if isinstance(value, CACHED) and travels_by_value(value):
             parameters = value.cache_parameters()
             arguments = value.__wrapped__, parameters["maxsize"], parameters["typed"], CACHE_INFO
@@ -163,7 +170,8 @@ def dump_function(function: object, name: str) -> PickledFunction:
     except PickleError:
         raise
     except Exception as error:
-        raise PickleError(f"the function `{name}` cannot be pickled: {error}", hint(function, name)) from error
+        advice = hint(function, name) or (FUTURE_HINT if isinstance(error, FutureInFunctionError) else None)
+        raise PickleError(f"the function `{name}` cannot be pickled: {error}", advice) from error
     content = file.getvalue()
     used = used_variables(function) if isinstance(function, FunctionType) and is_kept else None
     pickled = PickledFunction(content, digest_of(content), tuple(used or ()))

@@ -17,7 +17,7 @@ from .archives import Archives
 from .client import digest_of
 from .dependencies import earlier_results, file_reader
 from .errors import RefusedError
-from .worker import CALLS, FUNCTION, INLINE, RESULT, Calls
+from .worker import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -213,6 +213,8 @@ class TaskBuilder:
             }
             if timeout := function.request.get("timeout_ms"):
                 own["timeout_ms"] = timeout_of(task, timeout)
+                if len(task.calls) > 1:
+                    variables[TIMEOUT] = str(timeout / 1000)
             requests.append(cast("TaskRequest", {**function.request, **members, **own}))
         now = time.monotonic()
         known = {digest for digest, uploaded in self._uploaded.items() if now - uploaded < UPLOAD_SECONDS}

@@ -348,6 +348,11 @@ class Transport:
         except (ValueError, KeyError, TypeError):
             if status in OF_PROXIES:
                 return BrokenConnectionError(f"a proxy at {self.address} answered with status {status}")
+            if status == http.HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+                return GreyError(
+                    f"a proxy at {self.address} refuses a request of this size (status 413); "
+                    "its operator can raise the limit, such as `client_max_body_size` of nginx"
+                )
             shown = content[:200].decode(errors="replace")
             return GreyError(f"{self.address} sent a response that is not from Grey: {status} {shown}")
         if "retry_after_ms" not in problem and after and after.isdigit():

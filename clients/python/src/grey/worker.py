@@ -7,6 +7,7 @@ Python itself has loaded, or what is written in C.
 from __future__ import annotations
 
 import _pickle
+import _signal  # type: ignore[import-not-found]
 import io
 import os
 import sys
@@ -66,6 +67,9 @@ NO_NESTED_CALLS = "calls cannot submit calls"
 CANNOT_START = 78
 # The exit status if a call has ended the process. It is the first one without a result.
 CRASHED = 70
+# The variable with the timeout of each call of a shared task, in seconds, and the exit status if one has exceeded it.
+TIMEOUT = "CALLS_TIMEOUT"
+TIMED_OUT = 124
 
 
 class Calls:
@@ -560,7 +564,7 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
         function = SentFunction(b"" if has_one else file.read())
         function.shared = load_function(file) if has_one else None
     outcomes: list[tuple[Any, ...]] = []
-    place, deadline = 0, None
+    place, deadline, timeout = 0, None, float(os.environ.get(TIMEOUT, "0"))
     with open(out + PARTIAL, "wb") as result:  # noqa: PTH123
         journals = (Journal(out + PARTIAL), Journal(out + INDEX, HEAD_BYTES)) if is_shared else None
         noted = 0.0
@@ -572,6 +576,8 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                 journals[1].note_time()
                 noted = started
             value = io.BytesIO()
+            if timeout:  # SIGALRM ends the process, also within compiled code.
+                _signal.setitimer(_signal.ITIMER_REAL, timeout)
             length, text = run(function(), calls.read(size), head, value if journals else result, 0)
             parts = streams.parts()
             ended = time.monotonic()
@@ -586,6 +592,7 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                     break
             if deadline is None and head.budget is not None:
                 deadline = ended + head.budget
+        _signal.alarm(0)
         streams.close()
         result.truncate(place)
         result.seek(place)
@@ -638,7 +645,7 @@ def wait_for(process: int, out: str, streams: Streams) -> int:
         return min(status, 1)
     streams.close()
     finish_partial(out)
-    return CRASHED
+    return TIMED_OUT if status == _signal.SIGALRM and TIMEOUT in os.environ else CRASHED
 
 
 def finish_partial(out: str) -> None:
