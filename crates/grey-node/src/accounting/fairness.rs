@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 
 use super::attempts::ended_attempts;
 use super::jobs::{JobFinder, Waits};
-use super::timeline::{Steps, Timeline, divided};
+use super::timeline::Timeline;
 use super::{Period, damaged, narrow};
 use crate::control_client::ControlClient;
 use crate::records::{LastBlock, Records};
@@ -124,20 +124,31 @@ fn assigned(state: &State, from: TaskId) -> (Vec<LiveTasks>, Option<TaskId>) {
     (found, next)
 }
 
-/// The demand of a tenant over time, and what its tasks reserved while they ran.
+/// The resources that the tasks of a tenant reserved while they ran.
+#[derive(Default)]
 struct Account {
-    cpu: Timeline,
-    memory: Timeline,
     got_millicore_ms: u128,
     got_byte_ms: u128,
 }
 
+/// The demand of tenants over a period, and their accounts.
 struct Accounts {
-    steps: Steps,
+    period: Period,
+    cpu: Timeline,
+    memory: Timeline,
     tenants: BTreeMap<TenantId, Account>,
 }
 
 impl Accounts {
+    fn new(period: Period) -> Accounts {
+        Accounts {
+            period,
+            cpu: Timeline::new(period),
+            memory: Timeline::new(period),
+            tenants: BTreeMap::new(),
+        }
+    }
+
     /// Adds tasks that asked for resources from `queued_ms` on and ran from `started_ms` on, both until `until_ms`.
     fn add(
         &mut self,
@@ -148,36 +159,16 @@ impl Accounts {
         started_ms: Option<u64>,
         until_ms: u64,
     ) {
-        let steps = self.steps;
-        let account = self.tenants.entry(tenant).or_insert_with(|| Account {
-            cpu: Timeline::new(steps),
-            memory: Timeline::new(steps),
-            got_millicore_ms: 0,
-            got_byte_ms: 0,
-        });
+        let account = self.tenants.entry(tenant).or_default();
         let millicores = u128::from(resources.cpu_millicores) * u128::from(count);
         let bytes = u128::from(resources.memory_bytes) * u128::from(count);
-        account.cpu.add(queued_ms, until_ms, millicores);
-        account.memory.add(queued_ms, until_ms, bytes);
+        self.cpu.add(tenant, queued_ms, until_ms, millicores);
+        self.memory.add(tenant, queued_ms, until_ms, bytes);
         if let Some(started_ms) = started_ms {
-            let running_ms = u128::from(steps.overlap_ms(started_ms, until_ms));
+            let running_ms = u128::from(self.period.overlap_ms(started_ms, until_ms));
             account.got_millicore_ms += millicores * running_ms;
             account.got_byte_ms += bytes * running_ms;
         }
-    }
-
-    /// The part of a resource that each tenant was owed, times milliseconds, in the order of the tenants.
-    fn owed(&self, capacity: u64, weights: &[u32], line: impl Fn(&Account) -> &Timeline) -> Vec<u128> {
-        let demands: Vec<Vec<u128>> =
-            self.tenants.values().map(|account| line(account).amounts().collect()).collect();
-        let mut owed = vec![0_u128; weights.len()];
-        for (step, length_ms) in self.steps.lengths_ms().enumerate() {
-            let demand = |line: &Vec<u128>| line.get(step).copied().unwrap_or_default();
-            let claims: Vec<(u128, u32)> = demands.iter().map(demand).zip(weights.iter().copied()).collect();
-            let parts = divided(u128::from(capacity) * u128::from(length_ms), &claims);
-            owed.iter_mut().zip(parts).for_each(|(owed, part)| *owed += part);
-        }
-        owed
     }
 }
 
@@ -220,7 +211,7 @@ pub(crate) fn fairness(
 ) -> Result<FairnessReport, Problem> {
     let present = runtime
         .block_on(control.read_linearizable(|replica| Present::of(replica.state(), replica.cluster_ms())))?;
-    let mut accounts = Accounts { steps: Steps::of(period), tenants: BTreeMap::new() };
+    let mut accounts = Accounts::new(period);
     let mut block = LastBlock::default();
     ended_attempts(records, period, |attempt| {
         if attempt.is_cancelled {
@@ -251,14 +242,14 @@ pub(crate) fn fairness(
 }
 
 fn report(present: &Present, accounts: &Accounts, period: Period) -> FairnessReport {
-    let weight = |id: &TenantId| present.tenants.get(id).map_or(0, |tenant| tenant.weight_milli);
-    let weights: Vec<u32> = accounts.tenants.keys().map(weight).collect();
+    let weight = |id: TenantId| present.tenants.get(&id).map_or(0, |tenant| tenant.weight_milli);
     let Resources { cpu_millicores, memory_bytes, .. } = present.capacity;
-    let cpu = accounts.owed(cpu_millicores, &weights, |account| &account.cpu);
-    let memory = accounts.owed(memory_bytes, &weights, |account| &account.memory);
+    let cpu = accounts.cpu.owed(cpu_millicores, weight);
+    let memory = accounts.memory.owed(memory_bytes, weight);
     let (mut tenants, mut parts) = (Vec::new(), Vec::new());
-    for (((id, account), owed_cpu), owed_memory) in accounts.tenants.iter().zip(cpu).zip(memory) {
+    for (id, account) in &accounts.tenants {
         let Some(tenant) = present.tenants.get(id) else { continue };
+        let [owed_cpu, owed_memory] = [&cpu, &memory].map(|owed| owed.get(id).copied().unwrap_or_default());
         // A tenant's scarcest resource bounds its tasks, and the part of the other one is smaller.
         let of_cpu = received(account.got_millicore_ms, owed_cpu);
         let of_memory = received(account.got_byte_ms, owed_memory);
@@ -304,7 +295,7 @@ mod tests {
     #[test]
     fn tenants_with_weights_1_and_2_are_owed_a_third_and_two_thirds() {
         let period = Period { from_ms: 1_000_000, until_ms: 1_060_000 };
-        let mut accounts = Accounts { steps: Steps::of(period), tenants: BTreeMap::new() };
+        let mut accounts = Accounts::new(period);
         // On 3 processors, the first runs 1 task and the second 2, while 10 more of each wait.
         for (tenant, running) in [(TenantId(0), 1), (TenantId(1), 2)] {
             accounts.add(tenant, &CORE, running, 0, Some(0), u64::MAX);
@@ -323,12 +314,12 @@ mod tests {
     #[test]
     fn fairness_index_falls_when_one_tenant_gets_everything() {
         let period = Period { from_ms: 1_000_000, until_ms: 1_060_000 };
-        let mut accounts = Accounts { steps: Steps::of(period), tenants: BTreeMap::new() };
+        let mut accounts = Accounts::new(period);
         accounts.add(TenantId(0), &CORE, 3, 0, Some(0), u64::MAX);
         accounts.add(TenantId(1), &CORE, 3, 0, None, u64::MAX);
         let fair = report(&present(&[1_000, 1_000]), &accounts, period);
         assert_eq!(fair.fairness_index, Some(0.5));
-        let idle = Accounts { steps: Steps::of(period), tenants: BTreeMap::new() };
+        let idle = Accounts::new(period);
         assert_eq!(report(&present(&[1_000]), &idle, period).fairness_index, None);
     }
 }

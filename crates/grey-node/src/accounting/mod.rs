@@ -26,6 +26,11 @@ impl Period {
     fn contains(&self, time_ms: u64) -> bool {
         (self.from_ms..self.until_ms).contains(&time_ms)
     }
+
+    /// The part of a span that lies in the period, in milliseconds.
+    fn overlap_ms(&self, from_ms: u64, until_ms: u64) -> u64 {
+        until_ms.min(self.until_ms).saturating_sub(from_ms.max(self.from_ms))
+    }
 }
 
 /// The time before which records of the period may be missing, if there is one.

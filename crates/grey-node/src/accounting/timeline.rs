@@ -1,96 +1,115 @@
 //! Amounts over time, and their fair division.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use grey_core::TenantId;
+
 use super::Period;
 
-/// The most steps of a period.
-const MAX_STEPS: u64 = 240;
-const MIN_STEP_MS: u64 = 1_000;
+/// The most steps with changes, times tenants. It bounds the memory of a timeline and the time of its division.
+const MAX_CELLS: usize = 250_000;
+/// Bounds of the number of steps with changes, for very many tenants and for very few.
+const MIN_STEPS: usize = 480;
+const MAX_STEPS: usize = 65_536;
 
-/// The steps into which a period is divided.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Steps {
+/// The changes of a tenant's demand within a step. Those of 2 steps add up without a loss.
+#[derive(Debug, Clone, Copy, Default)]
+struct Changes {
+    sum: i128,
+    /// The sum of each change times its time since the begin of the period, in milliseconds.
+    moment: i128,
+}
+
+impl Changes {
+    fn add(&mut self, other: Changes) {
+        self.sum = self.sum.saturating_add(other.sum);
+        self.moment = self.moment.saturating_add(other.moment);
+    }
+}
+
+/// The demand of tenants for a resource over time. It is exact to the millisecond until too many steps have changes.
+/// Then the steps double in length, and the demand is averaged within each. Time without changes costs nothing.
+#[derive(Debug)]
+pub(super) struct Timeline {
     period: Period,
     step_ms: u64,
-    count: usize,
-}
-
-impl Steps {
-    pub(super) fn of(period: Period) -> Steps {
-        let length_ms = period.until_ms.saturating_sub(period.from_ms);
-        let step_ms = length_ms.div_ceil(MAX_STEPS).max(MIN_STEP_MS);
-        let count = usize::try_from(length_ms.div_ceil(step_ms)).unwrap_or_default();
-        Steps { period, step_ms, count }
-    }
-
-    /// The lengths of the steps in milliseconds. The last one may be shorter.
-    pub(super) fn lengths_ms(&self) -> impl Iterator<Item = u64> {
-        let length_ms = self.period.until_ms.saturating_sub(self.period.from_ms);
-        let step_ms = self.step_ms;
-        (0..self.count as u64).map(move |step| length_ms.saturating_sub(step * step_ms).min(step_ms))
-    }
-
-    /// The part of a span that lies in the period, in milliseconds.
-    pub(super) fn overlap_ms(&self, from_ms: u64, until_ms: u64) -> u64 {
-        until_ms.min(self.period.until_ms).saturating_sub(from_ms.max(self.period.from_ms))
-    }
-}
-
-/// An amount over time, such as the processors that the tasks of a tenant ask for. An addition costs the same however
-/// long its span is.
-#[derive(Debug, Clone)]
-pub(super) struct Timeline {
-    steps: Steps,
-    /// Changes of the amount at the begin of a step, for spans that cover it whole.
-    changes: Vec<i128>,
-    /// Amounts times milliseconds, for spans that cover a part of a step.
-    parts: Vec<u128>,
+    /// Changes by the number of their step.
+    changes: BTreeMap<(u64, TenantId), Changes>,
+    steps: BTreeSet<u64>,
+    tenants: BTreeSet<TenantId>,
 }
 
 impl Timeline {
-    pub(super) fn new(steps: Steps) -> Timeline {
-        Timeline { steps, changes: vec![0; steps.count + 1], parts: vec![0; steps.count + 1] }
+    pub(super) fn new(period: Period) -> Timeline {
+        let (changes, steps, tenants) = Default::default();
+        Timeline { period, step_ms: 1, changes, steps, tenants }
     }
 
     /// Adds an amount from one time to another, in milliseconds since 1970.
-    pub(super) fn add(&mut self, from_ms: u64, until_ms: u64, amount: u128) {
-        let Steps { period, step_ms, .. } = self.steps;
-        let from_ms = from_ms.max(period.from_ms) - period.from_ms;
-        let until_ms = until_ms.min(period.until_ms).saturating_sub(period.from_ms);
-        if from_ms >= until_ms {
+    pub(super) fn add(&mut self, tenant: TenantId, from_ms: u64, until_ms: u64, amount: u128) {
+        let length_ms = self.period.overlap_ms(from_ms, until_ms);
+        if length_ms == 0 {
             return;
         }
-        let place = |time_ms: u64| usize::try_from(time_ms / step_ms).unwrap_or(usize::MAX);
-        let (first, last) = (place(from_ms), place(until_ms));
-        if first == last {
-            self.add_part(first, amount, until_ms - from_ms);
-            return;
-        }
-        self.add_part(first, amount, step_ms - from_ms % step_ms);
-        self.add_part(last, amount, until_ms % step_ms);
+        let from_ms = from_ms.saturating_sub(self.period.from_ms);
         let amount = i128::try_from(amount).unwrap_or(i128::MAX);
-        for (place, change) in [(first + 1, amount), (last, -amount)] {
-            if let Some(total) = self.changes.get_mut(place) {
-                *total = total.saturating_add(change);
+        for (at_ms, sum) in [(from_ms, amount), (from_ms + length_ms, -amount)] {
+            let (step, moment) = (at_ms / self.step_ms, sum.saturating_mul(at_ms.into()));
+            self.changes.entry((step, tenant)).or_default().add(Changes { sum, moment });
+            self.steps.insert(step);
+        }
+        self.tenants.insert(tenant);
+        while self.steps.len() > (MAX_CELLS / self.tenants.len()).clamp(MIN_STEPS, MAX_STEPS) {
+            self.double_steps();
+        }
+    }
+
+    fn double_steps(&mut self) {
+        self.step_ms = self.step_ms.saturating_mul(2);
+        self.steps = self.steps.iter().map(|step| step / 2).collect();
+        for ((step, tenant), changes) in core::mem::take(&mut self.changes) {
+            self.changes.entry((step / 2, tenant)).or_default().add(changes);
+        }
+    }
+
+    /// The part of a capacity that each tenant was owed, times milliseconds.
+    pub(super) fn owed(
+        &self,
+        capacity: u64,
+        weight_of: impl Fn(TenantId) -> u32,
+    ) -> BTreeMap<TenantId, u128> {
+        let mut owed = BTreeMap::new();
+        let mut divide = |demands: BTreeMap<TenantId, i128>, length_ms: u64| {
+            let claim =
+                |(tenant, demand): (&TenantId, &i128)| (demand.max(&0).unsigned_abs(), weight_of(*tenant));
+            let claims: Vec<(u128, u32)> = demands.iter().map(claim).collect();
+            let parts = divided(u128::from(capacity) * u128::from(length_ms), &claims);
+            demands.keys().zip(parts).for_each(|(tenant, part)| *owed.entry(*tenant).or_default() += part);
+        };
+        let over = |levels: &BTreeMap<TenantId, i128>, length_ms: u64| -> BTreeMap<TenantId, i128> {
+            levels.iter().map(|(tenant, level)| (*tenant, level.saturating_mul(length_ms.into()))).collect()
+        };
+        let period_ms = self.period.overlap_ms(0, u64::MAX);
+        // `levels` has the demand of each tenant with one, from `reached_ms` until the next change.
+        let (mut levels, mut reached_ms) = (BTreeMap::new(), 0);
+        for step in self.steps.iter().copied() {
+            let begin_ms = step * self.step_ms;
+            let end_ms = begin_ms.saturating_add(self.step_ms).min(period_ms);
+            divide(over(&levels, begin_ms - reached_ms), begin_ms - reached_ms);
+            let mut demands = over(&levels, end_ms - begin_ms);
+            for ((_, tenant), changes) in self.changes.range((step, TenantId(0))..=(step, TenantId(u32::MAX)))
+            {
+                let added = changes.sum.saturating_mul(end_ms.into()).saturating_sub(changes.moment);
+                let demand = demands.entry(*tenant).or_default();
+                *demand = demand.saturating_add(added);
+                let level = levels.entry(*tenant).or_default();
+                *level = level.saturating_add(changes.sum);
             }
+            levels.retain(|_, level| *level != 0);
+            divide(demands, end_ms - begin_ms);
+            reached_ms = end_ms;
         }
-    }
-
-    fn add_part(&mut self, step: usize, amount: u128, length_ms: u64) {
-        if let Some(part) = self.parts.get_mut(step) {
-            *part = part.saturating_add(amount.saturating_mul(length_ms.into()));
-        }
-    }
-
-    /// The amount times milliseconds in each step.
-    pub(super) fn amounts(&self) -> impl Iterator<Item = u128> {
-        let mut level = 0_i128;
-        self.changes.iter().zip(&self.parts).zip(self.steps.lengths_ms()).map(
-            move |((change, part), length_ms)| {
-                level = level.saturating_add(*change);
-                let whole = u128::try_from(level).unwrap_or_default().saturating_mul(length_ms.into());
-                whole.saturating_add(*part)
-            },
-        )
+        owed
     }
 }
 
@@ -131,43 +150,39 @@ pub(super) fn divided(capacity: u128, claims: &[(u128, u32)]) -> Vec<u128> {
 mod tests {
     use super::*;
 
-    fn steps(length_ms: u64) -> Steps {
-        Steps::of(Period { from_ms: 1_000_000, until_ms: 1_000_000 + length_ms })
+    const TENANT: TenantId = TenantId(1);
+    const DAY: Period = Period { from_ms: 1_000_000, until_ms: 87_400_000 };
+
+    fn owed(line: &Timeline, capacity: u64) -> u128 {
+        line.owed(capacity, |_| 1_000).values().sum()
     }
 
     #[test]
-    fn timeline_keeps_the_exact_amount_of_every_span() {
-        let steps = steps(10_500);
-        assert_eq!(steps.lengths_ms().collect::<Vec<_>>(), [[1_000; 10].as_slice(), &[500]].concat());
-        for (from_ms, until_ms) in
-            [(0, 10_500), (1, 2), (999, 1_001), (1_000, 3_000), (2_500, 10_400), (10_100, 10_500), (3, 9_999)]
-        {
-            let mut line = Timeline::new(steps);
-            line.add(1_000_000 + from_ms, 1_000_000 + until_ms, 7);
-            let amounts: Vec<u128> = line.amounts().collect();
-            assert_eq!(
-                amounts.iter().sum::<u128>(),
-                7 * u128::from(until_ms - from_ms),
-                "{from_ms} {until_ms}"
-            );
-            let most = amounts
-                .iter()
-                .zip(steps.lengths_ms())
-                .all(|(amount, length)| *amount <= 7 * u128::from(length));
-            assert!(most, "{amounts:?}");
+    fn short_queue_in_a_long_period_is_owed_the_capacity_while_it_lasts() {
+        // 24 tasks of 1 s wait for 4 processors.
+        let mut line = Timeline::new(DAY);
+        (0..24).for_each(|task| line.add(TENANT, 5_000_000, 5_001_000 + task / 4 * 1_000, 1));
+        assert_eq!(owed(&line, 4), 24_000);
+    }
+
+    #[test]
+    fn timeline_keeps_the_exact_amount_in_bounded_steps() {
+        let mut line = Timeline::new(DAY);
+        for span in 0..80_000 {
+            let from_ms = DAY.from_ms + span * 1_003;
+            line.add(TenantId((span % 7) as u32), from_ms, from_ms + 1_501, 3);
         }
+        assert!(line.step_ms > 1 && line.steps.len() <= MAX_CELLS / 7);
+        assert_eq!(owed(&line, 1_000), 80_000 * 1_501 * 3);
     }
 
     #[test]
     fn timeline_ignores_time_outside_of_the_period() {
-        let steps = steps(86_400_000);
-        let mut line = Timeline::new(steps);
-        line.add(0, u64::MAX, 2);
-        line.add(0, 1_000_000, 5);
-        line.add(u64::MAX - 1, u64::MAX, 5);
-        assert_eq!(line.amounts().sum::<u128>(), 2 * 86_400_000);
-        assert_eq!(steps.overlap_ms(0, 1_000_500), 500);
-        assert_eq!(steps.overlap_ms(0, 5), 0);
+        let mut line = Timeline::new(DAY);
+        line.add(TENANT, 0, u64::MAX, 2);
+        line.add(TENANT, 0, 1_000_000, 5);
+        line.add(TENANT, u64::MAX - 1, u64::MAX, 5);
+        assert_eq!(owed(&line, 1_000), 2 * 86_400_000);
     }
 
     #[test]
