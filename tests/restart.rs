@@ -380,3 +380,21 @@ fn task_that_fails_with_its_worker_says_so() {
         assert_eq!(cluster.grey(&["job", "result", job, "--results", job]).status, 0);
     }
 }
+
+#[test]
+fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
+    let cluster = with_worker();
+    let task = serde_json::json!({
+        "command": ["sleep", "600"], "count": 2, "cpu": "100m", "retries": { "infrastructure": 0 },
+    });
+    let job = serde_json::json!({ "version": 1, "task": [task] });
+    std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    let states =
+        || ["t1", "t2"].map(|task| cluster.json(&["task", "status", task]).unwrap()["state"].clone());
+    wait_until("the tasks run", || states() == ["running", "running"]);
+    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
+    cluster.kill_9("w1");
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
+    assert_eq!(states(), ["cancelled", "failed"]);
+}

@@ -81,15 +81,24 @@ fn founder_that_begins_again_ends_no_other_node() {
 }
 
 #[test]
-fn worker_ends_when_its_copy_takes_its_place() {
+fn worker_and_its_tasks_end_before_its_copy_runs_them() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     cluster.terminate("w1");
     copy(&cluster, "w1", "clone");
     cluster.restart_worker("w1");
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    // The first attempt holds a lock until it ends. The second one fails if it cannot take the lock.
+    let (lock, started) = (cluster.path("task.lock"), cluster.path("started"));
+    let script = format!(
+        "flock -n '{}' sh -c \"test $GREY_ATTEMPT -gt 1 || {{ touch '{}'; sleep 600; }}\"",
+        lock.display(),
+        started.display()
+    );
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("alone", &script).to_str().unwrap()]).status, 0);
+    wait_until("the task runs", || started.exists());
     cluster.restart_worker("clone");
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0, "the attempts have overlapped");
     assert_eq!(cluster.status_of("w1"), Some(3));
     assert!(cluster.said("w1").contains("has started with a copy of"), "{}", cluster.said("w1"));
     assert_eq!(cluster.grey(&["run", "true"]).status, 0);

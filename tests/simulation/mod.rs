@@ -387,7 +387,7 @@ impl Simulation {
                 }
             }
             Effect::History(HistoryRecord::Job(job, record)) => drop(self.ended.insert(job, *record)),
-            Effect::History(HistoryRecord::Flow(..) | HistoryRecord::Audit(_)) => {}
+            Effect::History(HistoryRecord::Flow(..) | HistoryRecord::Audit(_) | HistoryRecord::Lost(..)) => {}
             Effect::LogGrew { hashes, .. } => self.tree_hashes.extend(hashes),
             Effect::Assign(_) | Effect::Stop { .. } | Effect::ChangeTimeout { .. } => {}
             Effect::Event(event) => self.events.push((self.now_ms, event.job, event.kind)),

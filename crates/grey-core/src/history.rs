@@ -6,7 +6,7 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
-use crate::attempt::Finished;
+use crate::attempt::{AttemptId, Finished};
 use crate::command::SignedRoot;
 use crate::flow::{Broken, Flow, Stage};
 use crate::ids::{JobId, TaskId, TaskRange};
@@ -111,6 +111,8 @@ pub enum HistoryRecord {
     /// The flow of an ended job, if it had one.
     Flow(JobId, Box<FlowRecord>),
     Audit(Box<AuditLeaf>),
+    /// The task has failed because this attempt was lost. A lost attempt usually has no report.
+    Lost(JobId, AttemptId),
 }
 
 impl RunContext {

@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = QUARANTINE_TIME_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = FORMER_LEASE_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -122,6 +122,9 @@ pub(crate) const TASK_TIMEOUT_LEVEL: u16 = 23;
 
 /// A quarantine counts from the time of its entry, as other deadlines do from [`ENTRY_TIME_LEVEL`] on.
 pub(crate) const QUARANTINE_TIME_LEVEL: u16 = 24;
+
+/// Attempts that a new incarnation of a worker does not hold run again only after the lease of the former one.
+pub(crate) const FORMER_LEASE_LEVEL: u16 = 25;
 
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -184,6 +184,8 @@ pub const USED_NONCES: usize = 65_536;
 pub const NONCE_KEPT_MS: u64 = 10 * 60 * 1_000;
 /// Expired tokens and nonces that an entry removes at most.
 pub const IDENTITIES_SWEPT: usize = 256;
+/// The longest time for which a worker's incarnation runs attempts after the next one has registered, in milliseconds.
+pub const FORMER_LEASE_MS: u64 = 5_000;
 /// Job and task numbers that are skipped when a cluster continues without a part of its log.
 pub const NUMBERS_SKIPPED: u64 = 1_000_000_000;
 /// A tenant's weight in thousandths.

@@ -284,6 +284,11 @@ mod tests {
     }
 
     #[test]
+    fn core_waits_longer_for_a_former_incarnation_than_its_lease_lasts() {
+        assert!(MonitorOptions::default().lease.failover_period_ms() < grey_core::limits::FORMER_LEASE_MS);
+    }
+
+    #[test]
     fn ended_lease_does_not_lose_worker_that_has_registered_again() {
         let defaults = TaskDefaults {
             resources: Resources::default(),

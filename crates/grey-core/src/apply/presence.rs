@@ -10,7 +10,7 @@ use crate::ids::{JobId, WorkerId};
 use crate::level::{QUARANTINE_TIME_LEVEL, WORKER_RECOVERY_LEVEL};
 use crate::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, WorkerHealth};
 use crate::rejection::Rejection;
-use crate::rows::{Presence, Worker};
+use crate::rows::{Phase, Presence, Worker};
 
 impl Application<'_> {
     /// Refuses messages of or about an earlier session of a worker, and of a lost worker.
@@ -122,9 +122,14 @@ impl Application<'_> {
 
     /// Loses an attempt that a worker holds, and notifies the watchers of its job.
     pub(super) fn lose_held(&mut self, attempt: AttemptId) -> Result<JobId, Stop> {
+        self.lose_held_until(attempt, Phase::Ready)
+    }
+
+    /// Like [`Application::lose_held`], with the phase in which the task waits.
+    pub(super) fn lose_held_until(&mut self, attempt: AttemptId, waiting: Phase) -> Result<JobId, Stop> {
         let live = self.rows.live.get(&attempt.task).ok_or(Stop::Bug("a live task disappeared"))?;
         let (job, _) = self.job_and_tenant(live.group)?;
-        self.lose(attempt)?;
+        self.lose_until(attempt, waiting, self.ran_in_vain(live))?;
         let retry = self.rows.live.contains(&attempt.task);
         let kind = EventKind::AttemptEnded { task: attempt.task, outcome: "lost", exit_code: None, retry };
         self.effects.push(Effect::Event(Event { index: self.index, job, kind }));

@@ -8,6 +8,7 @@ use crate::command::RegisterWorker;
 use crate::constraint::{Devices, Tier};
 use crate::effect::{Answer, Assignment, Effect};
 use crate::ids::{TaskId, TaskRange, WorkerId};
+use crate::level::FORMER_LEASE_LEVEL;
 use crate::limits;
 use crate::quarantine::{HealthEvent, Quarantine};
 use crate::rejection::Rejection;
@@ -77,6 +78,15 @@ impl Application<'_> {
             .filter(|(_, live)| live.phase.worker() == Some(worker))
             .map(|(task, live)| (*task, live.clone()))
             .collect();
+        // The former incarnation may still run, if the new one has started from a copy of its disk. The worker of a
+        // local cluster is no node and has no lease.
+        let may_run = !same_life && self.rows.base.node(&body.node).is_some();
+        let waiting = match may_run && self.rows.meta.feature_level >= FORMER_LEASE_LEVEL {
+            true => {
+                Phase::Backoff { until_ms: self.deadline_base_ms().saturating_add(limits::FORMER_LEASE_MS) }
+            }
+            false => Phase::Ready,
+        };
         let mut known = BTreeSet::new();
         for (task, live) in held {
             let attempt = AttemptId { task, epoch: live.epoch };
@@ -94,7 +104,7 @@ impl Application<'_> {
                 if self.rows.base.mutant == Some(crate::mutant::Mutant::ForgetRetirement) {
                     continue;
                 }
-                let job = self.lose_held(attempt)?;
+                let job = self.lose_held_until(attempt, waiting)?;
                 let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
                 self.end_job_if_done(job, wall_ms)?;
             }

@@ -207,13 +207,7 @@ impl Application<'_> {
         Ok(())
     }
 
-    /// Handles a lost attempt: its task becomes ready again, or has failed permanently.
-    pub(super) fn lose(&mut self, attempt: AttemptId) -> Result<bool, Stop> {
-        let Some(live) = self.rows.live.get(&attempt.task) else { return Ok(false) };
-        self.lose_until(attempt, Phase::Ready, self.ran_in_vain(live))
-    }
-
-    /// Like [`Application::lose`], with the phase in which the task waits.
+    /// Handles a lost attempt: its task waits in the phase `waiting`, or has failed permanently.
     pub(super) fn lose_until(&mut self, attempt: AttemptId, waiting: Phase, ran: Ran) -> Result<bool, Stop> {
         let Some(live) = self.rows.live.get(&attempt.task).cloned() else { return Ok(false) };
         let Some(worker) = live.phase.worker() else { return Ok(false) };
@@ -229,6 +223,7 @@ impl Application<'_> {
         let from = held_count(live.phase);
         let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
         if live.losses >= spec.retries.infrastructure {
+            self.effects.push(Effect::History(HistoryRecord::Lost(job, attempt)));
             self.end_task(attempt.task, job, from, End::Failed)?;
         } else {
             self.wait_again(attempt.task, live.group, from, |live| {

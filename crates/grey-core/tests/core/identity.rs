@@ -650,6 +650,27 @@ fn at_work() -> State {
 }
 
 #[test]
+fn tasks_of_a_former_incarnation_wait_for_the_end_of_its_lease() {
+    let mut state = at_work();
+    for level in state.feature_level() + 1..=grey_core::NEWEST_FEATURE_LEVEL {
+        let servers: Vec<Digest> =
+            state.nodes().filter(|row| row.server.is_some()).map(|row| row.node).collect();
+        for node in servers {
+            let version = SetNodeVersion { node, version: NodeVersion::newest("1") };
+            applied(&mut state, Command::SetNodeVersion(version)).answer.unwrap();
+        }
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+    }
+    let Command::RegisterWorker(mut copy) = announcement(3) else { panic!("it is no registration") };
+    copy.incarnation += 1;
+    applied(&mut state, Command::RegisterWorker(copy)).answer.unwrap();
+    crate::support::pass(&mut state, limits::FORMER_LEASE_MS - 100);
+    assert!(plan(&state, 10).placements.is_empty());
+    crate::support::pass(&mut state, 200);
+    assert!(!plan(&state, 10).placements.is_empty());
+}
+
+#[test]
 fn recovery_with_survivor_reuses_no_epoch_or_number() {
     let mut state = at_work();
     let survivor = Digest::of(&[2; 32]);

@@ -1,10 +1,11 @@
-//! How and why a task has ended. History keeps only its reported attempts and the counts of its job.
+//! How and why a task has ended. History keeps its reported attempts, a final loss, and the counts of its job.
 
 use grey_api::{Problem, TaskResult};
-use grey_core::{Outcome, Tier};
+use grey_core::{Epoch, Outcome, Tier};
 
 use super::views::TaskFacts;
 use crate::node::Node;
+use crate::problems::unreadable;
 use crate::records::FoundAttempt;
 use crate::reports::LastReport;
 
@@ -17,7 +18,7 @@ pub(super) enum End {
     Completed,
     /// Its reported attempts have used up its retries.
     Failed,
-    /// Its last attempt was lost. No record exists of such an attempt, so its number follows from the retries.
+    /// Its last attempt was lost, and has no report.
     Lost {
         attempt: u32,
     },
@@ -50,16 +51,24 @@ pub(super) fn end_of(
         }
     }
     let retries = facts.spec.retries;
-    let exhausted = failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure);
+    if failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure) {
+        return Ok(End::Failed);
+    }
+    if facts.counts.failed > 0
+        && let Some(Epoch(attempt)) =
+            node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?
+    {
+        let is_reported = attempts.last().is_some_and(|last| last.epoch == attempt);
+        return Ok(if is_reported { End::Failed } else { End::Lost { attempt } });
+    }
+    if facts.counts.cancelled > 0 {
+        return Ok(End::Cancelled);
+    }
+    // History of version 0.1 has no record of a loss, so the number of the attempt follows from the retries.
     let attempt = failures + u32::from(retries.infrastructure) + 1;
     // The worker has reported the last loss itself, after others that have no record.
     let is_reported = losses > 0 && attempts.last().is_some_and(|last| last.epoch >= attempt);
-    Ok(match (exhausted, facts.counts.cancelled) {
-        (true, _) => End::Failed,
-        (false, 1..) => End::Cancelled,
-        (false, 0) if is_reported || attempts.len() > MAX_ATTEMPTS_CHECKED => End::Failed,
-        (false, 0) => End::Lost { attempt },
-    })
+    Ok(if is_reported || attempts.len() > MAX_ATTEMPTS_CHECKED { End::Failed } else { End::Lost { attempt } })
 }
 
 /// The reason for the end of a task. `result` is that of its latest reported attempt.
