@@ -110,6 +110,28 @@ fn rerun_repeats_failed_and_dependent_tasks_and_reuses_other_outputs() {
 }
 
 #[test]
+fn tasks_of_several_names_fill_one_directory() {
+    let home = Home::new();
+    // Equal files, different ones, and more than are stored at once.
+    let job = r#"version = 1
+        [[task]]
+        name = "equal"
+        command = ["sh", "-c", 'cd "$GREY_OUT"; touch $(seq -f e%g 100)']
+        outputs = ["*"]
+        [[task]]
+        name = "different"
+        command = ["sh", "-c", 'for n in $(seq 100); do echo $n >"$GREY_OUT/d$n"; done']
+        outputs = ["*"]
+        [[task]]
+        inputs = [{ from = "equal", to = "in" }, { from = "different", to = "in" }, { from = "equal", to = "in/" }]
+        command = ["sh", "-c", 'ls in | wc -l; for n in $(seq 100); do test $(cat in/d$n) = $n || exit 1; done']"#;
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    let ran = home.grey(&["submit", "job.toml", "--wait"]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    assert_eq!(home.grey(&["task", "logs", "t3"]).text, "200\n");
+}
+
+#[test]
 fn inputs_with_same_file_name_are_refused_and_named() {
     let home = Home::new();
     let body = r#"{"tasks": [

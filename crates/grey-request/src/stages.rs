@@ -163,8 +163,9 @@ fn links(
     for name in &request.after {
         after.extend(find("after", name)?);
     }
-    let mut inputs = Vec::with_capacity(request.inputs_from.len());
-    for outputs in &request.inputs_from {
+    let mut inputs: Vec<StageInput> = Vec::with_capacity(request.inputs_from.len());
+    let (mut places, mut taken) = (BTreeMap::new(), BTreeSet::new());
+    for outputs in request.inputs_from.iter().filter(|outputs| taken.insert((&outputs.path, &outputs.task))) {
         let sources = match earlier(&outputs.task).filter(|_| !named.contains_key(outputs.task.as_str())) {
             Some(tasks) => vec![Source::Tasks(tasks)],
             None => {
@@ -173,7 +174,12 @@ fn links(
                 numbers.into_iter().map(Source::Stage).collect()
             }
         };
-        inputs.push(StageInput { path: outputs.path.clone(), sources });
+        // The core has one input for each directory.
+        let place = *places.entry(&outputs.path).or_insert(inputs.len());
+        match inputs.get_mut(place) {
+            Some(input) => input.sources.extend(sources),
+            None => inputs.push(StageInput { path: outputs.path.clone(), sources }),
+        }
     }
     Ok(StageSubmission {
         groups: u32::try_from(stage.len()).unwrap_or(u32::MAX),

@@ -141,6 +141,21 @@ pub fn unexpanded_variable(command: &[String]) -> Option<String> {
     ))
 }
 
+/// The problem of a pattern of `outputs` that has one of Grey's variables.
+pub fn variable_in_output(pattern: &str) -> Option<String> {
+    let mut repaired = pattern.to_owned();
+    for name in ["GREY_OUT", "GREY_INDEX", "GREY_ITEM", "GREY_TASK", "GREY_JOB", "GREY_ATTEMPT"] {
+        for variable in [format!("${name}"), format!("${{{name}}}"), format!("$({name})")] {
+            repaired = match name {
+                "GREY_OUT" => repaired.replace(&format!("{variable}/"), ""),
+                _ => repaired.replace(&variable, "*"),
+            };
+        }
+    }
+    let repaired = (repaired != pattern).then(|| super::problems::shown(&repaired))?;
+    Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
+}
+
 /// Refuses files whose names are not UTF-8 text. A search by pattern leaves them out.
 fn refuse_other_names(pattern: &str, directory: &Path) -> Result<(), String> {
     let (parents, last) = pattern.rsplit_once('/').unwrap_or(("", pattern));

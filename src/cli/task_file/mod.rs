@@ -412,6 +412,11 @@ impl<'a> Builder<'a> {
                 self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
             }
         }
+        for (number, pattern) in entry.outputs.iter().enumerate() {
+            if let Some(message) = items::variable_in_output(pattern) {
+                self.problems.note(&at(position, &["outputs".into(), number.into()]), message);
+            }
+        }
         if let Some(stdin) = &entry.stdin
             && let Err(error) = inputs.read_stdin(&self.path(stdin))
         {
@@ -499,6 +504,12 @@ impl<'a> Builder<'a> {
     fn add_input(&self, inputs: &mut Inputs, path: &str, to: Option<&str>) -> Result<(), String> {
         let is_outside = path.starts_with('/') || path.split('/').any(|part| part == "..");
         let place = match to {
+            // As with `cp`, a file keeps its name in a directory.
+            Some(to)
+                if (to.ends_with('/') || to == ".") && !path.ends_with('/') && !self.path(path).is_dir() =>
+            {
+                plain(&format!("{to}/{}", path.rsplit('/').next().unwrap_or(path)))
+            }
             Some(to) => plain(to),
             None if path.starts_with(SCHEME) => {
                 let location = Location::of(Path::new(path)).map_err(said)?;

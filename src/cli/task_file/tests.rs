@@ -168,6 +168,12 @@ fn usual_mistakes_have_a_remedy() {
             "write constraints: { sandbox: \"limits\" }",
         ),
         ("a.yaml", "version: 1\ntask:\n\t- command: [a]\n", "indent with spaces"),
+        (
+            "a.yaml",
+            "version: 1\ntask:\n- command: [a]\n  outputs: [r-$GREY_INDEX.txt]\n",
+            "write \"r-*.txt\"",
+        ),
+        ("a.yaml", "version: 1\ntask:\n- command: [a]\n  outputs: ['${GREY_OUT}/r']\n", "write \"r\""),
         ("a.yaml", "# Nothing.\n", "`version` is missing; write version: 1"),
         ("a.toml", "version = 1\ntask = [{ command = [\"C:\\data\"] }]\n", "write the text in single quotes"),
         (
@@ -180,6 +186,23 @@ fn usual_mistakes_have_a_remedy() {
     ] {
         let message = prepared(directory.path(), name, text).map(drop).unwrap_err().message;
         assert!(message.contains(expected), "{expected}: {message}");
+    }
+}
+
+#[test]
+fn file_keeps_its_name_in_a_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("data")).unwrap();
+    std::fs::write(directory.path().join("data/a.csv"), "1").unwrap();
+    for (path, to, place) in [
+        ("data/a.csv", "in/", "in/a.csv"),
+        ("data/a.csv", ".", "a.csv"),
+        ("data/a.csv", "in", "in"),
+        ("data", "in/", "in/a.csv"),
+    ] {
+        let text = format!("version: 1\ntask:\n- command: [a]\n  inputs: [{{ path: {path}, to: '{to}' }}]\n");
+        let request = prepared(directory.path(), "job.yaml", &text).unwrap().request;
+        assert_eq!(request.tasks[0].inputs[0].path, place, "{text}");
     }
 }
 

@@ -63,7 +63,11 @@ pub(super) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> 
         return Some(format!("worker {worker} ({}) has a full disk or is leaving", row.name));
     }
     if !state.is_prefetched(task) {
-        return None;
+        let (first, group) = state.group_of(task)?;
+        let stage = state.flow(group.job).and_then(|flow| flow.stage_of(task));
+        let gathers = stage.is_some_and(|(_, stage)| !stage.inputs.is_empty());
+        let has_inputs = gathers || state.spec(first)?.blobs().next().is_some();
+        return has_inputs.then(|| format!("worker {worker} ({}) prepares its inputs", row.name));
     }
     let running = state.running_on(worker);
     Some(format!(

@@ -1,10 +1,11 @@
 //! Collects the output files of tasks that succeeded, as inputs of an attempt.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::SecretValues;
 use grey_blob::{BlobError, BlobStore, Hold};
 use grey_core::{AttemptId, BlobReference, Content, InputFile, OutputFile, Stage, TaskId, limits};
@@ -25,6 +26,10 @@ use crate::secrets::{Vault, forbid_core_dumps};
 const SECRETS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a small file of another task stays as a blob: far longer than an attempt takes to begin.
 const GATHERED_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// Blobs that are written at the same time, so that the disk syncs them together.
+const CONCURRENT_WRITES: usize = 32;
+/// Inputs of an attempt that are fetched at the same time.
+const CONCURRENT_FETCHES: usize = 8;
 
 /// Finds the output files of ended tasks.
 #[derive(Clone)]
@@ -96,19 +101,39 @@ impl Inputs {
 
     /// The path of a blob. The blob is fetched if it is missing, and its content is verified. It stays as long as `hold`.
     pub(crate) async fn path(&self, blob: &BlobReference, hold: &mut Hold) -> Result<PathBuf, GatherError> {
-        self.fetch(blob, hold).await?;
+        hold.add(blob.digest);
+        self.path_of_held(blob).await
+    }
+
+    /// Like [`Inputs::path`], for each file in order.
+    pub(crate) async fn paths(
+        &self,
+        files: &[InputFile],
+        hold: &mut Hold,
+    ) -> Result<Vec<PathBuf>, GatherError> {
+        let blobs: BTreeMap<Digest, BlobReference> =
+            files.iter().map(|file| (file.blob.digest, file.blob)).collect();
+        blobs.keys().for_each(|digest| hold.add(*digest));
+        let fetching = stream::iter(blobs)
+            .map(|(digest, blob)| async move { self.path_of_held(&blob).await.map(|path| (digest, path)) });
+        let paths: BTreeMap<Digest, PathBuf> =
+            fetching.buffer_unordered(CONCURRENT_FETCHES).try_collect().await?;
+        Ok(files.iter().filter_map(|file| paths.get(&file.blob.digest).cloned()).collect())
+    }
+
+    async fn path_of_held(&self, blob: &BlobReference) -> Result<PathBuf, GatherError> {
+        self.fetch(blob).await?;
         let mut path = self.blobs.local.verified_path(&blob.digest).await;
         if matches!(path, Err(BlobError::Damaged { .. })) {
             // The store now reports the blob as absent, so this gets another copy.
-            self.fetch(blob, hold).await?;
+            self.fetch(blob).await?;
             path = self.blobs.local.verified_path(&blob.digest).await;
         }
         path.map_err(|error| GatherError::Failed(error.to_string()))
     }
 
-    /// Fetches a missing blob. It waits for disk space, unless the disk is too small for the blob.
-    async fn fetch(&self, blob: &BlobReference, hold: &mut Hold) -> Result<(), GatherError> {
-        hold.add(blob.digest);
+    /// Fetches a missing blob that the caller holds. It waits for disk space, unless the disk is too small for the blob.
+    async fn fetch(&self, blob: &BlobReference) -> Result<(), GatherError> {
         let mut room = RoomWait::new();
         while let Err(error) = self.blobs.ensure(&blob.digest).await {
             if !error.is_full() || !could_hold(self.blobs.local.directory(), blob.size_bytes) {
@@ -127,7 +152,8 @@ impl Inputs {
         index: u32,
         hold: &mut Hold,
     ) -> Result<Item, GatherError> {
-        self.fetch(&list, hold).await?;
+        hold.add(list.digest);
+        self.fetch(&list).await?;
         self.items.item(&self.blobs.local, list, index).await
     }
 }
@@ -147,21 +173,27 @@ impl Gatherer {
         let (records, wanted) = (self.records.clone(), stage.clone());
         let found = tokio::task::spawn_blocking(move || find(&records, &wanted, taken)).await;
         let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
-        let mut inputs = Vec::with_capacity(found.len());
+        let (mut inputs, mut small) = (Vec::with_capacity(found.len()), BTreeMap::new());
         for (path, file) in found {
-            let blob = match file.content {
-                Content::Blob(blob) => blob,
-                Content::Inline(bytes) => {
-                    let size_bytes = bytes.len() as u64;
-                    // No record will name this blob, which is needed only until the attempt has started.
-                    let until = Some(SystemTime::now() + GATHERED_FOR);
-                    let digest = self.blobs.put(bytes.into(), until).await;
-                    let digest = digest.map_err(|error| GatherError::Failed(error.to_string()))?;
-                    BlobReference { digest, size_bytes }
-                }
-            };
+            let blob = BlobReference { digest: file.content.digest(), size_bytes: file.content.size_bytes() };
+            if let Content::Inline(bytes) = file.content {
+                small.insert(blob.digest, bytes);
+            }
             inputs.push(InputFile { path, blob, executable: file.executable });
         }
+        // No record will name these blobs, which are needed only until the attempt has started.
+        let until = SystemTime::now() + GATHERED_FOR;
+        let stored = stream::iter(small).map(Ok).try_for_each_concurrent(
+            CONCURRENT_WRITES,
+            |(digest, bytes)| async move {
+                // Every task of an array gathers the same files, and so does a request that is repeated after its timeout.
+                if self.blobs.count_on(&digest, until).await?.is_none() {
+                    self.blobs.put(bytes.into(), Some(until)).await?;
+                }
+                Ok(())
+            },
+        );
+        stored.await.map_err(|error: BlobError| GatherError::Failed(error.to_string()))?;
         Ok(inputs)
     }
 }

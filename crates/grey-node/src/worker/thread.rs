@@ -518,9 +518,7 @@ async fn prepare(
     if let Some(stdin) = &execution.spec.stdin {
         execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
     }
-    for input in &execution.spec.inputs {
-        execution.inputs.push(inputs.path(&input.blob, &mut hold).await?);
-    }
+    execution.inputs.extend(inputs.paths(&execution.spec.inputs, &mut hold).await?);
     execution.held.push(Arc::new(hold));
     let mounts = execution.spec.options.mounts.as_ref();
     execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;
