@@ -1,6 +1,6 @@
 //! How long tasks wait and run. The control thread counts them in plain numbers while its server leads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{ExecutorKind, JobId, Outcome, ReportRecord, TaskId};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
@@ -10,8 +10,8 @@ use prometheus_client::metrics::MetricType;
 const BOUNDS: [f64; 13] =
     [0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3_600.0, 14_400.0, 86_400.0, f64::INFINITY];
 
-/// The most tasks in `TaskTimes::failed`.
-const MAX_FAILED: usize = 65_536;
+/// The most tasks in `TaskTimes::failed` and in `TaskTimes::starts`.
+const MAX_TASKS: usize = 65_536;
 
 /// A histogram of one thread.
 #[derive(Debug, Clone, Default)]
@@ -53,10 +53,13 @@ pub(crate) struct TaskTimes {
     /// The newest tasks with a failed attempt, whose next start is not their first. The epoch does not tell that: it also
     /// rises when a task returns to the queue before its start.
     failed: BTreeSet<TaskId>,
+    /// The first starts of tasks whose job has left the state, until the job's record arrives. The state can be several
+    /// entries ahead of the effects.
+    starts: BTreeMap<(JobId, TaskId), u64>,
 }
 
 impl TaskTimes {
-    /// Counts the attempts of a report. `submitted` has the time of a job's submission, if it is known.
+    /// Counts the attempts of a report. `submitted` has the time of a live job's submission.
     pub(crate) fn reported(&mut self, report: &ReportRecord, submitted: impl Fn(JobId) -> Option<u64>) {
         for run in &report.runs {
             let Some(context) = run.context.as_ref().filter(|run| run.executor == ExecutorKind::Process)
@@ -74,14 +77,32 @@ impl TaskTimes {
                     true => !self.failed.remove(&task),
                     false => self.failed.insert(task),
                 };
-                if self.failed.len() > MAX_FAILED {
+                if self.failed.len() > MAX_TASKS {
                     self.failed.pop_first();
                 }
-                if let Some(submitted_ms) = submitted.filter(|_| is_first) {
-                    // Two machines measured the times, and their clocks may differ.
-                    self.waits.add(usage.started_at_ms.saturating_sub(submitted_ms));
+                if is_first {
+                    self.started(context.job, task, usage.started_at_ms, submitted);
                 }
             }
+        }
+    }
+
+    fn started(&mut self, job: JobId, task: TaskId, started_at_ms: u64, submitted_ms: Option<u64>) {
+        match submitted_ms {
+            // Two machines measured the times, and their clocks may differ.
+            Some(submitted_ms) => self.waits.add(started_at_ms.saturating_sub(submitted_ms)),
+            None => drop(self.starts.insert((job, task), started_at_ms)),
+        }
+        if self.starts.len() > MAX_TASKS {
+            self.starts.pop_first();
+        }
+    }
+
+    /// Counts the remaining waits of a job that has ended.
+    pub(crate) fn job_ended(&mut self, job: JobId, submitted_ms: u64) {
+        let of_job = (job, TaskId(0))..=(job, TaskId(u64::MAX));
+        for (_, started_at_ms) in self.starts.extract_if(of_job, |_, _| true) {
+            self.waits.add(started_at_ms.saturating_sub(submitted_ms));
         }
     }
 }
@@ -89,6 +110,15 @@ impl TaskTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wait_is_counted_when_the_record_of_its_job_comes_with_a_later_entry() {
+        let mut times = TaskTimes::default();
+        times.started(JobId(1), TaskId(1), 1_300, None);
+        times.started(JobId(2), TaskId(2), 9_000, None);
+        times.job_ended(JobId(1), 1_000);
+        assert_eq!((times.waits.sum_ms, times.starts.len()), (300, 1));
+    }
 
     #[test]
     fn time_is_counted_in_bucket_with_its_upper_bound() {

@@ -492,17 +492,16 @@ impl Control {
                 _ => None,
             })
         };
-        // Jobs that have ended with this entry have left the state.
-        let ended = records().filter_map(|record| match record {
-            HistoryRecord::Job(job, record) => Some((*job, record.info.created_at_ms)),
-            _ => None,
-        });
-        let ended: BTreeMap<JobId, u64> = ended.collect();
-        let live = |job: JobId| state.jobs().get(&job).map(|job| job.info.created_at_ms);
-        let submitted = |job: JobId| live(job).or_else(|| ended.get(&job).copied());
+        let submitted = |job: JobId| state.jobs().get(&job).map(|job| job.info.created_at_ms);
         for record in records() {
             if let HistoryRecord::Report(report) = record {
                 self.tally.times.reported(report, submitted);
+            }
+        }
+        // A job's record can come before the report of the same entry.
+        for record in records() {
+            if let HistoryRecord::Job(job, record) = record {
+                self.tally.times.job_ended(*job, record.info.created_at_ms);
             }
         }
     }
