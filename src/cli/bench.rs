@@ -14,10 +14,11 @@ use serde::Serialize;
 
 use super::error::CliError;
 use super::hosting::start;
-use super::job::{INTERRUPTED, waiting_reason};
+use super::job::waiting_reason;
 use super::output::Output;
-use super::run::{StopSignals, fresh_key};
+use super::run::fresh_key;
 use super::session::{Remote, Target, runtime};
+use super::stop_signals::StopSignals;
 
 /// A job that waits for so long gets a note with its reason.
 const NOTE_AFTER: Duration = Duration::from_secs(3);
@@ -250,13 +251,21 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
         }
         None => measure_own(arguments, output)?,
     };
-    let Some(report) = report else { return Ok(INTERRUPTED) };
+    let report = match report {
+        Ok(report) => report,
+        Err(Stopped { exit_status }) => return Ok(exit_status),
+    };
     output.result(&report, || shown(&report))?;
     Ok(0)
 }
 
+/// A signal has ended the benchmark.
+struct Stopped {
+    exit_status: u8,
+}
+
 /// Measures a temporary cluster, then stops and removes it.
-fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Option<Report>, CliError> {
+fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Result<Report, Stopped>, CliError> {
     let parent = arguments.dir.clone().unwrap_or_else(std::env::temp_dir);
     // The background process has another working directory.
     let parent = std::path::absolute(&parent).map_err(|error| CliError::io("use", "--dir", &error))?;
@@ -288,16 +297,15 @@ fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Option<Rep
     })
 }
 
-/// Measures; `None` after a signal.
 async fn until_signal(
     bench: &Bench<'_>,
     arguments: &BenchArguments,
     signals: &mut StopSignals,
-) -> Result<Option<Report>, CliError> {
+) -> Result<Result<Report, Stopped>, CliError> {
     tokio::select! {
-        report = measure(bench, arguments) => report.map(Some),
+        report = measure(bench, arguments) => report.map(Ok),
         never = bench.note_waiting() => match never {},
-        () = signals.recv() => Ok(None),
+        () = signals.recv() => Ok(Err(Stopped { exit_status: signals.exit_status })),
     }
 }
 

@@ -53,10 +53,15 @@ pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8,
 
 /// Whether workers can take tasks.
 fn workers(status: &ClusterStatus) -> Finding {
-    let present = status.workers.iter().filter(|worker| worker.presence == "present").count();
-    let lost = status.workers.len() - present;
+    let admitted = || status.workers.iter().filter(|worker| !worker.blocked);
+    let present = admitted().filter(|worker| worker.presence == "present").count();
+    let lost = admitted().count() - present;
+    let blocked = match status.workers.len() - present - lost {
+        0 => String::new(),
+        blocked => format!(", {blocked} blocked"),
+    };
     let mut closed = std::collections::BTreeMap::<(&str, bool), Vec<String>>::new();
-    for worker in &status.workers {
+    for worker in admitted() {
         if let Some(why) = takes_no_tasks(worker) {
             closed.entry(why).or_default().push(harmless(&worker.name));
         }
@@ -69,7 +74,7 @@ fn workers(status: &ClusterStatus) -> Finding {
     };
     // A cluster without work needs no workers.
     let is_well = !is_stuck && (present > 0 || status.workers.is_empty());
-    let mut says = format!("{present} present, {lost} lost{waiting}");
+    let mut says = format!("{present} present, {lost} lost{blocked}{waiting}");
     says.extend(closed.iter().map(|((why, _), names)| {
         let shown = names.get(..NAMES_SHOWN).filter(|_| names.len() > NAMES_SHOWN);
         let listed =

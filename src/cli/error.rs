@@ -12,6 +12,9 @@ pub const REFUSED: u8 = 3;
 pub const UNREACHABLE: u8 = 4;
 /// The exit status of `grey run` for a failure or refusal by Grey, not by the task.
 pub const RUN_FAILED: u8 = 125;
+/// The exit statuses after Ctrl-C and after SIGTERM.
+pub const INTERRUPTED: u8 = 130;
+pub const TERMINATED: u8 = 143;
 
 /// A failure with its exit status.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use grey_api::{
 };
 
 use super::destination::Destination;
-use super::error::{ANSWER_IS_NO, CliError};
+use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::events;
 use super::job_results::{save_proofs, save_results};
 use super::junit;
@@ -163,8 +163,6 @@ impl ListArguments {
     }
 }
 
-/// The exit status after Ctrl-C.
-pub const INTERRUPTED: u8 = 130;
 /// Time until `job wait` says why nothing runs, in milliseconds.
 const SILENT_MS: u64 = 2_000;
 

@@ -62,6 +62,7 @@ async fn with_results(
     let (mut saved, mut from) = (Saved::default(), String::new());
     loop {
         let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
+        client.outlast_restarts();
         let saving = stream::iter(&list.tasks).map(|task| Ok::<_, CliError>(save(task)));
         for has_result in saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<Vec<bool>>().await? {
             *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;

@@ -99,7 +99,8 @@ pub async fn print<P: Page>(
     if let Some(whole) = &whole {
         output.result(whole, String::new)?;
     }
-    Ok(from)
+    // After a closed pipe, a hint on a higher limit would be wrong.
+    Ok(from.filter(|_| !output.is_closed()))
 }
 
 fn ends(limit: u64, printed: u64, next: &Option<String>) -> bool {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::choice::{Choice, Said};
 use super::context::note_override;
-use super::contexts::{Context, Contexts, check_name, read_trust};
+use super::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
 use super::error::CliError;
 use super::identity_provider::{ProviderClient, answer, outside};
 use super::login_by_browser::by_browser;
@@ -117,6 +117,10 @@ fn context(
         (Some(name), _) => Some(name.clone()),
         (None, _) => match said.choice(|| Ok(None))? {
             Choice::Context { name, .. } => Some(name),
+            Choice::Local if said.flag_context.is_some() || said.context.as_deref() == Some(LOCAL) => {
+                return Err(CliError::usage("the local cluster needs no login")
+                    .hint("name the context of another cluster: grey login NAME"));
+            }
             Choice::Local => contexts.current.clone(),
             Choice::Addresses(addresses) => {
                 let error =

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, ErrorCode, TaskList, TaskStatus};
 
-use super::error::CliError;
+use super::error::{CliError, INTERRUPTED};
 use super::output::Output;
 use super::retry::{BROKEN_RETRIES, has_ended};
 use super::system::interrupts;
@@ -238,7 +238,7 @@ pub async fn follow(client: &Client, task: &str, routes: &[Route], output: &Outp
     tokio::select! {
         ended = following => ended.map(|()| 0),
         () = output.until_closed() => Ok(0),
-        _ = interrupts.recv() => Ok(130),
+        _ = interrupts.recv() => Ok(INTERRUPTED),
     }
 }
 

@@ -51,6 +51,7 @@ mod short_forms;
 mod simulation;
 mod standard_input;
 mod status;
+mod stop_signals;
 mod stream;
 mod submit;
 mod system;

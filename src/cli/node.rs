@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use grey_api::{Client, NodeAppraisalStatus, NodeList, NodeStatus};
 use grey_proof::utc;
 
-use super::error::{ANSWER_IS_NO, CliError};
+use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::output::{Output, harmless, table};
 use super::run::connect;
 use super::servers::keeps_up;
@@ -242,7 +242,7 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
             _ = interrupts.recv() => {
                 output.progress("");
                 output.note("the node stays cordoned");
-                return Ok(130);
+                return Ok(INTERRUPTED);
             }
         };
     }

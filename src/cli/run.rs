@@ -11,7 +11,7 @@ use grey_api::{
 };
 
 use super::destination::{Destination, with_way_to_results};
-use super::error::{CliError, RUN_FAILED};
+use super::error::{CliError, INTERRUPTED, RUN_FAILED};
 use super::inputs::Inputs;
 use super::job::note_duplicate;
 use super::live_output::LiveOutput;
@@ -20,7 +20,8 @@ use super::output::{Output, harmless};
 use super::retry::{again, has_ended};
 use super::run_advice::{advice, unsent_stdin};
 use super::session::{Target, runtime};
-use super::system::{EndRequests, Interrupts, has_unread_input, interrupts, watch_end_requests};
+use super::stop_signals::StopSignals;
+use super::system::has_unread_input;
 use super::task::{save_outputs, save_proof};
 use super::units;
 
@@ -244,53 +245,6 @@ pub async fn connect(target: &Target, output: &Output) -> Result<Client, CliErro
     Ok(client)
 }
 
-/// Signals to `grey run`. The first one cancels the task, and the second one ends the command.
-pub struct StopSignals {
-    interrupts: Interrupts,
-    end_requests: EndRequests,
-    /// A signal came before the task existed.
-    is_early: bool,
-}
-
-impl StopSignals {
-    pub fn watch() -> Result<StopSignals, CliError> {
-        let end_requests =
-            watch_end_requests().map_err(|error| CliError::io("watch", "for signals", &error))?;
-        Ok(StopSignals { interrupts: interrupts()?, end_requests, is_early: false })
-    }
-
-    pub async fn recv(&mut self) {
-        if core::mem::take(&mut self.is_early) {
-            return;
-        }
-        tokio::select! {
-            _ = self.interrupts.recv() => {}
-            _ = self.end_requests.recv() => {}
-        }
-    }
-
-    /// Awaits a submission. A signal takes effect once the task exists. `None` after a second signal.
-    async fn during<T>(&mut self, submission: impl Future<Output = T>, output: &Output) -> Option<T> {
-        let mut submission = pin!(submission);
-        let mut is_early = false;
-        let submitted = loop {
-            tokio::select! {
-                submitted = &mut submission => break submitted,
-                () = self.recv() => {
-                    if is_early {
-                        output.note("the cluster has not answered yet; it may still start the task");
-                        return None;
-                    }
-                    is_early = true;
-                    output.note("cancelling the task once the cluster has accepted it; Ctrl-C again does not wait");
-                }
-            }
-        };
-        self.is_early = is_early;
-        Some(submitted)
-    }
-}
-
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     writable("--proof", arguments.proof.as_deref())?;
     let constraints = &arguments.constraints;
@@ -334,7 +288,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
         let Some(created) = stops.during(submit_job(target, &client, &request, key, output), output).await else {
-            return Ok(130);
+            return Ok(INTERRUPTED);
         };
         let created = created.map_err(with_options)?;
         note_duplicate(&created, output);
@@ -352,7 +306,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
                 output.note(&format!(
                     "detached; `grey task wait {task}` waits for the task, and `grey task logs {task}` has its output"
                 ));
-                return Ok(130);
+                return Ok(INTERRUPTED);
             };
             if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
                 live.complete(result).await?;
@@ -361,7 +315,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
                 finished = finish(arguments, results.as_ref(), &inputs, &client, &status, output) => finished,
                 () = stops.recv() => {
                     output.note(&format!("the task has ended; `grey job result {}` has its results", created.job));
-                    Ok(130)
+                    Ok(INTERRUPTED)
                 }
             }
         };
@@ -588,7 +542,7 @@ async fn finish(
         if arguments.proof.is_some() {
             output.note("there is no proof: the cluster accepted no result of the task");
         }
-        return Ok(if status.state == "cancelled" { 130 } else { 125 });
+        return Ok(if status.state == "cancelled" { INTERRUPTED } else { RUN_FAILED });
     };
     if output.is_for_programs() {
         output.result(result, String::new)?;

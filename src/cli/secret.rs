@@ -11,8 +11,7 @@ use grey_api::{
 };
 use grey_request::limits;
 
-use super::error::CliError;
-use super::job::INTERRUPTED;
+use super::error::{CliError, INTERRUPTED};
 use super::output::{Output, harmless, table};
 use super::run::connect;
 use super::session::{Target, runtime};

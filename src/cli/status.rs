@@ -154,7 +154,12 @@ pub fn kept(retention: &RetentionStatus) -> (String, String) {
         retention.history_segments
     );
     let takes = match (retention.blobs, retention.blob_bytes) {
-        (Some(blobs), Some(bytes)) => format!("{} in {blobs} blob(s)", units::shown_size(bytes)),
+        (Some(blobs), Some(bytes)) => {
+            let age_s =
+                retention.looked_at_ms.map(|at_ms| super::token::wall_ms().saturating_sub(at_ms) / 1_000);
+            let age = age_s.map(|age_s| format!(", measured {age_s} s ago")).unwrap_or_default();
+            format!("{} in {blobs} blob(s){age}", units::shown_size(bytes))
+        }
         _ => "not measured yet".to_owned(),
     };
     let blobs = format!(
@@ -213,6 +218,15 @@ pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, 
         _ if worker.slots == 0 => Some(("disk full or leaving", true)),
         _ if worker.cordoned => Some(("cordoned", false)),
         _ => worker.quarantined.then_some(("quarantined", false)),
+    }
+}
+
+fn worker_state(worker: &grey_api::WorkerStatus) -> String {
+    match takes_no_tasks(worker) {
+        _ if worker.blocked => "blocked".to_owned(),
+        Some((why, _)) => format!("present, {why}"),
+        None if worker.on_probation && worker.presence == "present" => "present, on probation".to_owned(),
+        None => worker.presence.clone(),
     }
 }
 
@@ -295,8 +309,7 @@ fn text(shown: &Shown) -> String {
             vec![
                 worker.id.clone(),
                 harmless(&worker.name),
-                takes_no_tasks(worker)
-                    .map_or_else(|| worker.presence.clone(), |(why, _)| format!("present, {why}")),
+                worker_state(worker),
                 worker.sandbox.clone(),
                 worker.running.unwrap_or(worker.held).to_string(),
                 format!("{}m", worker.cpu_millicores),

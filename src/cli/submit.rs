@@ -7,8 +7,8 @@ use grey_api::{Client, JobCreated, JobStatus};
 use serde::Serialize;
 
 use super::destination::{Destination, with_way_to_results};
-use super::error::{ANSWER_IS_NO, CliError};
-use super::job::{INTERRUPTED, note_duplicate, wait};
+use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use super::job::{note_duplicate, wait};
 use super::job_results::save_results;
 use super::junit;
 use super::output::Output;

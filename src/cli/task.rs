@@ -10,7 +10,7 @@ use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::atomic_file::write_whole;
 use super::destination::Destination;
-use super::error::{ANSWER_IS_NO, CliError};
+use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::listing;
 use super::logs::{self, Route};
@@ -176,7 +176,8 @@ pub fn tasks_header(wide: bool) -> Vec<&'static str> {
 
 pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
     let row = |task: &TaskStatus| {
-        let result = task.result.as_ref();
+        // The row names one attempt, and the result may be that of an earlier one.
+        let result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
         let (exit, time) = result.map_or((String::new(), String::new()), |result| {
             (result.exit_code.to_string(), units::shown_time(result.duration_us))
         });
@@ -422,7 +423,7 @@ async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Cl
                 }
             }
             // An interrupt ends only the waiting, not the task.
-            _ = interrupts.recv() => return Ok(130),
+            _ = interrupts.recv() => return Ok(INTERRUPTED),
         }
     };
     output.result(&status, || format!("{} {}\n", status.id, status.state))?;
@@ -430,7 +431,7 @@ async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Cl
         summarise(result, output);
     }
     Ok(match (&status.result, status.state.as_str()) {
-        (_, "cancelled") => 130,
+        (_, "cancelled") => INTERRUPTED,
         (Some(result), _) => result.exit_code,
         (None, _) => 125,
     })

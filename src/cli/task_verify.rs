@@ -4,8 +4,7 @@ use std::io::{self, IsTerminal};
 
 use grey_api::{Client, TaskVerification, VerifyRequest};
 
-use super::error::{ANSWER_IS_NO, CliError, REFUSED};
-use super::job::INTERRUPTED;
+use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use super::output::{Output, harmless, table};
 use super::system::interrupts;
 use super::task::segment;

@@ -98,16 +98,15 @@ fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<Evidenc
                 folders.push(path);
                 continue;
             }
-            if !facts.is_file() {
-                return Err(CliError::usage(format!("{} is neither a file nor a directory", path.display())));
-            }
             if files.len() >= MAX_FILES {
                 return Err(CliError::usage(format!(
                     "{} has more than {MAX_FILES} files",
                     directory.display()
                 )));
             }
-            let (size_bytes, digest) = digest_of(&path)?;
+            // A result has no links and no pipes. No signed file has this size, so the check fails.
+            let (size_bytes, digest) =
+                if facts.is_file() { digest_of(&path)? } else { (u64::MAX, Digest::of(&[])) };
             let path = relative(&path);
             let executable = is_executable(&facts);
             files.push(EvidenceFile { path, executable, size_bytes, digest });

@@ -106,6 +106,12 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     assert_eq!(cluster.grey(&["cluster", "snapshot", "--check", file]).status, 0);
     let listen = cluster.address(2).trim_start_matches("https://").to_owned();
     let restore = ["cluster", "restore", file, "--root-key", root_key.to_str().unwrap(), "--name", "s2"];
+    let ca = cluster.path("ca.pem");
+    let mut command =
+        cluster.command(&["cluster", "restore", file, "--root-key", ca.to_str().unwrap(), "--name", "s2"]);
+    command.env("GREY_DATA", cluster.path("s2")).env("GREY_LISTEN", &listen);
+    let refused = Ran::of(command.output().unwrap());
+    assert!(refused.errors.contains("ca.pem is no root key"), "{}", refused.errors);
     std::fs::create_dir_all(cluster.path("s2/lost+found")).unwrap();
     std::fs::set_permissions(cluster.path("s2"), Permissions::from_mode(0o700)).unwrap();
     let mut command = cluster.command(&restore);

@@ -80,3 +80,27 @@ fn slow_log_reader_receives_complete_output() {
     assert!(reading.wait().unwrap().success());
     assert_eq!(read.len(), BYTES);
 }
+
+#[test]
+fn download_of_a_log_outlasts_a_restart_of_the_only_server() {
+    // Given: a reader that has stopped, with more output left than the buffers of a connection hold.
+    const BYTES: u64 = 40_000_000;
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let file = cluster.task_file("talks", &format!("head -c {BYTES} /dev/zero"));
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap(), "--wait"]).status, 0);
+    let (mut command, told) = (cluster.command(&["task", "logs", "t1"]), cluster.path("told"));
+    command.stdout(std::process::Stdio::piped()).stderr(File::create(&told).unwrap());
+    let mut printing = command.spawn().unwrap();
+    let mut printed = printing.stdout.take().unwrap();
+    std::io::Read::read_exact(&mut printed, &mut [0]).unwrap();
+    // When: the server is away for so long that the command notices it.
+    cluster.kill_9("s1");
+    let rest = std::thread::spawn(move || std::io::copy(&mut printed, &mut std::io::sink()).unwrap());
+    let said = || std::fs::read_to_string(&told).unwrap();
+    wait_until("the command misses the server", || said().contains("no cluster answers"));
+    cluster.start_server("s1");
+    // Then: the rest follows.
+    assert!(printing.wait().unwrap().success(), "{}", said());
+    assert_eq!(rest.join().unwrap(), BYTES - 1);
+}

@@ -121,6 +121,8 @@ fn people_and_ci_jobs_log_in_and_get_the_rights_of_their_rules() {
         let ran = site.grey(arguments, variable);
         assert!(ran.errors.contains("the token in the context `ci`"), "{}", ran.errors);
     }
+    let ran = site.grey(&["--context", "local", "login"], None);
+    assert!(ran.status == 2 && ran.errors.contains("needs no login"), "{}", ran.errors);
     assert_eq!(site.grey(&["login"], Some(("GREY_ADDR", &address))).status, 2);
     assert_eq!(site.grey(&["context", "add", "empty", &address, "--ca", ca], None).status, 0);
     let ran = site.grey(&["--context", "empty", "job", "list"], None);

@@ -65,3 +65,14 @@ fn an_operator_puts_workers_into_quarantine_and_releases_them() {
     let server = cluster.grey(&["node", "quarantine", "s1"]);
     assert!(server.status == 3 && server.errors.contains("the node is a server"), "{}", server.errors);
 }
+
+#[test]
+fn status_and_doctor_tell_a_blocked_worker_from_a_lost_one() {
+    let cluster = with_workers();
+    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    let status = cluster.grey(&["cluster", "status"]).text;
+    assert!(status.lines().any(|line| line.contains(" w1 ") && line.contains("blocked")), "{status}");
+    assert!(status.contains("blob(s), measured ") || status.contains("not measured yet"), "{status}");
+    let doctor = cluster.grey(&["doctor"]).text;
+    assert!(doctor.contains("1 present, 0 lost, 1 blocked"), "{doctor}");
+}

@@ -47,20 +47,20 @@ fn bench_measures_named_cluster_and_reports_its_address() {
 }
 
 /// Runs the benchmark until it prints a text, and ends it by a signal.
-fn stop_at(home: &Home, arguments: &[&str], text: &str, signal: &str) {
+fn stop_at(home: &Home, arguments: &[&str], text: &str, (signal, status): (&str, i32)) {
     let mut bench =
         home.command(&[&["bench", "--only", "commit", "--samples", "10000000"], arguments].concat());
     let mut bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     assert!(BufReader::new(bench.stderr.as_mut().unwrap()).lines().any(|line| line.unwrap().contains(text)));
     kill(i32::try_from(bench.id()).unwrap(), signal);
-    assert_eq!(finish(bench).status, 130);
+    assert_eq!(finish(bench).status, status);
 }
 
 #[test]
 fn stopped_bench_leaves_no_directory_and_no_jobs() {
     let home = Home::new();
     std::fs::create_dir(home.path("own")).unwrap();
-    stop_at(&home, &["--dir", "own"], "commit latency", "INT");
+    stop_at(&home, &["--dir", "own"], "commit latency", ("INT", 130));
     assert_eq!(std::fs::read_dir(home.path("own")).unwrap().count(), 0);
 
     // This task takes the only place of the tenant.
@@ -68,6 +68,6 @@ fn stopped_bench_leaves_no_directory_and_no_jobs() {
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
     let address = format!("unix:{}", home.data().join("grey.sock").display());
-    stop_at(&home, &["--addr", &address], "j2 waits: ", "TERM");
+    stop_at(&home, &["--addr", &address], "j2 waits: ", ("TERM", 143));
     assert_eq!(home.json(&["job", "status", "j2", "--json"])["state"], "cancelled");
 }

@@ -178,3 +178,31 @@ fn rerun_of_whole_job_keeps_task_order_and_arrays() {
     assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
     assert_eq!(home.grey(&["task", "logs", "t6"]).text, "a\nb\n");
 }
+
+#[test]
+fn whole_listing_into_a_closed_pipe_gives_no_hint() {
+    let home = Home::new();
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\nexecutor = 'noop'\ncount = 3000\n")
+        .unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut command = home.command(&["task", "list", "--job", "j1", "--limit", "0"]);
+    let listed = command.stdout(writer).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&listed.stderr), "");
+}
+
+#[test]
+fn row_of_a_task_has_no_exit_code_of_an_earlier_attempt() {
+    let home = Home::new();
+    let task =
+        "command = ['sh', '-c', 'test $GREY_ATTEMPT = 1 && exit 77; sleep 600']\nretries = { failure = 1 }";
+    std::fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let row = || -> Vec<String> {
+        let table = home.grey(&["task", "list", "--job", "j1"]).text;
+        table.lines().last().unwrap().split_whitespace().skip(2).take(3).map(str::to_owned).collect()
+    };
+    super::support::wait_until("the second attempt runs", || row()[..2] == ["running", "2"]);
+    assert_eq!(row()[2], "sh");
+}

@@ -59,6 +59,9 @@ fn named_output_directory_is_kept_with_its_empty_directories() {
     let verified = home.grey(&["verify", "--results", "r", "r/p.json"]);
     assert_eq!(verified.status, 0, "{}{}", verified.text, verified.errors);
     assert_eq!(home.grey(&["verify", "--results", "r", "p.json"]).status, 1);
+    std::os::unix::fs::symlink("dist/a", home.path("r/link")).unwrap();
+    let verified = home.grey(&["verify", "--results", "r", "r/p.json"]);
+    assert!(verified.status == 1 && verified.text.contains("`link` is not part"), "{}", verified.text);
 }
 
 #[test]

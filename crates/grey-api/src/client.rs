@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Seek;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -152,6 +152,8 @@ pub struct Client {
     /// Connections without a request, the last one used last.
     idle: Mutex<Vec<Open<Full<Bytes>>>>,
     retries: Retries,
+    /// Whether reads wait for an unreachable server.
+    outlasts_restarts: AtomicBool,
     observer: Option<Observer>,
 }
 
@@ -168,6 +170,7 @@ impl Client {
             asked: AtomicUsize::new(0),
             idle: Mutex::new(Vec::new()),
             retries,
+            outlasts_restarts: AtomicBool::new(false),
             observer: None,
         }
     }
@@ -198,6 +201,16 @@ impl Client {
     pub fn with_observer(mut self, observer: Option<Observer>) -> Client {
         self.observer = observer;
         self
+    }
+
+    /// Lets all further reads wait for an unreachable server, for a long transfer whose server has answered before. A
+    /// local cluster does not start again by itself, so its client does not wait.
+    pub fn outlast_restarts(&self) {
+        self.outlasts_restarts.store(!matches!(self.address, Address::Unix(_)), Ordering::Relaxed);
+    }
+
+    fn repeat_of_reads(&self) -> Repeat {
+        if self.outlasts_restarts.load(Ordering::Relaxed) { Repeat::Resumed } else { Repeat::Always }
     }
 
     /// Waits for an answer, and reports a long wait to the observer: from the first attempt on, or only after a
@@ -381,6 +394,12 @@ impl Client {
                 address: self.address().to_string(),
                 reason: format!("a proxy answered with status {status}"),
             },
+            Err(_) if status == StatusCode::PAYLOAD_TOO_LARGE => ClientError::Unreadable {
+                address: self.address().to_string(),
+                reason: "a proxy refuses a request of this size (status 413); its operator can raise the limit, such \
+                         as `client_max_body_size` of nginx"
+                    .to_owned(),
+            },
             Err(_) => ClientError::Unreadable {
                 address: self.address().to_string(),
                 reason: format!("status {status} without a problem document"),
@@ -482,7 +501,7 @@ impl Client {
 
     /// Fetches a document as bytes.
     pub async fn get_bytes(&self, path: &str) -> Result<Bytes, ClientError> {
-        self.answered(Method::GET, path, &[], Bytes::new(), Repeat::Always).await
+        self.answered(Method::GET, path, &[], Bytes::new(), self.repeat_of_reads()).await
     }
 
     /// Fetches a document.
@@ -496,14 +515,19 @@ impl Client {
         self.stream_after(path, None).await
     }
 
-    /// Like [`Client::stream`], with retries until the body begins.
+    /// Like [`Client::stream`], with retries until the body begins. Later reads outlast a restart of the server.
     pub async fn download(&self, path: &str) -> Result<Body, ClientError> {
         let opened = async {
             let mut attempts = self.retries.begin();
             loop {
                 match self.open_stream(path, &[]).await {
-                    Err(error) if self.wait_to_repeat(&mut attempts, &error, Repeat::Always).await => {}
-                    other => return other,
+                    Err(error)
+                        if self.wait_to_repeat(&mut attempts, &error, self.repeat_of_reads()).await => {}
+                    Err(error) => return Err(error),
+                    Ok(body) => {
+                        self.outlast_restarts();
+                        return Ok(body);
+                    }
                 }
             }
         };

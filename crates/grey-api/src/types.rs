@@ -640,6 +640,12 @@ pub struct WorkerStatus {
     /// Whether it is in quarantine, and gets no new tasks.
     #[serde(default)]
     pub quarantined: bool,
+    /// Whether it is on probation after a quarantine.
+    #[serde(default)]
+    pub on_probation: bool,
+    /// Whether an operator has blocked its node. Servers refuse it, so it counts as `lost`.
+    #[serde(default)]
+    pub blocked: bool,
     /// Attempts that it holds.
     pub held: u32,
     /// Running attempts. Other held attempts start within moments, or wait until a running one ends.

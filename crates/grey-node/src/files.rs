@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use grey_proof::Digest;
+use grey_proof::{Digest, SigningKey};
 
 use crate::error::NodeError;
 use crate::random::random;
@@ -32,6 +32,16 @@ pub(crate) fn secret_in(path: &Path) -> Result<[u8; 32], NodeError> {
         damaged("64 hexadecimal digits are expected; restore it from a copy, or begin with another data directory".to_owned())
     })?;
     Ok(digits.0)
+}
+
+/// Reads the root key in a file that the operator has named. Such a file is more likely the wrong one than damaged.
+pub(crate) fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
+    match secret_in(path) {
+        Err(NodeError::DamagedKey { file, .. }) => Err(NodeError::Config(format!(
+            "{file} is no root key: a key has 64 hexadecimal digits; name the file `root.key` of `grey cluster init`"
+        ))),
+        seed => Ok(SigningKey::from_seed(seed?)),
+    }
 }
 
 /// Writes a file atomically and durably. Only its owner can read it.

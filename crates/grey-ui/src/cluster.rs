@@ -126,6 +126,7 @@ fn worker_row(worker: &WorkerStatus, node: Option<&NodeStatus>) -> WorkerRow {
     let health = node.and_then(|node| node.health.as_deref()).unwrap_or("active");
     let is_cordoned = node.is_some_and(|node| node.cordoned);
     let (icon, state) = match (worker.presence.as_str(), health) {
+        _ if worker.blocked => ("off", "Blocked"),
         ("lost", _) => ("bad", "Lost"),
         (_, "quarantined") => ("warn", "In quarantine"),
         (_, "suspect") => ("warn", "Suspect"),

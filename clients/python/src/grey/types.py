@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias, TypedDict
 
+
 # How an attempt ended.
 AttemptOutcome: TypeAlias = str
 
@@ -1919,12 +1920,16 @@ class WorkerStatus(_WorkerStatus, total=False):
     asked_cpu_millicores: int
     # Memory in bytes that the held attempts ask for.
     asked_memory_bytes: int
+    # Whether an operator has blocked its node. Servers refuse it, so it counts as `lost`.
+    blocked: bool
     # Whether an operator has cordoned or drained it, so that it gets no new tasks.
     cordoned: bool
     # Its devices by kind.
     devices: dict[str, DeviceStatus]
     # Its labels.
     labels: dict[str, str]
+    # Whether it is on probation after a quarantine.
+    on_probation: bool
     # Whether it can be reached: `present` or `lost`.
     presence: PresenceName
     # Whether it is in quarantine, and gets no new tasks.

@@ -17,7 +17,7 @@ use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};
 use crate::error::NodeError;
-use crate::files::secret_in;
+use crate::files::root_key_in;
 use crate::format::check_format;
 use crate::random::random;
 use crate::startup::runtime;
@@ -85,7 +85,7 @@ impl Visitor for Restores<'_> {
 /// When the directory is not empty, the backup is damaged, the root key is that of another cluster, or the disk fails.
 pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Result<Restored, NodeError> {
     let directory = config.data_dir.as_path();
-    let root_key = SigningKey::from_seed(secret_in(root_key)?);
+    let root_key = root_key_in(root_key)?;
     let (header, summary) = walk(snapshot, &mut Inventory::default())?;
     if root_key.verifying_key().id() != header.cluster {
         return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });

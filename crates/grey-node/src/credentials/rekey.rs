@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use grey_api::{IssuingKeyAsked, IssuingKeyCertified};
-use grey_proof::{Digest, SigningKey, VerifyingKey};
+use grey_proof::{Digest, VerifyingKey};
 use grey_trust::{TrustError, certify_issuer, from_pem, pem, request_from_pem};
 
 use crate::clock::wall_ms;
 use crate::error::NodeError;
-use crate::files::secret_in;
+use crate::files::root_key_in;
 
 /// Certifies the issuing key that a cluster requests, with the root key in a file.
 ///
 /// # Errors
 /// When the file holds no key or that of another cluster, or when the request cannot be read.
 pub fn certify(root_key: &Path, asked: &IssuingKeyAsked) -> Result<IssuingKeyCertified, NodeError> {
-    let root_key = SigningKey::from_seed(secret_in(root_key)?);
+    let root_key = root_key_in(root_key)?;
     let given = root_key.verifying_key().id();
     if given.to_string() != asked.cluster {
         return Err(TrustError::ForeignRoot { given }.into());

@@ -64,6 +64,10 @@ pub(crate) async fn show(
             presence: worker.presence.name().to_owned(),
             cordoned: worker.cordoned,
             quarantined: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Quarantined { .. }),
+            on_probation: matches!(worker.quarantine.standing, grey_core::WorkerHealth::Probation { .. }),
+            blocked: state
+                .node(&worker.node)
+                .is_some_and(|row| row.standing == grey_core::NodeStanding::Blocked),
             held: worker.held,
             running: Some(state.running_on(*id)),
             slots: worker.slots,

@@ -1,0 +1,56 @@
+//! Signals to a command that has work to cancel before it ends.
+
+use std::pin::pin;
+
+use super::error::{CliError, INTERRUPTED, TERMINATED};
+use super::output::Output;
+use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
+
+/// Ctrl-C and SIGTERM. The first signal cancels the work of a command, and the second one ends the command.
+pub struct StopSignals {
+    interrupts: Interrupts,
+    end_requests: EndRequests,
+    /// A signal came before the task existed.
+    is_early: bool,
+    /// The exit status that tells a shell of the last signal.
+    pub exit_status: u8,
+}
+
+impl StopSignals {
+    pub fn watch() -> Result<StopSignals, CliError> {
+        let end_requests =
+            watch_end_requests().map_err(|error| CliError::io("watch", "for signals", &error))?;
+        Ok(StopSignals { interrupts: interrupts()?, end_requests, is_early: false, exit_status: INTERRUPTED })
+    }
+
+    pub async fn recv(&mut self) {
+        if core::mem::take(&mut self.is_early) {
+            return;
+        }
+        self.exit_status = tokio::select! {
+            _ = self.interrupts.recv() => INTERRUPTED,
+            _ = self.end_requests.recv() => TERMINATED,
+        };
+    }
+
+    /// Awaits a submission. A signal takes effect once the task exists. `None` after a second signal.
+    pub async fn during<T>(&mut self, submission: impl Future<Output = T>, output: &Output) -> Option<T> {
+        let mut submission = pin!(submission);
+        let mut is_early = false;
+        let submitted = loop {
+            tokio::select! {
+                submitted = &mut submission => break submitted,
+                () = self.recv() => {
+                    if is_early {
+                        output.note("the cluster has not answered yet; it may still start the task");
+                        return None;
+                    }
+                    is_early = true;
+                    output.note("cancelling the task once the cluster has accepted it; Ctrl-C again does not wait");
+                }
+            }
+        };
+        self.is_early = is_early;
+        Some(submitted)
+    }
+}
