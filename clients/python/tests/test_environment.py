@@ -17,7 +17,7 @@ from helper_module import seen
 
 import grey
 from grey import environment
-from grey.worker import CompletePackages
+from grey.complete_packages import CompletePackages
 
 PROGRAM = """
 import grey

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import time
 from concurrent import futures
 from itertools import pairwise
@@ -102,6 +103,7 @@ def test_timeout_holds_for_each_call_of_a_chunk_and_no_call_runs_twice(client, t
     def noted_nap(number, duration):
         with (tmp_path / "runs").open("a") as file:
             file.write(str(number))
+        signal.alarm(0)
         time.sleep(duration)
 
     with grey.Executor(client, options=grey.Options(timeout=2)) as executor:
@@ -156,3 +158,15 @@ def test_calls_behind_a_slow_one_share_tasks_again(executor):
     calls = executor.map_futures(call, range(3000))
     assert [one.result() for one in calls] == list(range(3000))
     assert len({one.task for one in calls}) < 300
+
+
+@pytest.mark.parametrize("kind", [futures.ThreadPoolExecutor, futures.ProcessPoolExecutor])
+@pytest.mark.parametrize("chunksize", [1, 2])
+def test_busy_pool_that_a_call_leaves_does_not_hold_back_its_result(executor, kind, chunksize):
+    def abandon(number):
+        pool = kind(1)
+        pool.submit(time.sleep, 600)
+        pool.shutdown(wait=False)
+        return number
+
+    assert list(executor.map(abandon, [1, 2], chunksize=chunksize, timeout=60)) == [1, 2]

@@ -58,7 +58,9 @@ def load(archive):
     exec(marshal.loads({code!r}), worker)
     partial = {partial!r}
     if partial:
-        sys.meta_path.insert(0, worker["CompletePackages"](partial, archive))
+        finder = {{"__name__": "grey_complete_packages"}}
+        exec(marshal.loads({finder!r}), finder)
+        sys.meta_path.insert(0, finder["CompletePackages"](partial, archive))
     return worker["main"]
 
 
@@ -226,13 +228,18 @@ def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
     return found
 
 
-def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
-    """The program that a task runs."""
-    path = Path(__file__).with_name("worker.py")
+def embedded(name: str) -> bytes:
+    """The bytecode of a file of this package, for the launcher."""
+    path = Path(__file__).with_name(name)
     tree = ast.parse(path.read_text(encoding="utf-8"))
     # The compiler gets this import as a flag, so that no task has to do it.
     tree.body = [one for one in tree.body if not (isinstance(one, ast.ImportFrom) and one.module == "__future__")]
     code = compile(tree, str(path), "exec", __future__.annotations.compiler_flag, dont_inherit=True, optimize=2)
+    return marshal.dumps(code)
+
+
+def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
+    """The program that a task runs."""
     major, minor = sys.version_info[:2]
     # A module of the project can have the name of one of Python's.
     is_first = any(name in sys.stdlib_module_names for name in modules)
@@ -244,7 +251,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         packages=PACKAGES,
         is_first=is_first,
         partial=partial,
-        code=marshal.dumps(code),
+        code=embedded("worker.py"),
+        finder=embedded("complete_packages.py") if partial else b"",
     ).encode()
 
 

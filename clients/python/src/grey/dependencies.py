@@ -9,7 +9,8 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from .errors import GreyError
-from .worker import RESULT, Outcome, read_index
+from .pickling import read_index
+from .worker import RESULT, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -31,7 +31,7 @@ from .packing import Packing
 from .running import RunningTasks
 from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
 from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size
-from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT, read_index
+from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -630,7 +630,7 @@ class Executor(futures.Executor):
             return
         if ended.exit_code not in (0, CONTINUES):
             return
-        outcomes, content = read_index(ended.stdout), memoryview(ended.stdout)
+        outcomes, content = pickling.read_index(ended.stdout), memoryview(ended.stdout)
         with self._changed:
             if self._tasks.get(number) is not task:
                 return
@@ -700,7 +700,7 @@ class Executor(futures.Executor):
 
     def _settle(self, task: Task, identity: str, file: FileStatus, content: bytes, exit_code: int) -> None:
         """Set the results of an ended task. Calls that it has not started are sent again."""
-        outcomes, view = read_index(content), memoryview(content)
+        outcomes, view = pickling.read_index(content), memoryview(content)
         rest = task.calls[len(outcomes) :]
         self._left(task, [outcome.seconds for outcome in outcomes], is_cut=bool(rest))
         if rest and exit_code == TIMED_OUT:

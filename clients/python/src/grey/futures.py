@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from .errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
-from .pickling import load_result
-from .worker import PROTOCOL, WITH_RESULTS, Outcome, read_index
+from .pickling import load_result, read_index
+from .worker import PROTOCOL, WITH_RESULTS, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

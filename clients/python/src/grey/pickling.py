@@ -17,7 +17,7 @@ import cloudpickle
 
 from .client import digest_of
 from .errors import PickleError
-from .worker import PLAIN, PROTOCOL, ResultLoader
+from .worker import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, ResultLoader
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
@@ -30,6 +30,12 @@ FUTURE_HINT = "pass the future as an argument, for example `executor.map(functio
 
 # The classes that this program has sent by value.
 _sent_classes: weakref.WeakSet[type] = weakref.WeakSet()
+
+
+def read_index(content: bytes | memoryview) -> list[Outcome]:
+    """The index of a result file."""
+    size = int.from_bytes(content[-LENGTH_BYTES:], "little")
+    return [Outcome(*one) for one in pickle.loads(content[-LENGTH_BYTES - size : -LENGTH_BYTES])]
 
 
 def load_result(pickled: bytes | memoryview) -> Any:

@@ -18,7 +18,6 @@ from errno import ENOSPC
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Sequence
-    from importlib.machinery import ModuleSpec
     from typing import IO, Any, NoReturn, TypeAlias
 
     Part: TypeAlias = tuple[int, int | None]
@@ -47,6 +46,8 @@ SERVE = "--serve"
 # `SERVE` locks this file.
 LOCK = "calls.lock"
 HOLD_SECONDS = 30.0
+# The longest wait for a pool that calls have left. A busy one would hold back their results.
+POOL_SECONDS = 0.3
 # The exit status if the task will start further calls.
 CONTINUES = 3
 # The response to it has no more results than this, in bytes.
@@ -125,12 +126,6 @@ def index_of(outcomes: Sequence[tuple[Any, ...]]) -> bytes:
     """The end of a result file."""
     content = _pickle.dumps(outcomes, PROTOCOL)
     return content + len(content).to_bytes(LENGTH_BYTES, "little")
-
-
-def read_index(content: bytes | memoryview) -> list[Outcome]:
-    """The index of a result file."""
-    size = int.from_bytes(content[-LENGTH_BYTES:], "little")
-    return [Outcome(*one) for one in _pickle.loads(content[-LENGTH_BYTES - size : -LENGTH_BYTES])]
 
 
 # `cloudpickle` needs much longer to import than Python to start. Most functions need only these parts of it.
@@ -324,44 +319,6 @@ def flush() -> None:
             stream.flush()
         except (AttributeError, OSError, ValueError):
             continue
-
-
-class CompletePackages:
-    """Imports a package from an installed copy, which has its data files and compiled modules.
-
-    The archive of modules has only the sources. A copy with other sources is another version, and is not used.
-    """
-
-    def __init__(self, hashes: dict[str, dict[str, bytes]], archive: str) -> None:
-        self._hashes = hashes
-        self._archive = archive
-
-    def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
-        """Find the installed copy of a package. Without one, the next finder takes the archive."""
-        if name not in self._hashes:
-            return None
-        from importlib.machinery import PathFinder  # noqa: PLC0415 - most tasks do not need it
-
-        outside = [entry for entry in (sys.path if path is None else path) if not entry.startswith(self._archive)]
-        # Editable installations have finders of their own.
-        for finder in sys.meta_path:
-            if finder is not self and hasattr(finder, "find_spec"):
-                found = finder.find_spec(name, outside if finder is PathFinder else path)
-                if found and found.origin and self._has_sources(name, found.origin.rpartition("/")[0]):
-                    return found
-        return None
-
-    def _has_sources(self, name: str, directory: str) -> bool:
-        from importlib.util import source_hash  # noqa: PLC0415 - most tasks do not need it
-
-        try:
-            for relative, expected in self._hashes[name].items():
-                with io.FileIO(f"{directory}/{relative}") as file:
-                    if source_hash(file.read()) != expected:
-                        return False
-        except OSError:
-            return False
-        return True
 
 
 def explained(error: BaseException) -> BaseException:
@@ -564,7 +521,7 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
         function = SentFunction(b"" if has_one else file.read())
         function.shared = load_function(file) if has_one else None
     outcomes: list[tuple[Any, ...]] = []
-    place, deadline, timeout = 0, None, float(os.environ.get(TIMEOUT, "0"))
+    place, deadline = 0, None
     with open(out + PARTIAL, "wb") as result:  # noqa: PTH123
         journals = (Journal(out + PARTIAL), Journal(out + INDEX, HEAD_BYTES)) if is_shared else None
         noted = 0.0
@@ -576,8 +533,6 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                 journals[1].note_time()
                 noted = started
             value = io.BytesIO()
-            if timeout:  # SIGALRM ends the process, also within compiled code.
-                _signal.setitimer(_signal.ITIMER_REAL, timeout)
             length, text = run(function(), calls.read(size), head, value if journals else result, 0)
             parts = streams.parts()
             ended = time.monotonic()
@@ -592,7 +547,6 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                     break
             if deadline is None and head.budget is not None:
                 deadline = ended + head.budget
-        _signal.alarm(0)
         streams.close()
         result.truncate(place)
         result.seek(place)
@@ -625,7 +579,7 @@ class Journal:
 
     def note_time(self) -> None:
         """Write the time into the head."""
-        self.memory[:TIME_BYTES] = int(1000 * time.time()).to_bytes(TIME_BYTES, "little")
+        self.memory[:TIME_BYTES] = int(1000 * time.monotonic()).to_bytes(TIME_BYTES, "little")
 
     def add(self, content: bytes) -> None:
         """Append to the file."""
@@ -639,13 +593,30 @@ class Journal:
 
 
 def wait_for(process: int, out: str, streams: Streams) -> int:
-    """Wait for the process with the calls. If one of them ends it, save the results of those before."""
+    """Wait for the process with the calls. If one of them ends it or exceeds its timeout, save the earlier results."""
+    failure, timeout = CRASHED, float(os.environ.get(TIMEOUT, "0"))
+
+    def enforce_timeout(*_: object) -> None:
+        nonlocal failure
+        with open(out + INDEX, "rb") as index:  # noqa: PTH123
+            begun = int.from_bytes(index.read(TIME_BYTES), "little") / 1000
+        if (left := begun + NOTE_SECONDS + timeout - time.monotonic() if begun else timeout) > 0:
+            _signal.setitimer(_signal.ITIMER_REAL, left)
+        else:
+            failure = TIMED_OUT
+            os.kill(process, _signal.SIGKILL)
+
+    # The timer is in this process, because calls can use that of their own.
+    os.close(os.open(out + INDEX, os.O_CREAT, 0o600))
+    _signal.signal(_signal.SIGALRM, enforce_timeout)
+    _signal.setitimer(_signal.ITIMER_REAL, timeout)
     _, status = os.waitpid(process, 0)
+    _signal.signal(_signal.SIGALRM, _signal.SIG_IGN)
     if os.access(out + RESULT, os.F_OK):
         return min(status, 1)
     streams.close()
     finish_partial(out)
-    return TIMED_OUT if status == _signal.SIGALRM and TIMEOUT in os.environ else CRASHED
+    return failure
 
 
 def finish_partial(out: str) -> None:
@@ -685,8 +656,10 @@ def exit_now(status: int, *, has_run_calls: bool) -> NoReturn:
         import atexit  # noqa: PLC0415
 
         # Pools of `concurrent.futures` end their processes there, and the handler of `multiprocessing` waits for these.
-        for handler in reversed(getattr(sys.modules.get("threading"), "_threading_atexits", [])):
-            handler()
+        threading: Any = sys.modules.get("threading")
+        for handler in reversed(getattr(threading, "_threading_atexits", [])):
+            (ending := threading.Thread(target=handler, daemon=True)).start()
+            ending.join(POOL_SECONDS)
         for child in children():
             child.kill()
         atexit._run_exitfuncs()  # noqa: SLF001
@@ -782,7 +755,7 @@ def results_so_far(out: str, *, may_stop: bool) -> int:
     """Write the results so far. Returns the exit status."""
     with open(out + INDEX, "r+b", buffering=0) as index:  # noqa: PTH123
         latest = int.from_bytes(index.read(TIME_BYTES), "little") / 1000
-        is_stopped = may_stop and time.time() - latest > SLOW_SECONDS
+        is_stopped = may_stop and time.monotonic() - latest > SLOW_SECONDS
         if is_stopped:
             index.write(b"\1")
     outcomes, size = read_so_far(out)
