@@ -299,10 +299,15 @@ fn fair(report: &FairnessReport) -> String {
     };
     let rows: Vec<Vec<String>> = report.tenants.iter().map(row).collect();
     let header = ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT", "", "OWED GiB h", "GOT"];
-    let index = report.fairness_index.map_or_else(
-        || "no share was owed: tenants had no work in this period, or no worker takes tasks now".to_owned(),
-        |index| format!("Jain's index: {index:.3}"),
-    );
+    let index = match report.fairness_index {
+        Some(index) => format!("Jain's index: {index:.3}"),
+        None if report.tenants.iter().any(|tenant| tenant.owed_cpu_ms > 0) => {
+            "no tenant got any of what it was owed; `grey task explain TASK` says why a task waits".to_owned()
+        }
+        None => {
+            "no share was owed: tenants had no work in this period, or no worker takes tasks now".to_owned()
+        }
+    };
     format!("{}\n{index}\n", table(&header, &rows))
 }
 

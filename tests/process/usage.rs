@@ -162,6 +162,28 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
     let index = report["fairness_index"].as_f64().unwrap();
     assert!((0.4..0.8).contains(&index), "only one of two tenants runs: {index}");
     assert!(home.grey(&["tenant", "fairness"]).text.contains("Jain's index"));
+    // A cancel takes nothing back. The job that waits goes first, so that it never runs.
+    for job in ["j2", "j1"] {
+        assert_eq!(home.grey(&["job", "cancel", job]).status, 0);
+        assert_eq!(home.grey(&["job", "wait", job]).status, 1);
+    }
+    let later = home.json(&["tenant", "fairness", "--over", "10m", "--json"]);
+    for (tenant, field) in [(0, "got_cpu_ms"), (1, "owed_cpu_ms")] {
+        let [before, after] =
+            [&report, &later].map(|report| report["tenants"][tenant][field].as_u64().unwrap());
+        assert!(after > before / 2, "{field}: {report} {later}");
+    }
+}
+
+#[test]
+fn fairness_says_that_nobody_got_what_was_owed() {
+    let home = Home::new();
+    let job = "version = 1\n[[task]]\ncommand = ['true']\nconstraints = { labels = { zone = 'x' } }\n";
+    fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    wait_until("the report says so", || {
+        home.grey(&["tenant", "fairness"]).text.contains("no tenant got any")
+    });
 }
 
 #[test]

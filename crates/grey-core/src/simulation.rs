@@ -81,7 +81,7 @@ struct Simulation {
 }
 
 impl State {
-    /// Adds a worker like another one, which holds nothing. Only for simulations: no node has it.
+    /// Adds a healthy worker like another one. It holds nothing. Only for simulations: no node has it.
     pub fn add_worker_like(&mut self, worker: WorkerId) -> Option<WorkerId> {
         let row = self.workers.get(&worker)?.clone();
         let number = self.meta.workers_registered.checked_add(1)?;
@@ -93,6 +93,8 @@ impl State {
             held: 0,
             devices,
             cordoned: false,
+            presence: crate::rows::Presence::Present,
+            quarantine: crate::quarantine::Quarantine::default(),
             ..row
         };
         self.meta.workers_registered = number;

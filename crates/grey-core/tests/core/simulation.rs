@@ -48,6 +48,11 @@ fn another_worker_halves_the_time_and_a_cordoned_one_starts_nothing() {
     let mut larger = state.clone();
     larger.add_worker_like(WorkerId(1)).unwrap();
     assert_eq!(last(larger), 19_000);
+    let mut replaced = state.clone();
+    let lose = grey_core::LoseWorker { worker: WorkerId(1), incarnation: 1, session: 1 };
+    applied(&mut replaced, Command::LoseWorker(lose)).answer.unwrap();
+    replaced.add_worker_like(WorkerId(1)).unwrap();
+    assert!(last(replaced) < 45_000, "the new worker is not lost");
     let mut smaller = state.clone();
     smaller.cordon_worker(WorkerId(1)).unwrap();
     let outlook = simulate(smaller, 3_600_000, u64::MAX);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{FairnessReport, Problem, TenantFairness};
-use grey_core::{Phase, Presence, Resources, State, TaskId, TenantId};
+use grey_core::{JobId, JobInfo, Phase, Presence, Resources, State, TaskId, TenantId};
 use tokio::runtime::Handle;
 
 use super::attempts::ended_attempts;
@@ -15,6 +15,10 @@ use crate::records::{LastBlock, Records};
 
 /// Rows that are read at once. The control thread does nothing else meanwhile.
 const ROWS_READ: usize = 2_500;
+/// Records of jobs that are decoded at once.
+const JOBS_READ: usize = 64;
+/// The search for cancelled jobs ends at those that were submitted this long before the period.
+const MAX_ABANDONED_AGE_MS: u64 = 24 * 3_600_000;
 const MIB: u128 = 1 << 20;
 
 /// The present tenants and workers.
@@ -201,6 +205,41 @@ fn live_tasks(
     Ok(())
 }
 
+/// Adds the demand of tasks that were cancelled while they waited. History has only their number in each job, so they
+/// count as the last tasks of their job, until its end.
+fn add_abandoned(
+    records: &Records,
+    jobs: &mut JobFinder,
+    cancelled_attempts: &BTreeMap<JobId, u64>,
+    accounts: &mut Accounts,
+) -> Result<(), Problem> {
+    let (period, mut before) = (accounts.period, JobId(u64::MAX));
+    let earliest_ms = period.from_ms.saturating_sub(MAX_ABANDONED_AGE_MS);
+    loop {
+        let ended = records.jobs_before(before, JOBS_READ).map_err(damaged)?;
+        for (id, record) in &ended {
+            let mut left =
+                record.counts.cancelled.saturating_sub(cancelled_attempts.get(id).copied().unwrap_or(0));
+            if left == 0 || record.ended_at_ms <= period.from_ms {
+                continue;
+            }
+            let Some(job) = jobs.job(*id)? else { continue };
+            for (tasks, spec) in record.groups.iter().rev() {
+                let count = left.min(tasks.count.into());
+                left -= count;
+                if count > 0 && !job.waits.for_others(tasks.first) {
+                    let JobInfo { tenant, created_at_ms, .. } = record.info;
+                    accounts.add(tenant, &spec.resources, count, created_at_ms, None, record.ended_at_ms);
+                }
+            }
+        }
+        match ended.last() {
+            Some((id, record)) if record.info.created_at_ms >= earliest_ms => before = *id,
+            _ => return Ok(()),
+        }
+    }
+}
+
 /// Computes the fair shares over a period that ends now. Only for threads that may block.
 pub(crate) fn fairness(
     records: &Records,
@@ -212,10 +251,10 @@ pub(crate) fn fairness(
     let present = runtime
         .block_on(control.read_linearizable(|replica| Present::of(replica.state(), replica.cluster_ms())))?;
     let mut accounts = Accounts::new(period);
-    let mut block = LastBlock::default();
+    let (mut block, mut cancelled_attempts) = (LastBlock::default(), BTreeMap::new());
     ended_attempts(records, period, |attempt| {
         if attempt.is_cancelled {
-            return Ok(());
+            *cancelled_attempts.entry(attempt.context.job).or_default() += 1;
         }
         let Some(job) = jobs.job(attempt.context.job)? else { return Ok(()) };
         let started_ms = attempt.usage.started_at_ms;
@@ -227,6 +266,7 @@ pub(crate) fn fairness(
         accounts.add(job.info.tenant, &resources, 1, queued_ms, Some(started_ms), until_ms);
         Ok(())
     })?;
+    add_abandoned(records, &mut jobs, &cancelled_attempts, &mut accounts)?;
     // Cluster time and the wall clock have different beginnings.
     let wall_ms = |time_ms: u64| period.until_ms.saturating_sub(present.time_ms.saturating_sub(time_ms));
     let mut add = |tasks: &LiveTasks| {
