@@ -393,8 +393,10 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     let states =
         || ["t1", "t2"].map(|task| cluster.json(&["task", "status", task]).unwrap()["state"].clone());
     wait_until("the tasks run", || states() == ["running", "running"]);
-    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
     cluster.kill_9("w1");
+    let attempt = || cluster.json(&["task", "status", "t1"]).unwrap()["attempt"].clone();
+    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
+    assert_eq!(attempt(), 1);
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
-    assert_eq!(states(), ["cancelled", "failed"]);
+    assert_eq!((states(), attempt()), (["cancelled".into(), "failed".into()], 1.into()));
 }

@@ -148,6 +148,25 @@ fn inputs_with_same_file_name_are_refused_and_named() {
 }
 
 #[test]
+fn gathered_file_in_place_of_a_directory_is_refused_with_its_task() {
+    let home = Home::new();
+    let job = r#"version = 1
+        [[task]]
+        name = "a"
+        count = 2
+        command = ["sh", "-c", 'cd "$GREY_OUT"; if test $GREY_INDEX = 0; then touch x; else mkdir x; fi']
+        outputs = ["x"]
+        [[task]]
+        inputs = [{ from = "a", to = "in" }]
+        command = ["true"]"#;
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    // `x` may be a directory in both tasks, so that the clash is not certain.
+    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 1);
+    let message = home.get::<TaskStatus>("/v1/tasks/t3").unwrap().result.unwrap().message;
+    assert!(message.contains("`in/x` is both a file and a directory; one is an output of t2"), "{message}");
+}
+
+#[test]
 fn inputs_that_overlap_are_merged_or_refused_at_the_first_attempt() {
     let home = Home::new();
     std::fs::create_dir(home.path("rows")).unwrap();

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
-use crate::attempt::{AttemptId, Finished};
+use crate::attempt::Finished;
 use crate::command::SignedRoot;
 use crate::flow::{Broken, Flow, Stage};
-use crate::ids::{JobId, TaskId, TaskRange};
+use crate::ids::{Epoch, JobId, TaskId, TaskRange};
 use crate::rows::{Counts, JobInfo};
 use crate::spec::{ExecutorKind, TaskSpec};
 
@@ -111,8 +111,16 @@ pub enum HistoryRecord {
     /// The flow of an ended job, if it had one.
     Flow(JobId, Box<FlowRecord>),
     Audit(Box<AuditLeaf>),
-    /// The task has failed because this attempt was lost. A lost attempt usually has no report.
-    Lost(JobId, AttemptId),
+    Lost(TaskId, LostAttempt),
+}
+
+/// The last attempt of a task, if it was lost. Such an attempt usually has no report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostAttempt {
+    pub job: JobId,
+    pub epoch: Epoch,
+    /// Whether the task was cancelled before. Otherwise it has failed by this loss.
+    pub was_cancelled: bool,
 }
 
 impl RunContext {

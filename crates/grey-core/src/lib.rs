@@ -91,7 +91,8 @@ pub use flow::{
 };
 pub use gcra::{Gcra, RateLimit, RateRefusal};
 pub use history::{
-    AttemptPointer, AuditLeaf, FlowRecord, HistoryRecord, JobRecord, ReportRecord, ReportedRun, RunContext,
+    AttemptPointer, AuditLeaf, FlowRecord, HistoryRecord, JobRecord, LostAttempt, ReportRecord, ReportedRun,
+    RunContext,
 };
 pub use identity::{
     AdmitNode, CordonNode, CreateJoinToken, CreateTenant, CreateToken, EnrolFounder, ForgetNode,

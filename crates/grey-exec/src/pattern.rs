@@ -1,8 +1,8 @@
 //! Patterns of output files.
 //!
-//! `*` stands for any run of bytes but `/`, `?` for one byte but `/`, `[a-z]` for one byte of a set and `[!a-z]` for
-//! one outside it, `**` for any run of bytes with `/`, and a part that is `**` alone for any number of directories,
-//! none included. Every other byte stands for itself, as does a `[` that nothing closes.
+//! `*` stands for any run of letters but `/`, `?` for one letter but `/`, `[a-z]` for one letter of a set and `[!a-z]`
+//! for one outside it, `**` for any run of letters with `/`, and a part that is `**` alone for any number of
+//! directories, none included. Every other letter stands for itself, as does a `[` that nothing closes.
 //!
 //! Matching follows all possibilities at once (Thompson, "Regular expression search algorithm", 1968), so its cost is
 //! at most the product of both lengths; the caller counts it against a budget.
@@ -14,11 +14,11 @@ pub(crate) struct Pattern {
 }
 
 enum Step {
-    Byte(u8),
-    AnyByte,
+    Letter(char),
+    AnyLetter,
     Set {
         negated: bool,
-        ranges: Vec<(u8, u8)>,
+        ranges: Vec<(char, char)>,
     },
     /// Any run without `/`.
     Run,
@@ -38,18 +38,19 @@ impl Pattern {
     /// Parses a pattern. Every text is a valid one.
     pub(crate) fn new(text: &str) -> Pattern {
         let mut steps = Vec::new();
-        let mut rest = text.as_bytes();
+        let letters: Vec<char> = text.chars().collect();
+        let mut rest = letters.as_slice();
         let mut at_part_start = true;
         while let Some((first, after)) = rest.split_first() {
-            let part_start = std::mem::replace(&mut at_part_start, *first == b'/');
+            let part_start = std::mem::replace(&mut at_part_start, *first == '/');
             rest = after;
             match first {
-                b'*' => {
-                    let deep = after.first() == Some(&b'*');
-                    while let Some(shorter) = rest.strip_prefix(b"*") {
+                '*' => {
+                    let deep = after.first() == Some(&'*');
+                    while let Some(shorter) = rest.strip_prefix(&['*']) {
                         rest = shorter;
                     }
-                    match rest.strip_prefix(b"/") {
+                    match rest.strip_prefix(&['/']) {
                         Some(shorter) if deep && part_start => {
                             rest = shorter;
                             at_part_start = true;
@@ -58,15 +59,15 @@ impl Pattern {
                         _ => steps.push(if deep { Step::DeepRun } else { Step::Run }),
                     }
                 }
-                b'?' => steps.push(Step::AnyByte),
-                b'[' => match set(after) {
+                '?' => steps.push(Step::AnyLetter),
+                '[' => match set(after) {
                     Some((step, shorter)) => {
                         steps.push(step);
                         rest = shorter;
                     }
-                    None => steps.push(Step::Byte(b'[')),
+                    None => steps.push(Step::Letter('[')),
                 },
-                byte => steps.push(Step::Byte(*byte)),
+                letter => steps.push(Step::Letter(*letter)),
             }
         }
         Pattern { text: text.to_owned(), steps }
@@ -82,11 +83,12 @@ impl Pattern {
         let mut current = States::new(self.steps.len());
         let mut following = States::new(self.steps.len());
         self.enter(&mut current, 0);
-        for byte in path {
+        // A name that is no UTF-8 text has replacement characters, which only wildcards should match.
+        for letter in String::from_utf8_lossy(path).chars() {
             following.clear();
             for state in &current.list {
                 *budget = budget.checked_sub(1).ok_or(OutOfBudget)?;
-                if let Some(next) = self.steps.get(*state).and_then(|step| step.over(*byte, *state)) {
+                if let Some(next) = self.steps.get(*state).and_then(|step| step.over(letter, *state)) {
                     self.enter(&mut following, next);
                 }
             }
@@ -95,7 +97,7 @@ impl Pattern {
         Ok(current.list.contains(&self.steps.len()))
     }
 
-    /// Adds a state and those that can be reached from it without a byte.
+    /// Adds a state and those that can be reached from it without a letter.
     fn enter(&self, states: &mut States, first: usize) {
         let mut next = Some(first);
         while let Some(state) = next.filter(|state| states.insert(*state)) {
@@ -109,38 +111,38 @@ impl Pattern {
 }
 
 impl Step {
-    /// The state after this step, at `state`, has taken a byte; `None` when it does not take it.
-    fn over(&self, byte: u8, state: usize) -> Option<usize> {
+    /// The state after this step, at `state`, has taken a letter; `None` when it does not take it.
+    fn over(&self, letter: char, state: usize) -> Option<usize> {
         let next = state.saturating_add(1);
         match self {
-            Step::Byte(wanted) => (*wanted == byte).then_some(next),
-            Step::AnyByte => (byte != b'/').then_some(next),
+            Step::Letter(wanted) => (*wanted == letter).then_some(next),
+            Step::AnyLetter => (letter != '/').then_some(next),
             Step::Set { negated, ranges } => {
-                let within = ranges.iter().any(|(low, high)| (*low..=*high).contains(&byte));
-                (byte != b'/' && within != *negated).then_some(next)
+                let within = ranges.iter().any(|(low, high)| (*low..=*high).contains(&letter));
+                (letter != '/' && within != *negated).then_some(next)
             }
-            Step::Run => (byte != b'/').then_some(state),
+            Step::Run => (letter != '/').then_some(state),
             Step::DeepRun => Some(state),
-            Step::Directories => (byte != b'/').then_some(next),
-            Step::DirectoryName => Some(if byte == b'/' { state.saturating_sub(1) } else { state }),
+            Step::Directories => (letter != '/').then_some(next),
+            Step::DirectoryName => Some(if letter == '/' { state.saturating_sub(1) } else { state }),
         }
     }
 }
 
 /// Reads a set behind its `[`: the step and what follows the `]`.
-fn set(text: &[u8]) -> Option<(Step, &[u8])> {
+fn set(text: &[char]) -> Option<(Step, &[char])> {
     let (negated, mut rest) = match text.split_first() {
-        Some((b'!' | b'^', after)) => (true, after),
+        Some(('!' | '^', after)) => (true, after),
         _ => (false, text),
     };
     let mut ranges = Vec::new();
     loop {
         let (low, after) = rest.split_first()?;
-        if *low == b']' && !ranges.is_empty() {
+        if *low == ']' && !ranges.is_empty() {
             return Some((Step::Set { negated, ranges }, after));
         }
         match after {
-            [b'-', high, shorter @ ..] if *high != b']' => {
+            ['-', high, shorter @ ..] if *high != ']' => {
                 ranges.push((*low, *high));
                 rest = shorter;
             }
@@ -206,6 +208,8 @@ mod tests {
             ("d/**/a", &["d/a", "d/e/a", "d/e/f/a"], &["da", "d/ea", "a"]),
             ("a**z", &["az", "a/b/z"], &["a/b"]),
             ("a?c", &["abc", "a.c"], &["ac", "a/c", "abbc"]),
+            ("?.txt", &["é.txt", "語.txt"], &["ab.txt"]),
+            ("[à-ü]", &["é"], &["a", "語"]),
             ("[a-c]x", &["ax", "cx"], &["dx", "x"]),
             ("[!a-c]x", &["dx"], &["ax", "/x"]),
             ("[]a]", &["]", "a"], &["b"]),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grey_core::{
     AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions,
-    Outcome, ReportRecord, StatementVersion, TaskId, TaskRange,
+    LostAttempt, Outcome, ReportRecord, StatementVersion, TaskId, TaskRange,
 };
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
@@ -24,7 +24,7 @@ const FLOW: RecordKind = RecordKind(5);
 /// Attempts in reports whose results were refused, such as cancelled ones. Only this node's index of its reports has
 /// them, so nodes may differ. Kind 6 has audit records.
 const STOPPED_ATTEMPTS: RecordKind = RecordKind(7);
-/// The lost attempt by which a task has failed: its job and its epoch. Servers of version 0.1 do not write it.
+/// The last attempt of a task, if it was lost. Servers of version 0.1 do not write it.
 const LOST_ATTEMPT: RecordKind = RecordKind(8);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
@@ -139,9 +139,8 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
             out.push((RecordKey { kind: FLOW, key: job.0, subkey: 0 }, encode(record)));
         }
         HistoryRecord::Audit(leaf) => out.push(encode_leaf(leaf)),
-        HistoryRecord::Lost(job, attempt) => {
-            let key = RecordKey { kind: LOST_ATTEMPT, key: attempt.task.0, subkey: 0 };
-            out.push((key, encode(&(job, attempt.epoch))));
+        HistoryRecord::Lost(task, lost) => {
+            out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
         }
     }
 }
@@ -191,7 +190,7 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
         REPORT => Record::Report(Box::new(decode_report(key, bytes)?)),
         JOB => Record::Job(JobId(key.key), Box::new(decode_job(bytes)?)),
         FLOW => Record::Flow(JobId(key.key), Box::new(decode(bytes)?)),
-        LOST_ATTEMPT => Record::Lost(decode::<(JobId, Epoch)>(bytes)?.0),
+        LOST_ATTEMPT => Record::Lost(decode::<LostAttempt>(bytes)?.job),
         _ => Record::Pointer,
     })
 }
@@ -285,10 +284,10 @@ impl Records {
         self.attempts_in(STOPPED_ATTEMPTS, task)
     }
 
-    /// The lost attempt by which a task has failed, if history has it.
-    pub(crate) fn lost_attempt(&self, task: TaskId) -> Result<Option<Epoch>, StoreError> {
+    /// The last attempt of a task, if it was lost.
+    pub(crate) fn lost_attempt(&self, task: TaskId) -> Result<Option<LostAttempt>, StoreError> {
         let bytes = self.reader.get(RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 })?;
-        bytes.map(|bytes| Ok(decode::<(JobId, Epoch)>(&bytes)?.1)).transpose()
+        bytes.map(|bytes| decode(&bytes)).transpose()
     }
 
     /// Which of these tasks have succeeded. A task whose records are too many to read counts as one that has not.

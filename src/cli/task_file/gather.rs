@@ -19,9 +19,9 @@ struct Sources<'a> {
     files: u64,
 }
 
-/// Whether a pattern matches one name only.
+/// Whether a pattern names one file. A name without an extension may be a directory, and directories merge.
 fn is_name(pattern: &str) -> bool {
-    !pattern.contains(['*', '?', '['])
+    !pattern.contains(['*', '?', '[']) && std::path::Path::new(pattern).extension().is_some()
 }
 
 /// The problems of a job's gathered inputs, each with the position of the task that gets the files.
@@ -79,21 +79,14 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
 
 /// The message for a file that several tasks leave under one name.
 fn same_name(format: Format, from: &str, file: &str, count: u64) -> String {
-    let (stem, end) = match file.rsplit_once('.') {
-        Some((stem, end)) if !stem.is_empty() && !end.contains('/') => (stem, format!(".{end}")),
-        _ => (file, String::new()),
-    };
-    let (file, stem, end) = (shown(file), shown(stem), shown(&end));
+    let (stem, end) = file.rsplit_once('.').unwrap_or((file, ""));
+    let (file, stem, end) = (shown(file), shown(stem), shown(end));
     let outputs = |pattern: String| written(format, "outputs", &json!([pattern]));
-    let directory = if end.is_empty() {
-        format!("; if `{file}` is a directory, write {}", outputs(format!("{file}/**")))
-    } else {
-        String::new()
-    };
     format!(
         "{count} tasks `{from}` leave a file `{file}` each, and one directory can have only one; let them write \
-         `{stem}-$GREY_INDEX{end}`, with {}{directory}",
-        outputs(format!("{stem}-*{end}"))
+         `{stem}-$GREY_INDEX.{end}`, with {}; if `{file}` is a directory, write {}",
+        outputs(format!("{stem}-*.{end}")),
+        outputs(format!("{file}/**"))
     )
 }
 
@@ -118,14 +111,14 @@ mod tests {
 
     #[test]
     fn gathered_files_of_one_name_are_refused() {
-        for sources in [&[(3, &["result.txt"][..])][..], &[(1, &["a", "*.gz"]), (1, &["a"])]] {
+        for sources in [&[(3, &["result.txt"][..])][..], &[(1, &["a.c", "*.gz"]), (1, &["a.c"])]] {
             assert_eq!(gathered(sources).len(), 1, "{sources:?}");
         }
         let message = gathered(&[(3, &["result.txt"])]).remove(0).1;
         assert!(message.contains("outputs = [\"result-*.txt\"]"), "{message}");
-        let message = gathered(&[(3, &["dist"])]).remove(0).1;
-        assert!(message.contains("outputs = [\"dist/**\"]"), "{message}");
-        for sources in [&[(3, &["*.txt"][..])][..], &[(1, &["a"])], &[(1, &["a"]), (1, &["b"])], &[(9, &[])]]
+        assert_eq!(gathered(&[(3, &["dist"])]), []);
+        for sources in
+            [&[(3, &["*.txt"][..])][..], &[(1, &["a.c"])], &[(1, &["a.c"]), (1, &["b.c"])], &[(9, &[])]]
         {
             assert_eq!(gathered(sources), [], "{sources:?}");
         }

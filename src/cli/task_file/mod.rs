@@ -28,6 +28,7 @@ use grey_api::{
     BlobRequest, ConstraintsRequest, JobRequest, MountRequest, OutputsRequest, Problem, RetriesRequest,
     TaskRequest, TreeRequest, closest_match,
 };
+use grey_proof::DIRECTORY_MARK;
 use grey_request::{Calendar, check_job, text};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -569,7 +570,8 @@ fn refused(problem: &Problem, place: impl Fn(usize) -> usize) -> (Vec<Step>, Str
         "tasks" => "task",
         other => other,
     };
-    let message = problem.detail.strip_prefix(&format!("`{field}` ")).unwrap_or(&problem.detail).to_owned();
+    let message = problem.detail.strip_prefix(&format!("`{field}` ")).unwrap_or(&problem.detail);
+    let message = message.replace(&format!("/{DIRECTORY_MARK}`"), "/`");
     let keys: Vec<Step> = key.split('.').filter(|key| !key.is_empty()).map(Step::from).collect();
     (task.map_or_else(|| keys.clone(), |task| at(place(task), &keys)), message)
 }

@@ -5,7 +5,7 @@ use super::{Application, Stop};
 use crate::attempt::AttemptId;
 use crate::command::Placement;
 use crate::effect::{Assignment, Effect, Event, EventKind};
-use crate::history::{FlowRecord, HistoryRecord, JobRecord};
+use crate::history::{FlowRecord, HistoryRecord, JobRecord, LostAttempt};
 use crate::ids::{Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId};
 use crate::limits;
 use crate::rows::{Counts, Group, Job, LiveTask, Phase, Tenant, Worker};
@@ -216,14 +216,21 @@ impl Application<'_> {
         }
         self.release(worker, attempt.task, live.group, ran)?;
         let (job, _) = self.job_and_tenant(live.group)?;
+        let record = |was_cancelled| {
+            Effect::History(HistoryRecord::Lost(
+                attempt.task,
+                LostAttempt { job, epoch: attempt.epoch, was_cancelled },
+            ))
+        };
         if let Phase::Stopping { .. } = live.phase {
+            self.effects.push(record(true));
             self.stopped(attempt.task, job)?;
             return Ok(true);
         }
         let from = held_count(live.phase);
         let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
         if live.losses >= spec.retries.infrastructure {
-            self.effects.push(Effect::History(HistoryRecord::Lost(job, attempt)));
+            self.effects.push(record(false));
             self.end_task(attempt.task, job, from, End::Failed)?;
         } else {
             self.wait_again(attempt.task, live.group, from, |live| {

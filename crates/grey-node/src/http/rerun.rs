@@ -111,7 +111,12 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
     let (mut info, mut again, mut webhook) = (None, Vec::new(), None);
     let flow = views::flow(node, id).await?;
     if flow.is_some() && !job.ended {
-        let problem = Problem::new(ErrorCode::NotEnded, format!("tasks of {id} still wait for others"));
+        let problem = Problem::new(
+            ErrorCode::NotEnded,
+            format!(
+                "{id} has not ended, and the rerun of a job with dependencies, items or limits needs its end"
+            ),
+        );
         return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
     }
     loop {

@@ -1,7 +1,7 @@
 //! How and why a task has ended. History keeps its reported attempts, a final loss, and the counts of its job.
 
 use grey_api::{Problem, TaskResult};
-use grey_core::{Epoch, Outcome, Tier};
+use grey_core::{Outcome, Tier};
 
 use super::views::TaskFacts;
 use crate::node::Node;
@@ -22,8 +22,10 @@ pub(super) enum End {
     Lost {
         attempt: u32,
     },
-    /// A cancel came between two attempts.
-    Cancelled,
+    Cancelled {
+        /// The attempt whose worker was lost before it had stopped, or 0.
+        lost: u32,
+    },
 }
 
 impl End {
@@ -31,7 +33,7 @@ impl End {
         match self {
             End::Completed => "completed",
             End::Failed | End::Lost { .. } => "failed",
-            End::Cancelled => "cancelled",
+            End::Cancelled { .. } => "cancelled",
         }
     }
 }
@@ -54,15 +56,14 @@ pub(super) fn end_of(
     if failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure) {
         return Ok(End::Failed);
     }
-    if facts.counts.failed > 0
-        && let Some(Epoch(attempt)) =
-            node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?
-    {
-        let is_reported = attempts.last().is_some_and(|last| last.epoch == attempt);
-        return Ok(if is_reported { End::Failed } else { End::Lost { attempt } });
-    }
-    if facts.counts.cancelled > 0 {
-        return Ok(End::Cancelled);
+    match node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))? {
+        Some(lost) if lost.was_cancelled => return Ok(End::Cancelled { lost: lost.epoch.0 }),
+        Some(lost) if attempts.last().is_some_and(|last| last.epoch == lost.epoch.0) => {
+            return Ok(End::Failed);
+        }
+        Some(lost) => return Ok(End::Lost { attempt: lost.epoch.0 }),
+        None if facts.counts.cancelled > 0 => return Ok(End::Cancelled { lost: 0 }),
+        None => {}
     }
     // History of version 0.1 has no record of a loss, so the number of the attempt follows from the retries.
     let attempt = failures + u32::from(retries.infrastructure) + 1;
@@ -83,7 +84,7 @@ pub(super) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResu
     let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));
     match end {
         End::Completed | End::Failed => message,
-        End::Cancelled => {
+        End::Cancelled { .. } => {
             facts.cancelled_because.clone().or(earlier.map(|earlier| format!("it was cancelled{earlier}")))
         }
         End::Lost { .. } => {

@@ -45,6 +45,8 @@ pub(crate) struct TaskFacts {
     pub(crate) ended_at_ms: Option<u64>,
     /// Why the cluster cancelled it, if no user did.
     pub(super) cancelled_because: Option<String>,
+    /// The attempt of a cancelled task that has not stopped yet, or 0.
+    stopping: u32,
     /// The state of a task that has not ended.
     live: Option<LiveFacts>,
 }
@@ -300,7 +302,19 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
     });
     let (info, counts) = (job.info.clone(), job.counts);
     let job = group.job;
-    Some(TaskFacts { task, job, info, spec, index, counts, ended_at_ms: None, cancelled_because, live })
+    let stopping = state.live().get(&task).filter(|_| live.is_none()).map_or(0, |row| row.epoch.0);
+    Some(TaskFacts {
+        task,
+        job,
+        info,
+        spec,
+        index,
+        counts,
+        ended_at_ms: None,
+        cancelled_because,
+        stopping,
+        live,
+    })
 }
 
 fn position(tasks: TaskRange, task: TaskId) -> Option<u32> {
@@ -320,7 +334,18 @@ fn ended_facts(task: TaskId, job: JobId, record: &JobRecord, flow: Option<&FlowR
     });
     let cancelled_because = unmet.or(because_of_flow);
     let (counts, ended_at_ms) = (record.counts, Some(record.ended_at_ms));
-    Some(TaskFacts { task, job, info, spec, index, counts, ended_at_ms, cancelled_because, live: None })
+    Some(TaskFacts {
+        task,
+        job,
+        info,
+        spec,
+        index,
+        counts,
+        ended_at_ms,
+        cancelled_because,
+        stopping: 0,
+        live: None,
+    })
 }
 
 /// The facts of a task of a live or ended job.
@@ -638,8 +663,9 @@ pub(super) fn status_and_attempt(
             let reached = match end {
                 End::Completed | End::Failed => reported,
                 End::Lost { attempt } => attempt.max(reported + 1),
-                End::Cancelled => {
-                    stopped_attempt(node, facts.task, None)?.map_or(0, |found| found.epoch).max(reported)
+                End::Cancelled { lost } => {
+                    let stopped = stopped_attempt(node, facts.task, None)?.map_or(0, |found| found.epoch);
+                    stopped.max(reported).max(lost).max(facts.stopping)
                 }
             };
             (end.state(), ended_reason(facts, end, result.as_ref()), reached)

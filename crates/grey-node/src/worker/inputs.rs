@@ -219,6 +219,12 @@ fn find(
                     let message = format!("two inputs have the path `{path}`; one is an output of {task}");
                     return Err(GatherError::Refused(message));
                 }
+                if let Some(file) = file_in_the_way(&places, &path) {
+                    let message = format!(
+                        "the input `{file}` is both a file and a directory; one is an output of {task}"
+                    );
+                    return Err(GatherError::Refused(message));
+                }
                 if found.len() >= limits::GATHERED_FILES {
                     let message = format!(
                         "more than {} output files of other tasks are inputs of this task",
@@ -231,6 +237,15 @@ fn find(
         }
     }
     Ok(found)
+}
+
+/// The path that is a file, and also a directory of another file: `path` itself, or one above it.
+fn file_in_the_way<'a>(places: &BTreeSet<String>, path: &'a str) -> Option<&'a str> {
+    let directory = format!("{path}/");
+    let is_directory =
+        places.range(directory.clone()..).next().is_some_and(|next| next.starts_with(&directory));
+    let mut above = path.match_indices('/').filter_map(|(end, _)| path.get(..end));
+    is_directory.then_some(path).or_else(|| above.find(|above| places.contains(*above)))
 }
 
 /// The output files of the attempt with which a task succeeded. Neighbouring tasks are mostly in the same report, which
