@@ -281,6 +281,14 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
     ):
         with pytest.raises(TypeError, match=advice):
             grey.Executor(client, **wrong)
+    with pytest.raises(TypeError, match=r"`chunksize` is 25\.0; write a whole number"):
+        grey.Executor(client).map(abs, range(100), chunksize=25.0)
+
+
+def test_error_while_tasks_are_made_ends_the_calls(client, monkeypatch):
+    monkeypatch.setattr("grey.packing.Packing.take", lambda *_: 1 / 0)
+    with grey.Executor(client) as executor:
+        assert isinstance(executor.submit(abs, 1).exception(60), ZeroDivisionError)
 
 
 def test_failed_calls_are_retried_as_often_as_asked(client, tmp_path):

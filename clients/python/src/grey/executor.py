@@ -26,11 +26,11 @@ from .dependencies import when_ready
 from .errors import BrokenConnectionError, CallError, GreyError, PickleError, RefusedError, UnreachableError
 from .futures import Call, Function, Future, Place, Stored
 from .mapped import MappedCall, Mapping
-from .options import Options
+from .options import Options, whole_number
 from .packing import Packing
 from .running import RunningTasks
 from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
-from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size
+from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size, ranges
 from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT
 
 if TYPE_CHECKING:
@@ -113,9 +113,7 @@ class Executor(futures.Executor):
             raise TypeError(f"`modules` is a text; write a list: modules=[{modules!r}]")
         if options is not None and not isinstance(options, Options):
             raise TypeError(f"`options` is {options!r}; write `grey.Options(...)`")
-        if max_workers is not None and not isinstance(max_workers, int):
-            raise TypeError(f"`max_workers` is {max_workers!r}; write a whole number")
-        if max_workers is not None and max_workers < 1:
+        if max_workers is not None and whole_number("max_workers", max_workers) < 1:
             raise ValueError(f"`max_workers` is {max_workers}; write at least 1, or leave it out")
         self.client = client or Client()
         # All jobs of the executor have them.
@@ -193,7 +191,7 @@ class Executor(futures.Executor):
         self, fn: Callable[..., Any], iterables: Sequence[Iterable[Any]], chunksize: int, new: Callable[[str], F]
     ) -> list[F]:
         """Run `fn` for each item. The first calls run while this pickles the others."""
-        chunksize = max(1, chunksize)
+        chunksize = max(1, whole_number("chunksize", chunksize))
         function = self._function(fn, chunksize if chunksize > 1 else None)
         listed = deque(zip(*iterables))  # noqa: B905 - as `map` does
         accepted: list[F] = []
@@ -378,6 +376,14 @@ class Executor(futures.Executor):
     # Submission
 
     def _dispatch(self) -> None:
+        try:
+            self._send_tasks()
+        except Exception as error:  # noqa: BLE001 - no other thread would end the calls
+            self._is_shut = True
+            for call in list(self._open):
+                call.end(error=error)
+
+    def _send_tasks(self) -> None:
         while tasks := self._next_tasks():
             if sum(len(task.calls) for task in tasks) > MAX_SINGLE_CALLS:
                 # Calls do not come singly any more, and processes that wait would keep workers from these tasks.
@@ -782,14 +788,3 @@ def is_cancelled(task: Task) -> bool:
 def number_of(task: str) -> int:
     """The number of a task such as `t42`."""
     return int(task.removeprefix("t"))
-
-
-def ranges(numbers: Sequence[int]) -> list[str]:
-    """Sorted numbers of tasks as `t7` and `t9..t12`."""
-    found: list[list[int]] = []
-    for number in numbers:
-        if found and found[-1][1] == number - 1:
-            found[-1][1] = number
-        else:
-            found.append([number, number])
-    return [f"t{first}" if first == last else f"t{first}..t{last}" for first, last in found]

@@ -190,3 +190,10 @@ def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int
     if not found or found[2] not in units:
         raise ConfigurationError(f"`{what}` is `{text}`; write a number and a unit, such as {examples}")
     return int(Decimal(found[1]) * units[found[2]])
+
+
+def whole_number(name: str, value: Any) -> int:
+    """The value of an argument that counts something. NumPy's integers are no `int`."""
+    if not hasattr(value, "__index__"):
+        raise TypeError(f"`{name}` is {value!r}; write a whole number")
+    return int(value)

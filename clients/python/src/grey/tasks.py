@@ -261,3 +261,14 @@ def packed(task: Task, places: list[bytes | tuple[int, int]]) -> bytes:
     sizes = [len(call.arguments) for call in task.calls]
     head = Calls(task.function.name, sizes, budget_of(task), places)
     return b"".join([head.dump(), *(call.arguments for call in task.calls)])
+
+
+def ranges(numbers: Sequence[int]) -> list[str]:
+    """Sorted numbers of tasks as `t7` and `t9..t12`."""
+    found: list[list[int]] = []
+    for number in numbers:
+        if found and found[-1][1] == number - 1:
+            found[-1][1] = number
+        else:
+            found.append([number, number])
+    return [f"t{first}" if first == last else f"t{first}..t{last}" for first, last in found]
