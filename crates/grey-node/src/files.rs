@@ -4,11 +4,17 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use grey_proof::{Digest, SigningKey};
+use grey_store::{DirectoryLock, StoreError};
 
 use crate::error::NodeError;
 use crate::random::random;
+
+/// The longest wait for the lock of a directory, and the time between 2 tries.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads a secret of 32 bytes, written as hexadecimal digits, or creates it.
 pub(crate) fn secret(directory: &Path, name: &str) -> Result<[u8; 32], NodeError> {
@@ -62,4 +68,34 @@ pub(crate) fn write_new(directory: &Path, name: &str, content: &[u8]) -> Result<
 pub(crate) fn sync_directory(directory: &Path) -> Result<(), NodeError> {
     let synced = File::open(directory).and_then(|opened| opened.sync_all());
     synced.map_err(NodeError::io("sync", directory.display()))
+}
+
+/// Locks a node's data directory. A process that was killed a moment ago holds the lock until its last thread has ended.
+pub(crate) fn lock_after_predecessor(directory: &Path) -> Result<DirectoryLock, StoreError> {
+    let begun = Instant::now();
+    loop {
+        match DirectoryLock::take(directory) {
+            Err(StoreError::Locked { .. }) if begun.elapsed() < LOCK_TIMEOUT => {
+                std::thread::sleep(LOCK_INTERVAL)
+            }
+            taken => return taken,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_waits_for_a_predecessor_that_ends_and_not_for_one_that_stays() {
+        let directory = tempfile::tempdir().unwrap();
+        let held = DirectoryLock::take(directory.path()).unwrap();
+        assert!(matches!(lock_after_predecessor(directory.path()), Err(StoreError::Locked { .. })));
+        std::thread::spawn(move || {
+            std::thread::sleep(LOCK_INTERVAL);
+            drop(held);
+        });
+        assert!(lock_after_predecessor(directory.path()).is_ok());
+    }
 }

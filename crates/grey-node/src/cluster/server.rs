@@ -11,7 +11,7 @@ use grey_core::{
 };
 use grey_proof::Digest;
 use grey_replica::{LinkOptions, MonitorOptions, ServerOptions};
-use grey_store::{DirectoryDisk, DirectoryLock, Disk};
+use grey_store::{DirectoryDisk, Disk};
 use grey_trust::{
     ClusterCertificate, IdentityHandle, JoinToken, Trust, client_config, client_plane_config, pem,
     server_config, tls_key_of_seed,
@@ -35,6 +35,7 @@ use crate::credentials::{
     ClientRoots, Issuing, NodeCredentials, follow_certificate, node_secret, proof_key, renew, tls_seed,
 };
 use crate::error::NodeError;
+use crate::files::lock_after_predecessor;
 use crate::format::check_node_directory;
 use crate::leadership::hand_over;
 use crate::measurement::Measurement;
@@ -145,7 +146,7 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     config.retention.check()?;
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
-    let _lock = DirectoryLock::take(directory)?;
+    let _lock = lock_after_predecessor(directory)?;
     check_node_directory(directory)?;
     must_not_have_diverged(directory)?;
     let admission = config.intake.admission()?;

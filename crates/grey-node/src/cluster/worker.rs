@@ -13,7 +13,7 @@ use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
 };
 use grey_proof::{Digest, Envelope};
-use grey_store::{DirectoryDisk, DirectoryLock, Disk, Journal};
+use grey_store::{DirectoryDisk, Disk, Journal};
 use grey_trust::{IdentityHandle, Trust, client_config, tls_key_of_seed};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Notify, oneshot, watch};
@@ -29,6 +29,7 @@ use crate::credentials::{
     FirstRenewal, NodeCredentials, certificate_id, node_secret, proof_key, renew, tls_seed,
 };
 use crate::error::NodeError;
+use crate::files::lock_after_predecessor;
 use crate::format::{check_node_directory, until_directory_is_gone};
 use crate::measurement::Measurement;
 use crate::membership::RenewalCall;
@@ -78,7 +79,7 @@ pub fn run_worker(
     validate::worker(&Mounts::all_labels(&config.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
-    let _lock = DirectoryLock::take(directory)?;
+    let _lock = lock_after_predecessor(directory)?;
     check_node_directory(directory)?;
     let secret = node_secret(directory)?;
     let joining = Joining {
