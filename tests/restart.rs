@@ -399,4 +399,11 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     assert_eq!(attempt(), 1);
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
     assert_eq!((states(), attempt()), (["cancelled".into(), "failed".into()], 1.into()));
+    // Nothing is owed without a worker. Each task has asked for 100m until the end of a lease of 3 s.
+    cluster.start_worker("w2");
+    wait_until("another worker is there", || {
+        cluster.node("w2").is_some_and(|node| node["presence"] == "present")
+    });
+    let fairness = cluster.json(&["tenant", "fairness"]).unwrap();
+    assert!(fairness["tenants"][0]["owed_cpu_ms"].as_u64() > Some(450), "{fairness}");
 }

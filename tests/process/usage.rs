@@ -176,6 +176,23 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
 }
 
 #[test]
+fn cancelled_task_counts_as_running_until_it_has_stopped() {
+    let home = Home::new();
+    let task = "command = ['sh', '-c', 'trap \"\" TERM; echo ready; sleep 600']\nstop_grace = '5m'";
+    fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let running = || home.json(&["cluster", "status", "--json"])["workers"][0]["running"].clone();
+    wait_until("it ignores signals", || {
+        running() == 1 && home.grey(&["task", "logs", "t1"]).text == "ready\n"
+    });
+    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    assert_eq!(running(), 1);
+    wait_until("it has got something", || {
+        home.json(&["tenant", "fairness", "--json"])["tenants"][0]["got_cpu_ms"].as_u64() > Some(0)
+    });
+}
+
+#[test]
 fn fairness_says_that_nobody_got_what_was_owed() {
     let home = Home::new();
     let job = "version = 1\n[[task]]\ncommand = ['true']\nconstraints = { labels = { zone = 'x' } }\n";

@@ -160,13 +160,16 @@ impl Simulation {
         let (phase, clock) = (live.phase, live.clock);
         let attempt = self.attempt(live.group, AttemptId { task, epoch: live.epoch })?;
         let held = self.workers.get_mut(&phase.worker()?)?;
-        let Phase::Running { worker } = phase else {
+        let (Phase::Running { worker } | Phase::Stopping { worker }) = phase else {
             held.prefetched.push_back(attempt);
             return Some(());
         };
         held.free = without(&held.free, &attempt.resources);
         let started_ms = clock.map_or(self.begun_ms, |clock| clock.started_ms);
-        let end_ms = started_ms.saturating_add(attempt.duration_us.div_ceil(1_000)).max(self.begun_ms + 1);
+        // Most cancelled attempts end at their first signal.
+        let run_ms =
+            if phase == (Phase::Stopping { worker }) { 0 } else { attempt.duration_us.div_ceil(1_000) };
+        let end_ms = started_ms.saturating_add(run_ms).max(self.begun_ms + 1);
         self.running.insert((end_ms, attempt.id), (worker, attempt));
         Some(())
     }

@@ -588,16 +588,21 @@ impl State {
             }
             Phase::Backoff { until_ms } => self.set_deadline(until_ms, Deadline::Backoff(task), present),
             Phase::Running { worker } => {
-                let group = self.groups.get(&of_group);
-                let job = group.and_then(|group| self.jobs.get(&group.job));
-                if let (Some(job), Some(spec)) = (job, self.specs.get(&of_group)) {
-                    self.running.set(worker, job.info.tenant, &spec.resources, present);
-                }
+                self.index_running(worker, of_group, present);
                 if let Some(clock) = clock {
                     self.set_deadline(clock.overdue_ms, Deadline::Overdue(task), present);
                 }
             }
+            // A cancelled attempt that had started runs until the end of its `stop_grace`.
+            Phase::Stopping { worker } if clock.is_some() => self.index_running(worker, of_group, present),
             Phase::Assigned { .. } | Phase::Stopping { .. } => {}
+        }
+    }
+
+    fn index_running(&mut self, worker: WorkerId, group: TaskId, present: bool) {
+        let job = self.groups.get(&group).and_then(|group| self.jobs.get(&group.job));
+        if let (Some(job), Some(spec)) = (job, self.specs.get(&group)) {
+            self.running.set(worker, job.info.tenant, &spec.resources, present);
         }
     }
 

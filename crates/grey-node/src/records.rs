@@ -290,6 +290,14 @@ impl Records {
         bytes.map(|bytes| decode(&bytes)).transpose()
     }
 
+    /// How many of these tasks have failed by the loss of their last attempt, up to `BLOCK_RECORDS`.
+    pub(crate) fn failed_by_loss(&self, tasks: TaskRange) -> Result<u64, StoreError> {
+        let [from, to] =
+            [tasks.first, tasks.end()].map(|task| RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 });
+        let found = self.reader.scan(from, to, BLOCK_RECORDS, false)?;
+        found.iter().map(|(_, bytes)| Ok(u64::from(!decode::<LostAttempt>(bytes)?.was_cancelled))).sum()
+    }
+
     /// Which of these tasks have succeeded. A task whose records are too many to read counts as one that has not.
     pub(crate) fn successes(&self, tasks: TaskRange) -> Result<Vec<bool>, StoreError> {
         let from = RecordKey { kind: ATTEMPTS, key: tasks.first.0 >> BLOCK_BITS, subkey: 0 };

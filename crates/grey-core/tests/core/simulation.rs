@@ -78,3 +78,17 @@ fn short_tasks_leave_no_time_between_them() {
     assert_eq!((outlook.started, outlook.waiting), (50_000, 0));
     assert_eq!(outlook.last_start_ms, Some(9_998), "5,000 tasks of 2 ms in each of 10 places");
 }
+
+#[test]
+fn cancelled_attempts_do_not_start_again() {
+    let mut state = busy();
+    let planned = plan(&state, 100);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    let jobs: Vec<_> = state.jobs().iter().map(|(id, job)| (*id, job.info.tenant)).collect();
+    for (job, tenant) in jobs {
+        let cancel = grey_core::Cancel { tenant, target: grey_core::Target::Job(job), wall_ms: 1 };
+        applied(&mut state, Command::Cancel(cancel)).answer.unwrap();
+    }
+    assert!(!state.live().is_empty(), "attempts are stopping");
+    assert!(simulate(state, 3_600_000, u64::MAX).tenants.values().all(|tenant| tenant.started == 0));
+}

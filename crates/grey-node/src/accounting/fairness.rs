@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{FairnessReport, Problem, TenantFairness};
-use grey_core::{JobId, JobInfo, Phase, Presence, Resources, State, TaskId, TenantId};
+use grey_core::{Counts, JobId, JobInfo, Presence, Resources, State, TaskId, TenantId};
 use tokio::runtime::Handle;
 
 use super::attempts::ended_attempts;
@@ -17,7 +17,7 @@ use crate::records::{LastBlock, Records};
 const ROWS_READ: usize = 2_500;
 /// Records of jobs that are decoded at once.
 const JOBS_READ: usize = 64;
-/// The search for cancelled jobs ends at those that were submitted this long before the period.
+/// The search for tasks without a report ends at jobs that were submitted this long before the period.
 const MAX_ABANDONED_AGE_MS: u64 = 24 * 3_600_000;
 const MIB: u128 = 1 << 20;
 
@@ -109,8 +109,7 @@ fn assigned(state: &State, from: TaskId) -> (Vec<LiveTasks>, Option<TaskId>) {
         let group = state.groups().get(&live.group);
         let job = group.and_then(|group| state.jobs().get(&group.job));
         let (Some(group), Some(job), Some(spec)) = (group, job, state.spec(live.group)) else { continue };
-        let started_ms =
-            live.clock.filter(|_| matches!(live.phase, Phase::Running { .. })).map(|clock| clock.started_ms);
+        let started_ms = live.clock.map(|clock| clock.started_ms);
         let waits_for_others = Waits::of_live(state, group.job).for_others(*task);
         let queued_at_ms = match started_ms {
             Some(started_ms) if waits_for_others => started_ms,
@@ -205,8 +204,8 @@ fn live_tasks(
     Ok(())
 }
 
-/// Adds the demand of tasks that were cancelled while they waited. History has only their number in each job, so they
-/// count as the last tasks of their job, until its end.
+/// Adds the demand of tasks without a report: those that were cancelled while they waited, or failed with their worker.
+/// History has no times of them, so they count as the last tasks of their job, until its end.
 fn add_abandoned(
     records: &Records,
     jobs: &mut JobFinder,
@@ -218,11 +217,12 @@ fn add_abandoned(
     loop {
         let ended = records.jobs_before(before, JOBS_READ).map_err(damaged)?;
         for (id, record) in &ended {
-            let mut left =
-                record.counts.cancelled.saturating_sub(cancelled_attempts.get(id).copied().unwrap_or(0));
-            if left == 0 || record.ended_at_ms <= period.from_ms {
+            let Counts { cancelled, failed, .. } = record.counts;
+            if record.ended_at_ms <= period.from_ms || cancelled + failed == 0 {
                 continue;
             }
+            let lost = records.failed_by_loss(record.info.tasks).map_err(damaged)?;
+            let mut left = lost + cancelled.saturating_sub(cancelled_attempts.get(id).copied().unwrap_or(0));
             let Some(job) = jobs.job(*id)? else { continue };
             for (tasks, spec) in record.groups.iter().rev() {
                 let count = left.min(tasks.count.into());
