@@ -142,6 +142,10 @@ async fn create(
     output: &Output,
 ) -> Result<ScheduleStatus, CliError> {
     let mut prepared = prepared(arguments, output)?;
+    if arguments.since.is_some_and(|since_ms| since_ms > super::token::wall_ms()) {
+        output
+            .note("--since lies in the future and has no effect: it names missed runs, and is no start date");
+    }
     prepared.notes.iter().for_each(|note| output.note(note));
     let of_file = prepared.schedule.take().unwrap_or_default();
     let own = |own: &Option<String>, of_file: Option<String>| own.clone().or(of_file);

@@ -53,6 +53,18 @@ fn missed_runs_take_place_once_each_also_after_a_crash() {
     assert_eq!(shown(&home, "once").runs.len(), 1);
     let skipped = [&once[..3], &["--missed", "skip", "--replace"], &once[3..]].concat();
     assert_eq!(home.grey(&skipped).status, 0);
+    let early = home.grey(&[
+        "schedule",
+        "create",
+        "early",
+        "--cron",
+        "@daily",
+        "--since",
+        "2199-01-01",
+        "--",
+        "true",
+    ]);
+    assert!(early.errors.contains("--since lies in the future"), "{}", early.errors);
 }
 
 #[test]

@@ -187,6 +187,8 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     });
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     assert_eq!(running(), 1);
+    assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stops"));
+    assert!(home.grey(&["job", "delete", "j1"]).errors.contains("until its cancelled tasks have stopped"));
     wait_until("it has got something", || {
         home.json(&["tenant", "fairness", "--json"])["tenants"][0]["got_cpu_ms"].as_u64() > Some(0)
     });

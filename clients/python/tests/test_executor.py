@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import datetime as dt
 import functools
 import json
 import os
@@ -281,6 +282,9 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
     ):
         with pytest.raises(TypeError, match=advice):
             grey.Executor(client, **wrong)
+    assert grey.Options(timeout=dt.timedelta(minutes=1)).request()["timeout_ms"] == 60_000
+    with pytest.raises(TypeError, match="write a number of seconds"):
+        client.wait_job("j1", timeout="10s")
     with pytest.raises(TypeError, match=r"`chunksize` is 25\.0; write a whole number"):
         grey.Executor(client).map(abs, range(100), chunksize=25.0)
 

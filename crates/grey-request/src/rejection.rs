@@ -107,7 +107,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
             }
         }
         Rejection::ContentInUse { job, by } if job == by => Problem::new(ErrorCode::NotEnded, detail)
-            .hint(format!("`grey job cancel {job}` ends it, and `grey job wait {job}` waits for its end")),
+            .hint(format!("`grey job cancel {job}` ends it, and `grey job wait {job}` waits until its cancelled tasks have stopped")),
         Rejection::ContentInUse { by, .. } => {
             Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for the end of {by}, or cancel it"))
         }

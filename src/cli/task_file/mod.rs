@@ -441,7 +441,16 @@ impl<'a> Builder<'a> {
             Some(TreeRequest { path, digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
+        let has_other_files = entry.each.is_some() || !inputs_from.is_empty() || !trees.is_empty();
+        let program = entry.command.first().and_then(|program| program.strip_prefix("./"));
+        let is_unsent =
+            |name: &&str| inputs.files.iter().all(|file| file.path != *name) && self.path(name).is_file();
+        let unsent = program.filter(|_| !has_other_files).filter(is_unsent).map(|name| {
+            let inputs = advice::written(self.format, "inputs", &serde_json::json!([name]));
+            format!("the task does not get the file `{}`; add {inputs}", shown(name))
+        });
         let notes = &mut self.prepared.notes;
+        notes.extend(unsent.filter(|note| !notes.contains(note)));
         notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
         let each = entry.each.take();
         let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };

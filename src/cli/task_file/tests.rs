@@ -207,6 +207,18 @@ fn file_keeps_its_name_in_a_directory() {
 }
 
 #[test]
+fn program_beside_the_task_file_that_is_no_input_gets_a_note() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("report"), "").unwrap();
+    let notes = |inputs: &str| {
+        let text = format!("version = 1\n[[task]]\ncommand = ['./report']\n{inputs}");
+        prepared(directory.path(), "job.toml", &text).unwrap().notes.concat()
+    };
+    assert!(notes("").contains("add inputs = [\"report\"]"), "{}", notes(""));
+    assert_eq!(notes("inputs = ['report']"), "");
+}
+
+#[test]
 fn habits_of_shells_that_have_no_effect_get_a_note() {
     let directory = tempfile::tempdir().unwrap();
     for (command, range, expected) in [

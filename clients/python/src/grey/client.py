@@ -533,6 +533,8 @@ def waiting(seconds: float) -> dict[str, object]:
 
 def waits(timeout: float | None, what: str) -> Iterator[float]:
     """The waits of consecutive requests until a timeout."""
+    if timeout is not None and not hasattr(timeout, "__float__"):
+        raise TypeError(f"`timeout` is {timeout!r}; write a number of seconds")
     deadline = None if timeout is None else time.monotonic() + timeout
     while True:
         left = POLL_SECONDS if deadline is None else min(deadline - time.monotonic(), POLL_SECONDS)

@@ -6,6 +6,7 @@ import functools
 import json
 import re
 from dataclasses import dataclass, field
+from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -44,7 +45,7 @@ class Options:
     memory: int | str | None = None
     """Such as `"2GiB"`; a number counts bytes."""
     disk: int | str | None = None
-    timeout: float | str | None = None
+    timeout: float | str | timedelta | None = None
     """The longest run, such as `"10m"`; a number counts seconds."""
     output_limit: int | str = OUTPUT_LIMIT
     """The most that a call may write and return."""
@@ -75,7 +76,7 @@ class Options:
     processes: int | None = None
     """The most processes and threads at the same time."""
     open_files: int | None = None
-    stop_grace: float | str | None = None
+    stop_grace: float | str | timedelta | None = None
     """The time between `SIGTERM` and `SIGKILL` when the call is stopped."""
 
     def __post_init__(self) -> None:
@@ -164,8 +165,10 @@ def size_bytes(what: str, value: float | str) -> int:
     return int(value)
 
 
-def time_ms(what: str, value: float | str) -> int:
+def time_ms(what: str, value: float | str | timedelta) -> int:
     """Read a time. A number counts seconds."""
+    if isinstance(value, timedelta):
+        return round(1000 * value.total_seconds())
     if not isinstance(value, str):
         return round(1000 * value)
     parts = re.findall(r"[0-9.]+[a-z]+", value)

@@ -540,10 +540,12 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
         }
         _ => (None, None),
     };
+    let stopping =
+        (facts.stopping > 0).then(|| "it still stops on its worker, for at most its `stop_grace`".to_owned());
     Ok(TaskExplanation {
         task: status.id,
         state: status.state,
-        reason: status.reason,
+        reason: stopping.or(status.reason),
         feasible: feasible.filter(|_| ahead.is_some()),
         ahead: ahead.map(|(tasks, _)| tasks),
         ahead_is_lower_bound: ahead.is_some_and(|(_, more)| more),
