@@ -1,8 +1,8 @@
 //! Patterns of output files.
 //!
-//! `*` stands for any run of letters but `/`, `?` for one letter but `/`, `[a-z]` for one letter of a set and `[!a-z]`
-//! for one outside it, `**` for any run of letters with `/`, and a part that is `**` alone for any number of
-//! directories, none included. Every other letter stands for itself, as does a `[` that nothing closes.
+//! `*` stands for any run of characters but `/`, `?` for one character but `/`, `[a-z]` for one of a set and `[!a-z]`
+//! for one outside it, `**` for any run of characters with `/`, and a part that is `**` alone for any number of
+//! directories, none included. Every other character stands for itself, as does a `[` that nothing closes.
 //!
 //! Matching follows all possibilities at once (Thompson, "Regular expression search algorithm", 1968), so its cost is
 //! at most the product of both lengths; the caller counts it against a budget.
@@ -14,8 +14,8 @@ pub(crate) struct Pattern {
 }
 
 enum Step {
-    Letter(char),
-    AnyLetter,
+    Character(char),
+    AnyCharacter,
     Set {
         negated: bool,
         ranges: Vec<(char, char)>,
@@ -38,8 +38,8 @@ impl Pattern {
     /// Parses a pattern. Every text is a valid one.
     pub(crate) fn new(text: &str) -> Pattern {
         let mut steps = Vec::new();
-        let letters: Vec<char> = text.chars().collect();
-        let mut rest = letters.as_slice();
+        let characters: Vec<char> = text.chars().collect();
+        let mut rest = characters.as_slice();
         let mut at_part_start = true;
         while let Some((first, after)) = rest.split_first() {
             let part_start = std::mem::replace(&mut at_part_start, *first == '/');
@@ -59,15 +59,15 @@ impl Pattern {
                         _ => steps.push(if deep { Step::DeepRun } else { Step::Run }),
                     }
                 }
-                '?' => steps.push(Step::AnyLetter),
+                '?' => steps.push(Step::AnyCharacter),
                 '[' => match set(after) {
                     Some((step, shorter)) => {
                         steps.push(step);
                         rest = shorter;
                     }
-                    None => steps.push(Step::Letter('[')),
+                    None => steps.push(Step::Character('[')),
                 },
-                letter => steps.push(Step::Letter(*letter)),
+                character => steps.push(Step::Character(*character)),
             }
         }
         Pattern { text: text.to_owned(), steps }
@@ -84,11 +84,11 @@ impl Pattern {
         let mut following = States::new(self.steps.len());
         self.enter(&mut current, 0);
         // A name that is no UTF-8 text has replacement characters, which only wildcards should match.
-        for letter in String::from_utf8_lossy(path).chars() {
+        for character in String::from_utf8_lossy(path).chars() {
             following.clear();
             for state in &current.list {
                 *budget = budget.checked_sub(1).ok_or(OutOfBudget)?;
-                if let Some(next) = self.steps.get(*state).and_then(|step| step.over(letter, *state)) {
+                if let Some(next) = self.steps.get(*state).and_then(|step| step.over(character, *state)) {
                     self.enter(&mut following, next);
                 }
             }
@@ -97,7 +97,7 @@ impl Pattern {
         Ok(current.list.contains(&self.steps.len()))
     }
 
-    /// Adds a state and those that can be reached from it without a letter.
+    /// Adds a state and those that can be reached from it without a character.
     fn enter(&self, states: &mut States, first: usize) {
         let mut next = Some(first);
         while let Some(state) = next.filter(|state| states.insert(*state)) {
@@ -111,20 +111,20 @@ impl Pattern {
 }
 
 impl Step {
-    /// The state after this step, at `state`, has taken a letter; `None` when it does not take it.
-    fn over(&self, letter: char, state: usize) -> Option<usize> {
+    /// The state after this step, at `state`, has taken a character; `None` when it does not take it.
+    fn over(&self, character: char, state: usize) -> Option<usize> {
         let next = state.saturating_add(1);
         match self {
-            Step::Letter(wanted) => (*wanted == letter).then_some(next),
-            Step::AnyLetter => (letter != '/').then_some(next),
+            Step::Character(wanted) => (*wanted == character).then_some(next),
+            Step::AnyCharacter => (character != '/').then_some(next),
             Step::Set { negated, ranges } => {
-                let within = ranges.iter().any(|(low, high)| (*low..=*high).contains(&letter));
-                (letter != '/' && within != *negated).then_some(next)
+                let within = ranges.iter().any(|(low, high)| (*low..=*high).contains(&character));
+                (character != '/' && within != *negated).then_some(next)
             }
-            Step::Run => (letter != '/').then_some(state),
+            Step::Run => (character != '/').then_some(state),
             Step::DeepRun => Some(state),
-            Step::Directories => (letter != '/').then_some(next),
-            Step::DirectoryName => Some(if letter == '/' { state.saturating_sub(1) } else { state }),
+            Step::Directories => (character != '/').then_some(next),
+            Step::DirectoryName => Some(if character == '/' { state.saturating_sub(1) } else { state }),
         }
     }
 }

@@ -143,6 +143,9 @@ pub fn unexpanded_variable(command: &[String]) -> Option<String> {
 
 /// The problem of a pattern of `outputs` that has one of Grey's variables.
 pub fn variable_in_output(pattern: &str) -> Option<String> {
+    if !pattern.contains('$') {
+        return None;
+    }
     let mut repaired = pattern.to_owned();
     for name in ["GREY_OUT", "GREY_INDEX", "GREY_ITEM", "GREY_TASK", "GREY_JOB", "GREY_ATTEMPT"] {
         for variable in [format!("${name}"), format!("${{{name}}}"), format!("$({name})")] {

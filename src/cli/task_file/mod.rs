@@ -441,16 +441,10 @@ impl<'a> Builder<'a> {
             Some(TreeRequest { path, digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
-        let has_other_files = entry.each.is_some() || !inputs_from.is_empty() || !trees.is_empty();
-        let program = entry.command.first().and_then(|program| program.strip_prefix("./"));
-        let is_unsent =
-            |name: &&str| inputs.files.iter().all(|file| file.path != *name) && self.path(name).is_file();
-        let unsent = program.filter(|_| !has_other_files).filter(is_unsent).map(|name| {
-            let inputs = advice::written(self.format, "inputs", &serde_json::json!([name]));
-            format!("the task does not get the file `{}`; add {inputs}", shown(name))
-        });
+        if entry.each.is_none() && inputs_from.is_empty() && trees.is_empty() {
+            self.note_unsent_program(&entry.command, &inputs);
+        }
         let notes = &mut self.prepared.notes;
-        notes.extend(unsent.filter(|note| !notes.contains(note)));
         notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
         let each = entry.each.take();
         let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };
@@ -482,6 +476,19 @@ impl<'a> Builder<'a> {
         }
         self.prepared.request.tasks.push(task);
         self.positions.push(position);
+    }
+
+    /// Notes the first program that lies beside the task file and is no input. A generated file can have 100,000.
+    fn note_unsent_program(&mut self, command: &[String], inputs: &Inputs) {
+        const UNSENT: &str = "the task does not get the file";
+        if let Some(name) = command.first().and_then(|program| program.strip_prefix("./"))
+            && inputs.files.iter().all(|file| file.path != name)
+            && !self.prepared.notes.iter().any(|note| note.starts_with(UNSENT))
+            && self.path(name).is_file()
+        {
+            let inputs = advice::written(self.format, "inputs", &serde_json::json!([name]));
+            self.prepared.notes.push(format!("{UNSENT} `{}`; add {inputs}", shown(name)));
+        }
     }
 
     /// The content of an archive or an image.

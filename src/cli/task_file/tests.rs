@@ -216,6 +216,8 @@ fn program_beside_the_task_file_that_is_no_input_gets_a_note() {
     };
     assert!(notes("").contains("add inputs = [\"report\"]"), "{}", notes(""));
     assert_eq!(notes("inputs = ['report']"), "");
+    std::fs::write(directory.path().join("other"), "").unwrap();
+    assert_eq!(notes("[[task]]\ncommand = ['./other']"), notes(""), "one note stands for all");
 }
 
 #[test]
