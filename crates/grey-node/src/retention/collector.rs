@@ -29,6 +29,7 @@ use super::deletion::redact_segment;
 use super::live::LiveReferences;
 use super::marks::Marks;
 use super::note::{Gathered, Note, Role};
+use super::stopwatch::Stopwatch;
 use super::{Cutoffs, RetentionState};
 use crate::blobs::Blobs;
 use crate::clock::wall_ms;
@@ -111,7 +112,7 @@ struct Collector {
     /// Closed when the node ends.
     ended: Receiver<()>,
     /// The end of the last rest.
-    working_since: Instant,
+    working_since: Stopwatch,
     marks_bytes: usize,
     /// Notes of segments that no checkpoint covers, with the segments' sizes in bytes. The log may still
     /// write such segments again.
@@ -131,7 +132,7 @@ pub(crate) fn collector_thread(
         // This sets the priority of this thread only. If it fails, the rests alone limit the thread.
         let _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
         let records = Records::new(wiring.history.reader().clone(), wiring.keeping.applied.clone());
-        let (working_since, passing) = (Instant::now(), BTreeMap::new());
+        let (working_since, passing) = (Stopwatch::start(), BTreeMap::new());
         let (redacted, deleted_blobs) = (BTreeSet::new(), BTreeSet::new());
         let marks_bytes = 0;
         Collector { wiring, records, ended, working_since, marks_bytes, passing, redacted, deleted_blobs }
@@ -147,7 +148,7 @@ impl Collector {
                 return;
             }
             is_first = false;
-            let begun = Instant::now();
+            let begun = Stopwatch::start();
             self.working_since = begun;
             let looked = self.look();
             if warned("removing expired data failed", looked).is_err() {
@@ -212,7 +213,7 @@ impl Collector {
     fn rest(&mut self) -> Result<(), Stop> {
         let worked = self.working_since.elapsed();
         self.sleep((worked * REST_FACTOR).min(MAX_REST))?;
-        self.working_since = Instant::now();
+        self.working_since = Stopwatch::start();
         Ok(())
     }
 
@@ -503,9 +504,9 @@ impl Collector {
             let (ended, history) = (&self.ended, &self.wiring.history);
             let mut since = self.working_since;
             let rest = || {
-                let pause = (since.elapsed() * REST_FACTOR).min(MAX_REST);
-                since = Instant::now() + pause;
-                match ended.recv_timeout(pause) {
+                let slept = ended.recv_timeout((since.elapsed() * REST_FACTOR).min(MAX_REST));
+                since = Stopwatch::start();
+                match slept {
                     Err(RecvTimeoutError::Timeout) => Ok(()),
                     _ => Err(Stop::Ended),
                 }

@@ -12,6 +12,7 @@ mod live;
 mod marks;
 mod note;
 mod required;
+mod stopwatch;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
