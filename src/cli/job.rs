@@ -171,6 +171,7 @@ const STOPPING_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of failed tasks to read for the causes of a failure.
 const MAX_FAILURES: u64 = 10_000;
 const CAUSES_SHOWN: usize = 8;
+const STOPPING: &str = "cancelled tasks still stop, for at most their `stop_grace`";
 
 fn state(job: &JobStatus) -> &'static str {
     match job {
@@ -178,6 +179,21 @@ fn state(job: &JobStatus) -> &'static str {
         job if job.counts.failed > 0 => "failed",
         job if job.counts.cancelled > 0 => "cancelled",
         _ => "completed",
+    }
+}
+
+/// Whether a job has only cancelled tasks left, which still run on their workers.
+pub fn is_stopping(job: &JobStatus) -> bool {
+    !job.ended && state(job) != "active"
+}
+
+/// Says why jobs have not ended although their rows show no task that waits or runs.
+pub fn note_stopping(jobs: &[JobStatus], output: &Output) {
+    let ids: Vec<&str> = jobs.iter().filter(|job| is_stopping(job)).map(|job| job.id.as_str()).collect();
+    match ids[..] {
+        [] => {}
+        [id] => output.note(&format!("{id}: {STOPPING}")),
+        [id, ..] => output.note(&format!("{id} and {} more: {STOPPING}", ids.len() - 1)),
     }
 }
 
@@ -281,6 +297,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     let table = jobs_table(core::slice::from_ref(&status), output);
                     table + &verdicts(&status) + &webhook(&status)
                 })?;
+                note_stopping(core::slice::from_ref(&status), output);
                 Ok(0)
             }
             JobCommand::List(arguments) => {
@@ -454,6 +471,9 @@ async fn causes(client: &Client, job: &str, output: &Output) -> Result<(), CliEr
 pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<String>, ClientError> {
     if job.ended || job.counts.running > 0 {
         return Ok(None);
+    }
+    if is_stopping(job) {
+        return Ok(Some(STOPPING.to_owned()));
     }
     for state in ["assigned", "pending"] {
         let path = format!("/v1/jobs/{}/tasks?state={state}&limit=1", job.id);

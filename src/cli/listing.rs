@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::CliError;
-use super::job::{jobs_header, jobs_rows};
+use super::job::{jobs_header, jobs_rows, note_stopping};
 use super::output::{Output, table};
 use super::task::{tasks_header, tasks_rows};
 
@@ -23,6 +23,8 @@ pub trait Page: Serialize + DeserializeOwned {
     fn header(wide: bool) -> Vec<&'static str>;
     /// A row for each.
     fn rows(items: &[Self::Item], wide: bool) -> Vec<Vec<String>>;
+    /// Notes facts about the items that their rows lack.
+    fn note(_items: &[Self::Item], _output: &Output) {}
 }
 
 impl Page for JobList {
@@ -36,6 +38,9 @@ impl Page for JobList {
     }
     fn rows(items: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
         jobs_rows(items, wide)
+    }
+    fn note(items: &[JobStatus], output: &Output) {
+        note_stopping(items, output);
     }
 }
 
@@ -89,6 +94,7 @@ pub async fn print<P: Page>(
             if !items.is_empty() || (is_last && !has_header) {
                 let header = if has_header { Vec::new() } else { P::header(output.is_wide()) };
                 output.results(items, || table(&header, &P::rows(items, output.is_wide())))?;
+                P::note(items, output);
                 has_header = true;
             }
         }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::support::{Home, wait_until};
+use crate::support::{Home, kill, processes_with, wait_until};
 use crate::tenants::Site;
 
 const BURN: &str = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; echo done";
@@ -188,10 +188,35 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     assert_eq!(running(), 1);
     assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stops"));
+    for command in [&["job", "list"][..], &["job", "status", "j1"], &["top"]] {
+        let ran = home.grey(command);
+        assert!((ran.text + &ran.errors).contains("cancelled tasks still stop"), "{command:?}");
+    }
     assert!(home.grey(&["job", "delete", "j1"]).errors.contains("until its cancelled tasks have stopped"));
     wait_until("it has got something", || {
         home.json(&["tenant", "fairness", "--json"])["tenants"][0]["got_cpu_ms"].as_u64() > Some(0)
     });
+}
+
+#[test]
+fn fairness_counts_a_loss_that_the_worker_reports_once() {
+    let home = Home::new();
+    let marker = format!("61.{}", std::process::id());
+    let task = format!("command = ['sh', '-c', 'sleep 2; exec sleep {marker}']\ncpu = 0.1");
+    let job = format!("version = 1\n[[task]]\n{task}\nretries = {{ infrastructure = 0 }}\n");
+    fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let sleepers = || processes_with(&format!("sleep\0{marker}"));
+    wait_until("the task has run for 2 s", || sleepers().len() == 1);
+    let status = fs::read_to_string(format!("/proc/{}/status", sleepers()[0])).unwrap();
+    let guard = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
+    kill(guard.trim().parse().unwrap(), "KILL");
+    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
+    assert_eq!(home.json(&["task", "result", "t1", "--json"])["outcome"], "infrastructure");
+    let job = home.json(&["job", "status", "j1", "--json"]);
+    let took_ms = job["ended_at_ms"].as_u64().unwrap() - job["created_at_ms"].as_u64().unwrap();
+    let owed_ms = home.json(&["tenant", "fairness", "--json"])["tenants"][0]["owed_cpu_ms"].as_u64().unwrap();
+    assert!((1..took_ms * 15 / 100).contains(&owed_ms), "{owed_ms} ms of {took_ms} ms");
 }
 
 #[test]

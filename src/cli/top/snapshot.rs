@@ -8,7 +8,7 @@ use grey_api::{
 };
 use serde::Serialize;
 
-use super::super::job::waiting_reason;
+use super::super::job::{is_stopping, waiting_reason};
 use super::super::node::doing;
 
 /// The most jobs in a view.
@@ -184,15 +184,22 @@ impl Snapshot {
         let tenants: TenantList = client.get("/v1/tenants").await?;
         let mut jobs = Vec::new();
         if cluster.jobs_live > 0 {
-            let newest: JobList = match client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await
-            {
-                // An earlier version has no such filter.
-                Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
-                    client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?
-                }
-                newest => newest?,
-            };
-            for job in newest.jobs.iter().filter(|job| !job.ended) {
+            let mut newest: JobList =
+                match client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await {
+                    // An earlier version has no such filter.
+                    Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
+                        client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?
+                    }
+                    newest => newest?,
+                };
+            if newest.jobs.len() < JOBS_SHOWN && (newest.jobs.len() as u64) < cluster.jobs_live {
+                // The filter leaves out jobs whose cancelled tasks still use their workers.
+                let any: JobList = client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?;
+                let is_new = |job: &JobStatus| newest.jobs.iter().all(|listed| listed.id != job.id);
+                let stopping: Vec<_> = any.jobs.into_iter().filter(is_stopping).filter(is_new).collect();
+                newest.jobs.extend(stopping);
+            }
+            for job in newest.jobs.iter().filter(|job| !job.ended).take(JOBS_SHOWN) {
                 let reason = match waiting_reason(client, job).await {
                     // The job or its tenant is gone since.
                     Err(ClientError::Refused(_)) => None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{FairnessReport, Problem, TenantFairness};
-use grey_core::{Counts, JobId, JobInfo, Presence, Resources, State, TaskId, TenantId};
+use grey_core::{Counts, JobId, JobInfo, Outcome, Presence, Resources, State, TaskId, TenantId};
 use tokio::runtime::Handle;
 
 use super::attempts::ended_attempts;
@@ -205,11 +205,12 @@ fn live_tasks(
 }
 
 /// Adds the demand of tasks without a report: those that were cancelled while they waited, or failed with their worker.
-/// History has no times of them, so they count as the last tasks of their job, until its end.
+/// History has no times of them, so they count as the last tasks of their job, until its end. `reported` has the
+/// numbers of each job's cancelled and lost tasks that do have a report.
 fn add_abandoned(
     records: &Records,
     jobs: &mut JobFinder,
-    cancelled_attempts: &BTreeMap<JobId, u64>,
+    reported: &BTreeMap<JobId, u64>,
     accounts: &mut Accounts,
 ) -> Result<(), Problem> {
     let (period, mut before) = (accounts.period, JobId(u64::MAX));
@@ -222,7 +223,7 @@ fn add_abandoned(
                 continue;
             }
             let lost = records.failed_by_loss(record.info.tasks).map_err(damaged)?;
-            let mut left = lost + cancelled.saturating_sub(cancelled_attempts.get(id).copied().unwrap_or(0));
+            let mut left = (lost + cancelled).saturating_sub(reported.get(id).copied().unwrap_or(0));
             let Some(job) = jobs.job(*id)? else { continue };
             for (tasks, spec) in record.groups.iter().rev() {
                 let count = left.min(tasks.count.into());
@@ -251,10 +252,15 @@ pub(crate) fn fairness(
     let present = runtime
         .block_on(control.read_linearizable(|replica| Present::of(replica.state(), replica.cluster_ms())))?;
     let mut accounts = Accounts::new(period);
-    let (mut block, mut cancelled_attempts) = (LastBlock::default(), BTreeMap::new());
+    let (mut block, mut reported) = (LastBlock::default(), BTreeMap::new());
     ended_attempts(records, period, |attempt| {
-        if attempt.is_cancelled {
-            *cancelled_attempts.entry(attempt.context.job).or_default() += 1;
+        let is_last_loss = attempt.finished.result.outcome == Outcome::Infrastructure
+            && records
+                .lost_attempt(attempt.task)
+                .map_err(damaged)?
+                .is_some_and(|lost| lost.epoch == attempt.finished.epoch);
+        if attempt.is_cancelled || is_last_loss {
+            *reported.entry(attempt.context.job).or_default() += 1;
         }
         let Some(job) = jobs.job(attempt.context.job)? else { return Ok(()) };
         let started_ms = attempt.usage.started_at_ms;
@@ -266,7 +272,7 @@ pub(crate) fn fairness(
         accounts.add(job.info.tenant, &resources, 1, queued_ms, Some(started_ms), until_ms);
         Ok(())
     })?;
-    add_abandoned(records, &mut jobs, &cancelled_attempts, &mut accounts)?;
+    add_abandoned(records, &mut jobs, &reported, &mut accounts)?;
     // Cluster time and the wall clock have different beginnings.
     let wall_ms = |time_ms: u64| period.until_ms.saturating_sub(present.time_ms.saturating_sub(time_ms));
     let mut add = |tasks: &LiveTasks| {
