@@ -202,3 +202,34 @@ fn python_verifier_and_grey_audit_verify_agree_on_altered_exports() {
         }
     }
 }
+
+#[test]
+fn verifiers_read_files_that_windows_has_saved() {
+    let home = Home::new();
+    for _ in 0..2 {
+        assert_eq!(home.grey(&["run", "--proof", "proof.json", "--", "true"]).status, 0);
+    }
+    assert_eq!(home.grey(&["tenant", "usage", "--proofs", "bill.jsonl"]).status, 0);
+    let read = |name: &str| (name.to_owned(), std::fs::read_to_string(home.path(name)).unwrap());
+    let printed = |name: &str, command: &[&str]| (name.to_owned(), home.grey(command).text);
+    let files = [
+        read("proof.json"),
+        read("bill.jsonl"),
+        printed("root.json", &["cluster", "root"]),
+        printed("audit.jsonl", &["audit", "export"]),
+    ];
+    let encodings: [fn(String) -> Vec<u8>; 2] =
+        [String::into_bytes, |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect()];
+    for encode in encodings {
+        for (name, text) in &files {
+            std::fs::write(home.path(name), encode(format!("\u{feff}{}", text.replace('\n', "\r\n"))))
+                .unwrap();
+        }
+        for command in
+            [&["verify", "proof.json"][..], &["verify", "bill.jsonl"], &["audit", "verify", "audit.jsonl"]]
+        {
+            let ran = home.grey(&[command, &["--root", "root.json"]].concat());
+            assert_eq!(ran.status, 0, "{command:?}: {}{}", ran.text, ran.errors);
+        }
+    }
+}

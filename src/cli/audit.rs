@@ -233,7 +233,7 @@ fn refused_line(path: &Path, verifier: &mut AuditVerifier<'_>) -> Result<Option<
         exit_status: USAGE,
         ..CliError::io("read", path.display(), &error)
     };
-    let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
+    let mut file = BufReader::new(File::open(path).and_then(super::stream::as_utf8).map_err(unreadable)?);
     for number in 1_u64.. {
         let mut line = Vec::new();
         if (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(unreadable)? == 0 {

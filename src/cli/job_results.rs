@@ -1,14 +1,16 @@
 //! Saves everything that the tasks of a job left: output, files, results and proofs.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, ErrorCode, TaskList, TaskStatus};
+use grey_api::{Client, ErrorCode, TaskList, TaskResult, TaskStatus};
 
 use super::destination::Destination;
 use super::error::CliError;
 use super::output::Output;
-use super::task::{proof, save_outputs};
+use super::task::{proof, relative, save_outputs};
+use super::verify::digest_of;
 
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
@@ -82,6 +84,9 @@ async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bo
     let place = to.below(&task.id);
     let Some(result) = &task.result else { return save_cancelled(client, task, &place).await };
     place.create(Path::new(""))?;
+    if let Destination::Directory(directory) = &place {
+        remove_earlier_outputs(directory, result)?;
+    }
     for (stream, content) in [("stdout", &result.stdout), ("stderr", &result.stderr)] {
         if content.size_bytes == 0 {
             place.write(stream, Default::default()).await?;
@@ -97,6 +102,27 @@ async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bo
     place.write("result.json", text.into()).await?;
     place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
     Ok(true)
+}
+
+/// Removes the output files that an earlier fetch wrote to a task's directory and that `result` lacks, such as those of
+/// a failed attempt. Files that the user has added or changed stay.
+fn remove_earlier_outputs(directory: &Path, result: &TaskResult) -> Result<(), CliError> {
+    let Ok(saved) = std::fs::read(directory.join("result.json")) else { return Ok(()) };
+    let Ok(earlier) = serde_json::from_slice::<TaskResult>(&saved) else { return Ok(()) };
+    let present: BTreeSet<_> = result.files.iter().filter_map(relative).collect();
+    for file in &earlier.files {
+        let Some(name) = relative(file).filter(|name| !present.contains(name)) else { continue };
+        let path = directory.join("out").join(&name);
+        let is_file = path.symlink_metadata().is_ok_and(|facts| facts.is_file());
+        if is_file && digest_of(&path)?.1.to_string() == file.digest {
+            std::fs::remove_file(&path).map_err(|error| CliError::io("remove", path.display(), &error))?;
+        }
+        for parent in path.ancestors().skip(1).take(name.components().count()) {
+            // It fails for a directory with other files, which has to stay.
+            drop(std::fs::remove_dir(parent));
+        }
+    }
+    Ok(())
 }
 
 /// Saves the streams of a task that was cancelled while it ran. Returns whether it has any.

@@ -1,16 +1,19 @@
 //! Root files: reads them, and sets the required number of signatures.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 use grey_proof::RootFile;
 
 use super::error::CliError;
+use super::stream::as_utf8;
 
 /// A root file is a few hundred bytes; anything much larger is something else.
 const MAX_ROOT_BYTES: u64 = 1024 * 1024;
 
 pub fn read(path: &Path) -> Result<RootFile, CliError> {
-    let bytes = read_bounded(path, MAX_ROOT_BYTES)?;
+    let bytes = read_text(path, MAX_ROOT_BYTES)?;
     RootFile::decode(&bytes).map_err(|error| {
         CliError::usage(format!("{}: {error}", path.display()))
             .hint("`grey cluster root > root.json` writes one, on the cluster")
@@ -27,13 +30,21 @@ pub fn asking(bytes: &[u8], quorum: Option<u32>) -> Result<Vec<u8>, CliError> {
 
 /// Reads a file that must not be larger than `limit_bytes`.
 pub fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
-    use std::io::Read;
+    read_all(path, File::open(path), limit_bytes)
+}
+
+/// Reads a text file as UTF-8 without a byte order mark. `>` of Windows PowerShell writes UTF-16.
+pub fn read_text(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
+    read_all(path, File::open(path).and_then(as_utf8), limit_bytes)
+}
+
+fn read_all(path: &Path, opened: std::io::Result<impl Read>, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
     let wrong = |error: &std::io::Error| {
         let mut wrong = CliError::io("read", path.display(), error);
         wrong.exit_status = super::error::USAGE;
         wrong
     };
-    let file = std::fs::File::open(path).map_err(|error| wrong(&error))?;
+    let file = opened.map_err(|error| wrong(&error))?;
     let mut bytes = Vec::new();
     file.take(limit_bytes + 1).read_to_end(&mut bytes).map_err(|error| wrong(&error))?;
     if bytes.len() as u64 > limit_bytes {

@@ -137,7 +137,7 @@ pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<
 }
 
 /// Relative path of an output file; `None` if it would lead out of its directory.
-fn relative(file: &FileStatus) -> Option<PathBuf> {
+pub fn relative(file: &FileStatus) -> Option<PathBuf> {
     let raw = match &file.path_hex {
         None => file.path.clone().into_bytes(),
         Some(hex) => (0..hex.len() / 2)

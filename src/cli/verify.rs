@@ -66,7 +66,7 @@ pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> CliError {
 }
 
 /// Length and digest of a file, read piece by piece.
-fn digest_of(path: &Path) -> Result<(u64, Digest), CliError> {
+pub(super) fn digest_of(path: &Path) -> Result<(u64, Digest), CliError> {
     let mut file = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
     let mut digest = StreamDigest::new();
     let mut piece = vec![0; 1 << 20];
@@ -196,7 +196,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
         }
         return verify_usage::verify_all(path, &root, arguments.quorum, output);
     }
-    let bytes = root::read_bounded(path, MAX_BUNDLE_BYTES as u64)?;
+    let bytes = root::read_text(path, MAX_BUNDLE_BYTES as u64)?;
     let proof = Proof::decode(&bytes).map_err(|error| {
         let message = format!("{}: {error}", arguments.proof.display());
         CliError { code: Some("proof_unreadable"), ..CliError::failed(message) }

@@ -10,6 +10,7 @@ use grey_proof::{Evidence, MAX_BUNDLE_BYTES, Proof, RootFile};
 
 use super::error::{ANSWER_IS_NO, CliError};
 use super::output::{Output, harmless};
+use super::stream::as_utf8;
 use super::tenant_usage::shown;
 use super::verify::unreadable;
 
@@ -62,13 +63,13 @@ impl Sum {
 
 /// The lines of a file. A longer one than a proof can have is an error.
 struct Lines {
-    file: BufReader<File>,
+    file: BufReader<Box<dyn Read + Send>>,
     line: Vec<u8>,
 }
 
 impl Lines {
     fn open(path: &Path) -> Result<Lines, CliError> {
-        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        let file = File::open(path).and_then(as_utf8).map_err(|error| unreadable(path, &error))?;
         Ok(Lines { file: BufReader::new(file), line: Vec::new() })
     }
 

@@ -248,3 +248,35 @@ fn run_names_both_inputs_with_the_same_place() {
         ran.errors
     );
 }
+
+#[test]
+fn second_fetch_removes_the_output_files_of_the_failed_attempt() {
+    let home = Home::new();
+    let go = home.path("go");
+    let script = format!(
+        "cd $GREY_OUT; if test $GREY_ATTEMPT = 1; then mkdir sum; echo 1 | tee sum/a part edited; exit 1; fi; \
+         until test -e {}; do sleep 0.05; done; echo 2 > sum",
+        go.display()
+    );
+    let job =
+        format!("version = 1\n[[task]]\ncommand = ['sh', '-c', '{script}']\nretries = 1\noutputs = ['**']\n");
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]);
+    let out = home.path("saved/t1/out");
+    crate::support::wait_until("the failed attempt is saved", || {
+        fetch();
+        out.join("part").exists()
+    });
+    std::fs::write(out.join("edited"), "mine").unwrap();
+    std::fs::write(out.join("added"), "mine").unwrap();
+    std::fs::write(go, "").unwrap();
+    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 0);
+    let fetched = fetch();
+    assert_eq!(fetched.status, 0, "{}", fetched.errors);
+    let mut names: Vec<_> =
+        std::fs::read_dir(&out).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    names.sort();
+    assert_eq!(names, ["added", "edited", "sum"]);
+    assert_eq!(std::fs::read_to_string(out.join("sum")).unwrap(), "2\n");
+}
