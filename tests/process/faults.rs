@@ -69,6 +69,35 @@ fn tasks_of_killed_node_end_with_it_and_are_retried() {
     assert_eq!((ran.status, ran.text.as_str()), (0, "second\n"), "{}", ran.errors);
 }
 
+#[test]
+fn followed_log_ends_without_an_error_after_the_last_attempt_was_lost() {
+    let home = Home::new();
+    let job = "version = 1\n[[task]]\ncommand = ['sh', '-c', 'echo one; sleep 600']\n\
+               retries = { infrastructure = 0 }\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    wait_until("the task runs", || home.grey(&["task", "logs", "t1"]).text == "one\n");
+    home.kill_9();
+    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
+    let followed = home.grey(&["task", "logs", "t1", "--follow"]);
+    assert_eq!(followed.status, 0, "{}", followed.errors);
+    let errors = |attempt| home.grey(&["task", "logs", "t1", "--attempt", attempt]).errors;
+    assert!(errors("1").contains("its worker was lost"), "{}", errors("1"));
+    assert!(errors("2").contains("there is no attempt 2"), "{}", errors("2"));
+}
+
+#[test]
+fn node_stops_while_a_client_does_not_read_its_download() {
+    use std::io::{Read, Write};
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "head", "-c", "8000000", "/dev/zero"]).status, 0);
+    let mut socket = std::os::unix::net::UnixStream::connect(home.data().join("grey.sock")).unwrap();
+    socket.write_all(b"GET /v1/tasks/t1/logs HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+    socket.read_exact(&mut [0; 1]).unwrap();
+    let down = home.grey(&["down"]);
+    assert_eq!(down.status, 0, "{}", down.errors);
+}
+
 /// A copy of a data directory, without the files that only a running process has.
 fn copied(from: &Home) -> Home {
     let to = Home::new();

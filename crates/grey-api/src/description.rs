@@ -150,7 +150,7 @@ fn operation(endpoint: &Endpoint) -> Value {
     if endpoint.is_keyed {
         parameters.push(json!({
             "name": "Idempotency-Key", "in": "header",
-            "description": "1 to 128 bytes; the same key and body give the same job",
+            "description": "1 to 128 printable ASCII characters; the same key and body give the same job",
             "schema": { "type": "string", "minLength": 1, "maxLength": 128 },
         }));
     }

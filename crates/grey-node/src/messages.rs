@@ -140,6 +140,8 @@ pub(crate) enum HistoryRequest {
     Install(Box<PersistBatch>),
     /// Backfill history from another server's snapshot, and reply when the step is done.
     Fill(FillStep, Sender<()>),
+    /// End the thread. Responses to slow clients can still hold senders.
+    Stop,
 }
 
 /// A step in the transfer of another server's snapshot.

@@ -100,7 +100,13 @@ pub(crate) async fn logs(
             }
             let has_result = status.result.as_ref().is_some_and(|result| result.attempt == status.attempt);
             if ended || has_result {
-                return kept(&node, id, Some(status.attempt), stream, offset).await;
+                return match kept(&node, id, Some(status.attempt), stream, offset).await {
+                    // The output of the last attempt was lost with its worker, and no other attempt follows.
+                    Err(Refusal(problem)) if problem.code == ErrorCode::NotFound && !has_result => {
+                        Ok(StatusCode::NO_CONTENT.into_response())
+                    }
+                    other => other,
+                };
             }
         }
         if ended {

@@ -411,7 +411,7 @@ pub(super) fn given_key(headers: &HeaderMap) -> Result<Option<String>, Refusal> 
     let Some(given) = headers.get("idempotency-key") else { return Ok(None) };
     let key = given.to_str().ok().filter(|key| (1..=most_bytes).contains(&key.len()));
     let key = key.ok_or_else(|| {
-        refuse("Idempotency-Key", format!("the key must have 1 to {most_bytes} visible characters"))
+        refuse("Idempotency-Key", format!("the key must have 1 to {most_bytes} printable ASCII characters"))
     })?;
     Ok(Some(key.to_owned()))
 }

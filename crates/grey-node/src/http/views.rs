@@ -619,13 +619,11 @@ pub(crate) async fn ended_attempt(
             format!("task {task} ended without an accepted result"),
         ));
     };
-    if facts.live.is_none() && stopped_attempt(node, task, Some(epoch))?.is_none() {
+    if epoch == 0 || epoch > task_status(node, &facts, &mut LastReport::default())?.attempt {
         return Err(no_such("attempt", format!("{epoch} of task {task}")));
     }
-    Err(Problem::new(
-        ErrorCode::NotFound,
-        format!("attempt {epoch} of task {task} ended without an accepted result"),
-    ))
+    let detail = format!("attempt {epoch} of task {task} ended without an accepted result");
+    Err(Problem::new(ErrorCode::NotFound, detail).hint("it was cancelled, or its worker was lost"))
 }
 
 /// An attempt that was stopped, so that it has output and no accepted result; without an epoch, the latest.

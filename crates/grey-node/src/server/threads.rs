@@ -208,7 +208,7 @@ pub(crate) fn end(threads: ServerThreads) -> Result<(), NodeError> {
     });
     drop(threads.worker.0.send(WorkerMessage::End));
     drop(threads.control.send(Message::Stop));
-    drop((threads.control, threads.side, threads.worker, threads.events));
+    drop((threads.control, threads.worker, threads.events));
     let joined = |handle: JoinHandle<Result<(), NodeError>>, name| {
         handle.join().unwrap_or(Err(NodeError::ThreadEnded(name)))
     };
@@ -217,6 +217,7 @@ pub(crate) fn end(threads: ServerThreads) -> Result<(), NodeError> {
     // The collector waits for no other thread, and continues its work after the next start.
     let collected =
         collector.map_or(Ok(()), |handle| handle.join()).map_err(|_| NodeError::ThreadEnded("collector"));
+    drop(threads.side.send(HistoryRequest::Stop));
     let (side, log) = (joined(side, "history"), joined(log, "log"));
     worker.and(log).and(side).and(control).and(collected)
 }

@@ -108,8 +108,8 @@ fn write_side(
     control: &Sender<Message>,
     news: &HistoryProgress,
 ) -> Result<(), NodeError> {
-    let (mut records, mut backfill) = (Vec::new(), None);
-    while let Ok(first) = requests.recv() {
+    let (mut records, mut backfill, mut is_stopped) = (Vec::new(), None, false);
+    while !is_stopped && let Ok(first) = requests.recv() {
         let (mut next, mut checkpoint, mut index, mut taken) = (Some(first), None, None, 0usize);
         let (mut seal, mut install, mut freeze, mut fill) = (None, None, None, None);
         while let Some(request) = next {
@@ -131,6 +131,7 @@ fn write_side(
                 HistoryRequest::Install(batch) => install = Some(batch),
                 HistoryRequest::Freeze(reply) => freeze = Some(reply),
                 HistoryRequest::Fill(step, done) => fill = Some((step, done)),
+                HistoryRequest::Stop => is_stopped = true,
             }
             taken += 1;
             let ends = checkpoint.is_some() || install.is_some() || freeze.is_some() || fill.is_some();
