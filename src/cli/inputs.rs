@@ -24,6 +24,8 @@ const MAX_FILES: usize = 1_024;
 /// Number of digests in a request.
 const MAX_DIGESTS: usize = 1_000;
 const PIECE_BYTES: usize = 1 << 20;
+/// The most times that a submission is repeated because the leader has changed since the upload.
+const MAX_RESENDS: usize = 5;
 
 /// Inputs by digest, with their sources.
 #[derive(Default)]
@@ -354,7 +356,7 @@ impl Inputs {
     }
 
     /// Uploads the inputs that the cluster does not have.
-    pub async fn send(&mut self, client: &Client, output: &Output) -> Result<(), CliError> {
+    pub async fn send(&self, client: &Client, output: &Output) -> Result<(), CliError> {
         let sent = Sent::default();
         output.during_changing(|| sent.shown(), self.send_missing(client, &sent)).await?;
         if sent.files.get() > 0 {
@@ -367,7 +369,25 @@ impl Inputs {
         Ok(())
     }
 
-    async fn send_missing(&mut self, client: &Client, sent: &Sent) -> Result<(), CliError> {
+    /// Calls `submit` after [`Inputs::send`]. Only the leader knows a tenant's uploads, so a new leader needs them again.
+    pub async fn resending<T>(
+        &self,
+        client: &Client,
+        output: &Output,
+        submit: impl AsyncFn() -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        for _ in 0..MAX_RESENDS {
+            match submit().await {
+                Err(error) if error.message.ends_with("was not sent") && !self.sources.is_empty() => {
+                    self.send(client, output).await?;
+                }
+                outcome => return outcome,
+            }
+        }
+        submit().await
+    }
+
+    async fn send_missing(&self, client: &Client, sent: &Sent) -> Result<(), CliError> {
         let digests: Vec<String> = self.sources.keys().cloned().collect();
         for digests in digests.chunks(MAX_DIGESTS) {
             let query = BlobQuery { digests: digests.to_vec() };
@@ -375,17 +395,17 @@ impl Inputs {
             let lengths = answer.missing.iter().filter_map(|digest| Some(self.sources.get(digest)?.1));
             sent.needed_bytes.set(sent.needed_bytes.get() + lengths.sum::<u64>());
             for digest in answer.missing {
-                let Some((source, length)) = self.sources.remove(&digest) else { continue };
+                let Some(&(ref source, length)) = self.sources.get(&digest) else { continue };
                 let file = match source {
-                    Source::Bytes(bytes) => unnamed(|file| file.write_all(&bytes))?,
-                    Source::Path(path) => File::open(&path).map_err(|error| unreadable(&path, &error))?,
+                    Source::Bytes(bytes) => unnamed(|file| file.write_all(bytes))?,
+                    Source::Path(path) => File::open(path).map_err(|error| unreadable(path, &error))?,
                     Source::Object(offset) => {
-                        let file = self.objects.borrow().at(offset);
+                        let file = self.objects.borrow().at(*offset);
                         file.map_err(|error| CliError::io("read", "the copy of an object", &error))?
                     }
-                    Source::Spooled(mut file) => {
-                        file.rewind().map_err(|error| CliError::io("read", "standard input", &error))?;
-                        file
+                    Source::Spooled(file) => {
+                        let copy = file.try_clone().and_then(|mut copy| copy.rewind().map(|()| copy));
+                        copy.map_err(|error| CliError::io("read", "standard input", &error))?
                     }
                 };
                 let kept: BlobCreated = client.post_file("/v1/blobs", file, length, &sent.current).await?;

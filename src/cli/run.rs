@@ -273,7 +273,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     };
     // Progress would overwrite the text that a person types.
     let is_typed = arguments.stdin.as_deref() == Some(Path::new("-")) && std::io::stdin().is_terminal();
-    let mut inputs = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    let inputs = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
     runtime()?.block_on(async {
         let client = connect(target, output).await?;
         if let Target::Local(_) = target {
@@ -287,7 +287,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         let request = arguments.request(&inputs, target.tenant());
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
-        let Some(created) = stops.during(submit_job(target, &client, &request, key, output), output).await else {
+        let submit = async || submit_job(target, &client, &request, key, output).await;
+        let Some(created) = stops.during(inputs.resending(&client, output, submit), output).await else {
             return Ok(INTERRUPTED);
         };
         let created = created.map_err(with_options)?;

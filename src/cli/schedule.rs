@@ -6,6 +6,7 @@ use grey_api::{
     Client, JobCreated, JobRequest, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest,
 };
 use grey_proof::utc;
+use grey_request::Calendar;
 
 use super::audit::time_ms;
 use super::error::CliError;
@@ -88,10 +89,11 @@ pub struct CreateArguments {
     /// [default: once]
     #[arg(long, value_name = "RULE", value_parser = ["skip", "once", "all"])]
     missed: Option<String>,
-    /// Count due times since then as missed runs: a date, a time in UTC, or a duration before now
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
-    since: Option<u64>,
-    /// Replace the schedule of this name, if there is one
+    /// Count due times since then as missed runs: a date or a time in the schedule's zone, a time in UTC with `Z`, or a
+    /// duration before now
+    #[arg(long, value_parser = Since::parse, value_name = "TIME")]
+    since: Option<Since>,
+    /// Replace the schedule of this name, if there is one. Its missed runs stay, unless --since is given
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
@@ -99,6 +101,40 @@ pub struct CreateArguments {
     /// The program and its arguments, as separate words
     #[arg(last = true, value_name = "COMMAND", required_unless_present = "file")]
     command: Vec<String>,
+}
+
+/// The value of `--since`.
+#[derive(Clone, Copy)]
+struct Since {
+    /// The time if the schedule's zone is UTC.
+    time_ms: u64,
+    /// Whether it is a date or time without a zone.
+    is_local: bool,
+}
+
+impl Since {
+    fn parse(text: &str) -> Result<Since, String> {
+        let is_local = text.contains('-') && !text.trim().ends_with(['Z', 'z']);
+        Ok(Since { time_ms: time_ms(text).map_err(|error| error.replace(" (UTC)", ""))?, is_local })
+    }
+
+    /// The server refuses a wrong expression or zone.
+    fn time_ms(self, cron: &str, zone: Option<&str>) -> u64 {
+        let calendar = zone.filter(|_| self.is_local).and_then(|zone| Calendar::of(cron, zone).ok());
+        calendar.and_then(|calendar| calendar.when_clocks_show(self.time_ms)).unwrap_or(self.time_ms)
+    }
+}
+
+/// Notes due times that `--since` names and that get no run.
+fn note_unused_since(since_ms: u64, created: &ScheduleStatus, output: &Output) {
+    let mut earlier = created.runs.iter().filter(|run| run.at_ms < created.changed_at_ms);
+    if since_ms > created.changed_at_ms {
+        output.note("--since lies in the future: it names missed runs, and is no start date");
+    } else if earlier.any(|run| run.job.is_some() && run.due_at_ms >= since_ms) {
+        output.note(
+            "--since has no effect on due times up to the latest run; to run them, create a schedule of another name",
+        );
+    }
 }
 
 impl TenantArgument {
@@ -142,10 +178,6 @@ async fn create(
     output: &Output,
 ) -> Result<ScheduleStatus, CliError> {
     let mut prepared = prepared(arguments, output)?;
-    if arguments.since.is_some_and(|since_ms| since_ms > super::token::wall_ms()) {
-        output
-            .note("--since lies in the future and has no effect: it names missed runs, and is no start date");
-    }
     prepared.notes.iter().for_each(|note| output.note(note));
     let of_file = prepared.schedule.take().unwrap_or_default();
     let own = |own: &Option<String>, of_file: Option<String>| own.clone().or(of_file);
@@ -156,17 +188,24 @@ async fn create(
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
     prepared.inputs.send(client, output).await?;
+    let zone = own(&arguments.zone, of_file.zone);
+    let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));
     let request = ScheduleRequest {
         name: arguments.name.clone(),
         cron,
-        zone: own(&arguments.zone, of_file.zone),
+        zone,
         overlap: own(&arguments.overlap, of_file.overlap),
         missed: own(&arguments.missed, of_file.missed),
-        since_ms: arguments.since,
+        since_ms,
         replace: arguments.replace,
         job,
     };
-    Ok(client.post("/v1/schedules", &request, None).await?)
+    let submit = async || Ok(client.post("/v1/schedules", &request, None).await?);
+    let created = prepared.inputs.resending(client, output, submit).await?;
+    if let Some(since_ms) = since_ms {
+        note_unused_since(since_ms, &created, output);
+    }
+    Ok(created)
 }
 
 /// The result of a run in a few words.

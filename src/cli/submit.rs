@@ -194,8 +194,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         prepared.inputs.send(&client, output).await?;
         // Retries would wait for room in the quota.
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
-        let created: JobCreated =
-            submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await?;
+        let submit =
+            async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
+        let created: JobCreated = prepared.inputs.resending(&client, output, submit).await?;
         note_duplicate(&created, output);
         let text = format!("{}: {} task(s) from {} on", created.job, created.tasks, created.first_task);
         if !arguments.wait {

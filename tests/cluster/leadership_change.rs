@@ -201,3 +201,26 @@ fn logs_continue_after_their_server_is_killed() {
     assert!(lines.eq((2..=4_000_000).map(|number| number.to_string())), "{}", finish(logs).errors);
     assert_eq!(finish(logs).status, 0);
 }
+
+#[test]
+fn submission_of_a_tenant_sends_its_inputs_again_to_a_new_leader() {
+    // Given: a submission whose input is sent, and which waits for room in the tenant's queue.
+    let cluster = TestCluster::of_three();
+    assert_eq!(cluster.grey(&["tenant", "create", "red", "--queued", "1"]).status, 0);
+    let token = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "red"]).text;
+    let job = "version = 1\n[[task]]\ncommand = ['cat', 'job.toml']\ninputs = ['job.toml']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    assert_eq!(cluster.grey(&["submit", "-t", "red", "job.toml"]).status, 0);
+    let errors = cluster.path("errors");
+    let mut command = cluster.command(&["submit", "job.toml"]);
+    command.env("GREY_TOKEN", token.trim()).stdout(Stdio::piped());
+    let submitting = command.stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
+    let said = || std::fs::read_to_string(&errors).unwrap();
+    wait_until("the input is sent", || said().contains("sent 1 file"));
+    // When: another server leads before the queue has room.
+    moved(&cluster);
+    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    // Then: the job is accepted.
+    assert_eq!(finish(submitting).text, "j2\n", "{}", said());
+    assert_eq!(said().matches("sent 1 file").count(), 2, "{}", said());
+}

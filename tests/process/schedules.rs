@@ -67,6 +67,50 @@ fn missed_runs_take_place_once_each_also_after_a_crash() {
     assert!(early.errors.contains("--since lies in the future"), "{}", early.errors);
 }
 
+/// Creates or replaces the schedule `s`, whose runs print their due times. Returns the notes.
+fn set(home: &Home, options: &str) -> String {
+    let line = format!("schedule create s --replace --missed all {options} -- printenv GREY_DUE");
+    let ran = home.grey(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    ran.errors
+}
+
+#[test]
+fn replaced_schedule_keeps_its_missed_runs() {
+    let home = Home::new();
+    set(&home, "--cron @yearly");
+    assert_eq!(home.grey(&["schedule", "pause", "s"]).status, 0);
+    set(&home, "--cron @hourly --since 6h");
+    set(&home, "--cron @hourly");
+    assert_eq!(home.grey(&["schedule", "resume", "s"]).status, 0);
+    wait_until("the missed runs have ended", || {
+        set(&home, "--cron @hourly");
+        outputs(&home, "s").len() >= 6
+    });
+    let due = outputs(&home, "s");
+    assert!(due.is_sorted_by(|left, right| left < right), "{due:?}");
+    assert!(set(&home, "--cron @hourly --since 9h").contains("--since has no effect on due times up to"));
+}
+
+#[test]
+fn date_of_since_is_in_the_zone_of_the_schedule() {
+    let home = Home::new();
+    set(&home, "--cron @yearly --zone Europe/Berlin --since 2024-01-01");
+    wait_until("a run has ended", || !outputs(&home, "s").is_empty());
+    assert_eq!(outputs(&home, "s")[0], "2023-12-31T23:00:00.000Z");
+}
+
+#[test]
+fn run_on_time_does_not_replace_missed_runs() {
+    let home = Home::new();
+    let options = ["--cron", "* * * * *", "--missed", "all", "--overlap", "replace", "--since", "3m"];
+    let created = home.grey(&[&["schedule", "create", "s"][..], &options, &["--", "sleep", "600"]].concat());
+    assert_eq!(created.status, 0, "{}", created.errors);
+    wait_until("all due times have runs", || shown(&home, "s").runs.len() >= 3);
+    let jobs: JobList = home.get("/v1/jobs").unwrap();
+    assert!(jobs.jobs.iter().all(|job| job.state == "active"), "{jobs:?}");
+}
+
 #[test]
 fn schedule_is_shown_run_paused_and_removed() {
     let home = Home::new();

@@ -29,7 +29,8 @@ pub struct ScheduleRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<MissedRunsRule>)]
     pub missed: Option<String>,
-    /// Due times from this time on count, milliseconds since 1970; now when left out. Those that have passed are missed runs.
+    /// Due times from this time on count, milliseconds since 1970. Those that have passed are missed runs. When left out,
+    /// a new schedule begins now, and a replaced one keeps its missed runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
     /// Replace the schedule of this name, if there is one.

@@ -78,6 +78,13 @@ impl Calendar {
         u64::try_from(last.timestamp().as_millisecond()).ok().filter(|last_ms| *last_ms < before_ms)
     }
 
+    /// The time at which clocks in the time zone show what UTC clocks show at `shown_ms`.
+    pub fn when_clocks_show(&self, shown_ms: u64) -> Option<u64> {
+        let shown =
+            TimeZone::UTC.to_datetime(Timestamp::from_millisecond(i64::try_from(shown_ms).ok()?).ok()?);
+        u64::try_from(self.zone.to_timestamp(shown).ok()?.as_millisecond()).ok()
+    }
+
     /// A time as clocks in the time zone show it, with its distance from UTC.
     pub fn local(&self, time_ms: u64) -> String {
         let time = i64::try_from(time_ms).ok().and_then(|time_ms| Timestamp::from_millisecond(time_ms).ok());

@@ -145,6 +145,19 @@ pub(crate) async fn show(
     json(&shown(&node, tenant, &name).await?)
 }
 
+/// The first due time of a schedule that is new, or replaces one with this progress. Missed runs stay missed unless
+/// `since_ms` is given, and no due time is used twice.
+fn first_due_ms(
+    calendar: &Calendar,
+    since_ms: Option<u64>,
+    progress: Option<&ScheduleProgress>,
+    now_ms: u64,
+) -> Option<u64> {
+    let from_ms = since_ms.or(progress.map(|progress| progress.next_due_ms));
+    let after_ms = from_ms.map_or(now_ms, |from_ms| from_ms.saturating_sub(1).min(now_ms));
+    calendar.next_after(after_ms.max(progress.map_or(0, |progress| progress.last_due_ms)))
+}
+
 /// `POST /v1/schedules`.
 pub(crate) async fn set(
     State(node): State<Arc<Node>>,
@@ -165,12 +178,6 @@ pub(crate) async fn set(
     }
     must_be_valid(&node, behalf.scope, &submission, &positions, None).await?;
     let now_ms = wall_ms();
-    // A due time is used once, also if the schedule is replaced.
-    let used_ms = stored(&node, tenant, &name).await?.map_or(0, |(_, progress)| progress.last_due_ms);
-    let since_ms = request.since_ms.map_or(now_ms, |since_ms| since_ms.min(now_ms).saturating_sub(1));
-    let next_due_ms = calendar
-        .next_after(since_ms.max(used_ms))
-        .ok_or_else(|| refuse("cron", format!("`{}` never comes: no month has such a day", request.cron)))?;
     let job = Entry { time_ms: 0, command: Command::Submit(submission) }.encode();
     let definition = ScheduleDefinition {
         cron: request.cron,
@@ -181,9 +188,24 @@ pub(crate) async fn set(
         changed_by: behalf.submitter,
         changed_wall_ms: now_ms,
     };
-    let replaces = request.replace;
-    let body = SetSchedule { tenant, name: name.clone(), definition, next_due_ms, replaces };
-    node.control.propose(Command::SetSchedule(Box::new(body))).await?;
+    let (replaces, mut before) = (request.replace, stored(&node, tenant, &name).await?);
+    loop {
+        let progress = before.as_ref().map(|(_, progress)| progress);
+        let next_due_ms = first_due_ms(&calendar, request.since_ms, progress, now_ms).ok_or_else(|| {
+            refuse("cron", format!("`{}` never comes: no month has such a day", definition.cron))
+        })?;
+        let body =
+            SetSchedule { tenant, name: name.clone(), definition: definition.clone(), next_due_ms, replaces };
+        let Err(problem) = node.control.propose(Command::SetSchedule(Box::new(body))).await else { break };
+        if !replaces || problem.code != ErrorCode::Conflict {
+            return Err(Refusal(problem));
+        }
+        // The loop repeats only if a run has used `next_due_ms` meanwhile, and runs are 500 ms apart.
+        before = stored(&node, tenant, &name).await?;
+        if before.as_ref().is_none_or(|(_, progress)| progress.last_due_ms < next_due_ms) {
+            return Err(Refusal(problem));
+        }
+    }
     json(&shown(&node, tenant, &name).await?)
 }
 

@@ -1,6 +1,6 @@
 //! The next step of a schedule whose time has come. It depends only on its arguments.
 
-use grey_core::{DueRun, MissedRuns, ScheduleProgress};
+use grey_core::{DueRun, MissedRuns, RunOutcome, ScheduleProgress};
 use grey_request::Calendar;
 
 /// A run that starts within this time after its due time is on time.
@@ -16,6 +16,15 @@ pub(super) enum Step {
         next_ms: u64,
         reason: String,
     },
+}
+
+/// Whether one of the latest runs makes up for a missed due time and has not ended. `progress.runs` is short, which
+/// bounds the runs that queue behind one that hangs.
+fn is_catching_up(progress: &ScheduleProgress) -> bool {
+    progress.runs.iter().any(|run| {
+        let is_late = run.wall_ms.saturating_sub(run.due_ms) > ON_TIME_MS;
+        is_late && matches!(run.outcome, RunOutcome::Submitted(job) if progress.unfinished.contains(&job))
+    })
 }
 
 /// The step of a schedule at `now_ms`. `None` if no run is due.
@@ -34,7 +43,8 @@ pub(super) fn step(
     let next_ms = next_after(expected_ms);
     let run = |due_ms, next_ms, waits| Some(Step::Run(DueRun { expected_ms, due_ms, next_ms, waits }));
     let skip = |next_ms, reason: &str| Some(Step::Skip { next_ms, reason: reason.to_owned() });
-    if !progress.delayed_by.is_empty() {
+    let runs_all = missed == MissedRuns::All;
+    if !progress.delayed_by.is_empty() && !runs_all {
         // The run was refused so far, and is tried until the next one is due.
         return if next_ms > now_ms {
             run(expected_ms, next_ms, false)
@@ -43,7 +53,8 @@ pub(super) fn step(
         };
     }
     if now_ms - expected_ms <= ON_TIME_MS {
-        return run(expected_ms, next_ms, false);
+        // The rule for overlaps would skip this run, or cancel the missed ones.
+        return run(expected_ms, next_ms, runs_all && is_catching_up(progress));
     }
     let passed = "its time passed while no server led or the schedule was paused";
     match missed {
@@ -60,7 +71,7 @@ pub(super) fn step(
                     None => return run(expected_ms, next_ms, true),
                 }
             }
-            skip(first_ms, passed)
+            skip(first_ms, if progress.delayed_by.is_empty() { passed } else { &progress.delayed_by })
         }
     }
 }
@@ -145,10 +156,33 @@ mod tests {
 
     #[test]
     fn refused_run_is_tried_until_the_next_one_is_due() {
-        for missed in MissedRuns::ALL {
+        for missed in [MissedRuns::Skip, MissedRuns::Once] {
             assert_eq!(at(missed, "the quota is in use", 599), ("runs", 0, 10));
             assert_eq!(at(missed, "the quota is in use", 600), ("skips", 0, 10));
         }
+    }
+
+    #[test]
+    fn refused_run_stays_due_if_all_runs_take_place() {
+        assert_eq!(at(MissedRuns::All, "the quota is in use", 600), ("waits", 0, 10));
+        assert_eq!(at(MissedRuns::All, "the quota is in use", 100 * 600), ("skips", 0, 10));
+    }
+
+    #[test]
+    fn run_on_time_waits_behind_missed_runs_that_have_not_ended() {
+        let calendar = Calendar::of("*/10 * * * *", "UTC").unwrap();
+        let job = grey_core::JobId(7);
+        let waits = |missed, late_ms, unfinished| {
+            let due_ms = BEGIN_MS - 10 * MINUTE_MS;
+            let outcome = RunOutcome::Submitted(job);
+            let runs = vec![grey_core::ScheduledRun { due_ms, wall_ms: due_ms + late_ms, outcome }];
+            let progress = ScheduleProgress { runs, unfinished, ..progress("") };
+            matches!(step(&calendar, missed, &progress, BEGIN_MS), Some(Step::Run(due)) if due.waits)
+        };
+        assert!(waits(MissedRuns::All, 9 * MINUTE_MS, vec![job]));
+        assert!(!waits(MissedRuns::All, 9 * MINUTE_MS, vec![]));
+        assert!(!waits(MissedRuns::All, 1_000, vec![job]));
+        assert!(!waits(MissedRuns::Once, 9 * MINUTE_MS, vec![job]));
     }
 
     #[test]

@@ -56,7 +56,9 @@ async fn run_due(node: &Arc<Node>, delayed: &mut BTreeMap<Key, Instant>) -> bool
         let due = due.filter(|(_, key)| !skipped.contains_key(*key)).take(PAGE);
         let found = due.filter_map(|(_, key)| {
             let (schedule, progress) = state.schedule(key.0, &key.1)?;
-            Some(DueSchedule { key: key.clone(), schedule: schedule.clone(), progress: progress.clone() })
+            let mut progress = progress.clone();
+            progress.unfinished.retain(|job| state.jobs().contains_key(job));
+            Some(DueSchedule { key: key.clone(), schedule: schedule.clone(), progress })
         });
         found.collect::<Vec<_>>()
     };
