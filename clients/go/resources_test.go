@@ -2,6 +2,7 @@ package grey
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -236,5 +237,16 @@ func TestCloseEndsAReaderThatWaitsInAnotherGoroutine(t *testing.T) {
 	time.AfterFunc(50*time.Millisecond, func() { events.Close() })
 	if events.Next() || events.Err() == nil {
 		t.Error("a closed stream has events")
+	}
+}
+
+func TestRetriesAfterFailuresKeepTheDefaultForLostWorkers(t *testing.T) {
+	for wanted, retries := range map[string]Retries{
+		`{"failure":2}`:                    {Failure: 2},
+		`{"failure":0,"infrastructure":0}`: {Infrastructure: Value[uint32](0)},
+	} {
+		if sent, err := json.Marshal(retries); err != nil || string(sent) != wanted {
+			t.Errorf("sent %s, %v; wanted %s", sent, err, wanted)
+		}
 	}
 }

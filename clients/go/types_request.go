@@ -111,6 +111,7 @@ type Constraints struct {
 
 // Retries are the maximum retries after failures of the task itself, and after the loss of its worker.
 type Retries struct {
-	Failure        uint32 `json:"failure"`
-	Infrastructure uint32 `json:"infrastructure"`
+	Failure uint32 `json:"failure"`
+	// Infrastructure is 5 if it is nil.
+	Infrastructure *uint32 `json:"infrastructure,omitempty"`
 }

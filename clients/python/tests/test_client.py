@@ -167,6 +167,33 @@ def test_loopback_address_needs_its_token(tmp_path):
         assert refused.value.code == "unauthorized"
 
 
+def test_executor_of_a_tenant_uploads_again_after_each_restart(tmp_path, monkeypatch):
+    listen = f"127.0.0.1:{free_port()}"
+    with contextlib.ExitStack() as node:
+
+        def restart():
+            node.close()
+            process = node.enter_context(running("--data-dir", str(tmp_path), "dev", "--listen", listen, "-o", "jsonl"))
+            return json.loads(process.stdout.readline())
+
+        ready = restart()
+        with grey.Client(ready["address"], token=ready["token"]) as owner:
+            token = owner.create_token("ada", "submitter", tenant="default")["token"]
+        client = grey.Client(ready["address"], token=token)
+        submit, restarts = client.submit, [restart, restart]
+
+        def submit_after_restart(*arguments, **options):
+            if restarts:
+                restarts.pop()()
+            return submit(*arguments, **options)
+
+        monkeypatch.setattr(client, "submit", submit_after_restart)
+        # A call with retries has a task of its own.
+        with client, grey.Executor(client, options=grey.Options(retries=1)) as executor:
+            assert executor.submit(len, bytes(1 << 20)).result(60) == 1 << 20
+        assert not restarts
+
+
 def test_https_address_is_verified_by_the_root_certificate(tmp_path):
     data, port = str(tmp_path / "server"), str(free_port())
     node = ["--data-dir", data, "--name", "a", "--listen", f"127.0.0.1:{port}", "--advertise", f"localhost:{port}"]
@@ -227,3 +254,20 @@ def test_operators_operations_have_methods(client):
     assert client.list_audit_records(limit=1)["records"]
     assert next(client.export_audit_records())
     assert "grey_" in client.metrics()
+
+
+def test_token_is_created_with_defaults_listed_and_revoked(client):
+    client.create_token("short-lived", "viewer", tenant="default")
+    (status,) = [token for token in client.tokens() if token["name"] == "short-lived"]
+    assert client.revoke_token(status["id"])["name"] == "short-lived"
+
+
+def test_job_is_shortened_and_deleted_with_default_arguments(client):
+    created = client.submit([{"command": ["sleep", "600"]}])
+    job, task = created["job"], created["first_task"]
+    client.set_job_timeout(job, 500)
+    client.set_task_timeout(task, 0.1)
+    assert client.wait_task(task)["state"] == "failed"
+    assert [ended["id"] for ended in client.ended_tasks([task])["ended"]] == [task]
+    assert client.fairness()["cpu_millicores"] > 0
+    assert client.delete_content(job)["job"] == job

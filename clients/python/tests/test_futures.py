@@ -145,3 +145,14 @@ def test_followed_output_continues_with_the_attempt_after_a_restart(tmp_path):
         call.result(60)
         assert first + b"".join(pieces) == b"attempt 1\nattempt 2\n"
         client.request("POST", "/v1/cluster/shutdown")
+
+
+def test_followed_output_continues_with_a_retry(client):
+    @grey.function(retries=1)
+    def talk():
+        attempt = os.environ["GREY_ATTEMPT"]
+        print("attempt", attempt)
+        assert attempt == "2"
+
+    with grey.Executor(client) as executor:
+        assert b"".join(executor.submit(talk).follow_logs()) == b"attempt 1\nattempt 2\n"

@@ -256,6 +256,10 @@ class AsyncClient:
         """
         return self._iterate(self.client.follow_logs, task, stream, offset=offset)
 
+    def follow_attempts(self, task: str, stream: Stream = "stdout") -> AsyncIterator[bytes]:
+        """Return the output of a task while it runs, one attempt after another, until the task has ended."""
+        return self._iterate(self.client.follow_attempts, task, stream)
+
     async def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""
         return await self._run(self.client.output, task, file, attempt=attempt)
@@ -354,7 +358,7 @@ class AsyncClient:
     async def create_token(
         self, name: str, role: str, *, tenant: str | None = None, valid_ms: int | None = None
     ) -> TokenCreated:
-        """Create a token. Only this response has its secret."""
+        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret."""
         return await self._run(self.client.create_token, name, role, tenant=tenant, valid_ms=valid_ms)
 
     async def revoke_token(self, token: str) -> TokenStatus:

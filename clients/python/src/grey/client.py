@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import io
 import json
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
 
 Stream = Literal["stdout", "stderr"]
 Status = TypeVar("Status")
+# The default of `grey token create`: 90 days.
+TOKEN_VALID_MS = 90 * 24 * 3_600_000
 # The longest wait of one request, in seconds.
 MAX_WAIT_SECONDS = 60.0
 # Proxies often end a silent request after 50 s.
@@ -326,8 +329,17 @@ class Client(Operations):
         """
         return self._pieces(task, stream, offset, self._follow(task, stream, offset))
 
-    def _follow(self, task: str, stream: Stream, offset: int) -> Response:
-        query = {"stream": stream, "offset": offset, "follow": "true"}
+    def follow_attempts(self, task: str, stream: Stream = "stdout") -> Iterator[bytes]:
+        """Return the output of a task while it runs, one attempt after another, until the task has ended."""
+        after = 0
+        while attempt := (response := self._follow(task, stream, 0, after)).header("Grey-Attempt"):
+            after = int(attempt)
+            with contextlib.suppress(AttemptEndedError):
+                yield from self._pieces(task, stream, 0, response)
+        response.read()
+
+    def _follow(self, task: str, stream: Stream, offset: int, after: int = 0) -> Response:
+        query = {"stream": stream, "offset": offset, "follow": "true", "after": after}
         is_live = True
         while True:
             try:
@@ -511,7 +523,8 @@ class Client(Operations):
     def create_token(
         self, name: str, role: str, *, tenant: str | None = None, valid_ms: int | None = None
     ) -> TokenCreated:
-        """Create a token. Only this response has its secret."""
+        """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret."""
+        valid_ms = TOKEN_VALID_MS if valid_ms is None else valid_ms
         options = {"name": name, "role": role, "tenant": tenant, "valid_ms": valid_ms}
         body = {name: value for name, value in options.items() if value is not None}
         return cast("TokenCreated", self.request("POST", "/v1/tokens", json=body))

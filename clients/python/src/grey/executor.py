@@ -56,6 +56,8 @@ PAUSE_SECONDS = 5e-6
 # A task with several calls that takes longer than this returns the results so far, and the calls that wait.
 SPLIT_SECONDS = 1.0
 MAX_SPLITS = 4
+# A new leader does not know the earlier uploads of a tenant.
+MAX_RESENDS = 5
 # A value of this size stays in the cluster until somebody reads it.
 STORED_BYTES = 1 << 20
 # How long a cluster may be unreachable before the calls fail, in seconds.
@@ -436,15 +438,15 @@ class Executor(futures.Executor):
     def _submit(self, tasks: list[Task]) -> None:
         key, name, labels = uuid.uuid4().hex, self.job_name(tasks[0].function), self.labels
         try:
-            requests = self._requests(tasks)
-            try:
-                created = self._patiently(lambda: self.client.submit(requests, name=name, labels=labels, key=key))
-            except RefusedError as error:
-                if not (error.problem.get("field") or "").endswith((".inputs", ".trees")):
-                    raise
-                self._builder.forget_uploads(tasks)
-                requests = self._requests(tasks)
-                created = self.client.submit(requests, name=name, labels=labels)
+            for resends_left in reversed(range(MAX_RESENDS + 1)):
+                submit = functools.partial(self.client.submit, self._requests(tasks), name=name, labels=labels, key=key)
+                try:
+                    created = self._patiently(submit)
+                    break
+                except RefusedError as error:
+                    if not (resends_left and error.problem.get("detail", "").endswith("was not sent")):
+                        raise
+                    self._builder.forget_uploads(tasks)
         except Exception as error:  # noqa: BLE001 - the callers get all of them
             self._fail(tasks, error)
             return

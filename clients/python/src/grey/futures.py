@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import pickle
 import threading
 import time
@@ -10,7 +9,7 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
-from .errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
+from .errors import CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
 from .pickling import load_result, read_index
 from .worker import PROTOCOL, WITH_RESULTS, Outcome
@@ -173,14 +172,7 @@ class Future(futures.Future[T]):
             if self.done():
                 return iter(())
             futures.wait([self], TASK_INTERVAL)
-        return self._follow(self._task, stream)
-
-    def _follow(self, task: str, stream: Stream) -> Iterator[bytes]:
-        while True:
-            # The call runs again after a restart, and its output begins again.
-            with contextlib.suppress(AttemptEndedError):
-                yield from self._executor.client.follow_logs(task, stream)
-                return
+        return self._executor.client.follow_attempts(self._task, stream)
 
     def proof(self) -> ExecutionProof:
         """The signed proof of the task that ran the call."""
