@@ -430,3 +430,20 @@ def test_output_continues_after_a_proxy_has_cut_and_refused_it(
     page.goto(local.link(job))
     expect(page.locator(".log")).to_have_text("one two")
     local.grey("job", "cancel", job)
+
+
+def test_running_task_has_its_worker_and_fits_a_phone_and_times_advance(
+    local: Cluster, page: Page
+) -> None:
+    """A long name wraps, and a list without events does not stand still."""
+    name = "nightly_regression_suite_" * 4
+    job = local.submit({"name": name, "task": [{"command": ["sleep", "60"]}]})
+    task = local.document("job", "status", job)["first_task"]
+    page.set_viewport_size({"width": 360, "height": 800})
+    page.goto(local.link(task))
+    expect(page.locator(".facts", has_text="worker")).to_be_visible()
+    assert page.evaluate("document.documentElement.scrollWidth") <= 360
+    page.goto(address(page, "/ui"))
+    row = page.locator("li", has_text=name).first
+    expect(row).to_contain_text(re.compile(r"(1\d|2[0-5]) s ago"), timeout=30_000)
+    local.grey("job", "cancel", job)

@@ -9,7 +9,7 @@ document.documentElement.classList.add("scripted");
 
 const RETRY_MS = 2000;
 const ANSWER_TIMEOUT_MS = 20_000;
-/** The server sends a message at least every 30 s, unless it hangs. */
+/** The server sends a message at least every 5 s, unless it hangs. */
 const SILENCE_MS = 45_000;
 
 /** Changes an element into another one. Unchanged parts stay, with their focus, selection and scroll position. */

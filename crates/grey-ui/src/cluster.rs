@@ -143,6 +143,8 @@ fn worker_row(worker: &WorkerStatus, node: Option<&NodeStatus>) -> WorkerRow {
         (text(cpu, worker.cpu_millicores, cores), text(memory, worker.memory_bytes, size));
     let running = worker.running.unwrap_or(worker.held);
     let mut facts: Vec<String> = worker.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    // Results name their workers by these digits.
+    facts.insert(0, worker.node.chars().take(12).collect());
     let devices = worker.devices.iter();
     facts.extend(devices.map(|(kind, found)| {
         format!("{} of {} {kind}", found.asked_for.min(found.count.into()), found.count)

@@ -16,7 +16,7 @@ use crate::session::{Failure, Session, id};
 /// The shortest time between 2 messages to a page, however much happens.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a page loads itself again although nothing has happened, for times such as "5 min ago".
-const QUIET_INTERVAL_S: u64 = 30;
+const QUIET_INTERVAL_S: u64 = 5;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

@@ -20,7 +20,7 @@ pub(crate) struct AttemptRow {
     pub(crate) started: Option<Moment>,
     pub(crate) took: String,
     pub(crate) memory: String,
-    /// The first digits of the worker's identity.
+    /// The name of the worker of a running attempt, else the first digits of the worker's identity.
     pub(crate) worker: String,
     /// Its place on the scale of the timeline.
     pub(crate) start: u64,
@@ -115,6 +115,9 @@ impl Timeline {
         let rows = results.iter().map(|(number, result)| {
             let is_running = !task.ended() && *number == task.attempt;
             let mut row = row(*number, result.as_ref(), is_running);
+            if is_running && result.is_none() {
+                row.worker = task.node.clone().unwrap_or_default();
+            }
             if let Some(result) = result {
                 let length_ms = result.duration_us / 1_000;
                 (row.start, row.length) = place(created_ms, until_ms, result.started_at_ms, length_ms);
