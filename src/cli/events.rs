@@ -118,6 +118,9 @@ async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
         let failed = match client.stream_after("/v1/events", last.as_deref()).await {
             Ok(mut body) => {
                 output.note(if lost { "listening again" } else { "listening until Ctrl-C" });
+                if lost && listened && last.is_none() {
+                    output.note("events since the interruption may be missing");
+                }
                 (listened, lost) = (true, false);
                 let ended = each(client, &mut last, &mut body, output, |data| show(data, output)).await?;
                 ended.map_or_else(|| "the server closed it".to_owned(), |error| error.to_string())

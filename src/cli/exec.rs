@@ -4,11 +4,12 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
+use grey_api::{Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use tokio::sync::mpsc::{Sender, channel};
 
 use super::error::CliError;
 use super::output::{Output, harmless};
+use super::retry::again;
 use super::system::{InputMode, window_size};
 
 pub const EXEC_EXAMPLES: &str = "\
@@ -103,12 +104,20 @@ pub async fn exec(
     }
     let request = ExecRequest { command: arguments.command.clone(), terminal: arguments.tty.then(terminal) };
     let mut size = request.terminal.clone();
-    let (pieces, waiting) = channel(PIECES_WAITING);
     let broken = || CliError::failed("the connection ended before the program");
-    pieces.send(Ok(ExecFrame::Request(request).encode())).await.map_err(|_| broken())?;
-    let mut body = client
-        .post_pieces(&format!("/v1/tasks/{task}/exec"), "application/octet-stream", waiting, None)
-        .await?;
+    let (path, first, mut tries) =
+        (format!("/v1/tasks/{task}/exec"), ExecFrame::Request(request).encode(), 0);
+    let (pieces, mut body) = loop {
+        let (pieces, waiting) = channel(PIECES_WAITING);
+        pieces.send(Ok(first.clone())).await.map_err(|_| broken())?;
+        match client.post_pieces(&path, "application/octet-stream", waiting, None).await {
+            // After other errors, the program may have started.
+            Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Unavailable) => {
+                again(client, &mut tries, error, output).await?;
+            }
+            opened => break (pieces, opened?),
+        }
+    };
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
     let input = pieces.clone();
     if arguments.interactive {

@@ -335,7 +335,8 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     if let Some(results) = results {
                         let results = Destination::of(results)?;
                         results.check().await?;
-                        save_results(&client, segment(job)?, &filter, &results, output).await?;
+                        let listed = |page| tasks.extend(page);
+                        return save_results(&client, segment(job)?, &filter, &results, output, listed).await;
                     }
                     every_task(&client, segment(job)?, &filter, async |task| {
                         tasks.push(task);

@@ -1,5 +1,6 @@
 //! Saves everything that the tasks of a job left: output, files, results and proofs.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -15,17 +16,43 @@ use super::verify::digest_of;
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
 
-/// Saves the results of a job's tasks. `filter` selects tasks, as a part of the request.
+/// Saves the results of a job's tasks. `filter` selects tasks, as a part of the request. `listed` gets the tasks in the
+/// state in which they were saved. Content that has expired or was deleted is an error after all the rest is saved.
 pub async fn save_results(
     client: &Client,
     job: &str,
     filter: &str,
     to: &Destination,
     output: &Output,
+    listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<(), CliError> {
-    let saved = with_results(client, job, filter, output, async |task| save(client, task, to).await).await?;
+    let gone = Gone::default();
+    let save = async |task: &TaskStatus| save(client, task, to, &gone).await;
+    let saved = with_results(client, job, filter, output, save, listed).await?;
+    if let Some(error) = gone.0.into_inner() {
+        return Err(
+            error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
+        );
+    }
     output.note(&format!("results of {} task(s) in {to}", saved.with_result));
     Ok(())
+}
+
+/// The first error about content that the cluster no longer has.
+#[derive(Default)]
+struct Gone(OnceCell<CliError>);
+
+impl Gone {
+    /// Returns other errors. Logs and output files have their own retention times.
+    fn tolerate(&self, fetched: Result<(), CliError>) -> Result<(), CliError> {
+        match fetched {
+            Err(error) if error.code == Some(ErrorCode::NotRetained.name()) => {
+                self.0.get_or_init(|| error);
+                Ok(())
+            }
+            other => other,
+        }
+    }
 }
 
 /// Saves the proofs of a job's tasks, each as a file. Returns the number of tasks with a result.
@@ -41,7 +68,7 @@ pub async fn save_proofs(
         }
         Ok(task.result.is_some())
     };
-    let saved = with_results(client, job, "", output, save).await?;
+    let saved = with_results(client, job, "", output, save, drop).await?;
     output
         .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
     Ok(saved.with_result)
@@ -60,6 +87,7 @@ async fn with_results(
     filter: &str,
     output: &Output,
     save: impl AsyncFn(&TaskStatus) -> Result<bool, CliError>,
+    mut listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<Saved, CliError> {
     let (mut saved, mut from) = (Saved::default(), String::new());
     loop {
@@ -70,6 +98,7 @@ async fn with_results(
             *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;
         }
         output.progress(&format!("{} result(s) saved", saved.with_result));
+        listed(list.tasks);
         match list.next {
             Some(next) => from = format!("&from={next}"),
             None => break,
@@ -80,7 +109,7 @@ async fn with_results(
 }
 
 /// Saves what a task left: the streams, files, result and proof of one attempt. Returns whether it left anything.
-async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bool, CliError> {
+async fn save(client: &Client, task: &TaskStatus, to: &Destination, gone: &Gone) -> Result<bool, CliError> {
     let place = to.below(&task.id);
     let Some(result) = &task.result else { return save_cancelled(client, task, &place).await };
     place.create(Path::new(""))?;
@@ -93,10 +122,10 @@ async fn save(client: &Client, task: &TaskStatus, to: &Destination) -> Result<bo
             continue;
         }
         let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
-        place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await?;
+        gone.tolerate(place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await)?;
     }
     if !result.files.is_empty() {
-        save_outputs(client, result, &place.below("out")).await?;
+        gone.tolerate(save_outputs(client, result, &place.below("out")).await)?;
     }
     let text = serde_json::to_vec_pretty(result).unwrap_or_default();
     place.write("result.json", text.into()).await?;

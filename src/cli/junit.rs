@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::path::Path;
 
-use grey_api::{Client, JobStatus, TaskStatus};
+use grey_api::{Client, ClientError, ErrorCode, JobStatus, TaskStatus};
 
 use super::atomic_file::write_whole;
 use super::error::CliError;
@@ -37,7 +37,7 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
     write_whole(path, report(name, &cases).as_bytes())
 }
 
-/// The last lines that a task wrote to stderr.
+/// The last lines that a task wrote to stderr, or the reason why the cluster no longer has them.
 async fn end_of_stderr(client: &Client, task: &TaskStatus) -> Result<String, CliError> {
     let Some(result) = task.result.as_ref().filter(|result| result.stderr.size_bytes > 0) else {
         return Ok(String::new());
@@ -45,7 +45,12 @@ async fn end_of_stderr(client: &Client, task: &TaskStatus) -> Result<String, Cli
     let offset = result.stderr.size_bytes.saturating_sub(STDERR_BYTES);
     let attempt = result.attempt;
     let path = format!("/v1/tasks/{}/logs?stream=stderr&attempt={attempt}&offset={offset}", task.id);
-    let text = String::from_utf8_lossy(&client.get_bytes(&path).await?).into_owned();
+    let text = match client.get_bytes(&path).await {
+        Err(ClientError::Refused(problem)) if problem.code == ErrorCode::NotRetained => {
+            return Ok(problem.detail);
+        }
+        bytes => String::from_utf8_lossy(&bytes?).into_owned(),
+    };
     // The first line is cut.
     Ok(match text.split_once('\n') {
         Some((_, rest)) if offset > 0 && !rest.is_empty() => rest.to_owned(),

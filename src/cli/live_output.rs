@@ -13,6 +13,7 @@ use grey_api::{Client, ContentStatus, TaskResult};
 use super::error::{CliError, RUN_FAILED};
 use super::logs::Stream;
 use super::output::{Output, harmless};
+use super::retry::BROKEN_RETRIES;
 use super::transcript::{Differs, Transcript};
 
 /// Time until the streams are followed: the output of shorter tasks is fetched with their results, in fewer requests.
@@ -165,6 +166,7 @@ impl Copy {
         attempt: u32,
         content: &ContentStatus,
     ) -> Result<(), CliError> {
+        let mut retries = 0..BROKEN_RETRIES;
         while self.has_reader(place) && !self.transcript.is_content(content.size_bytes, &content.digest) {
             if attempt != self.attempt {
                 self.begin(place, attempt).await;
@@ -175,12 +177,16 @@ impl Copy {
                 self.stream.name(),
                 self.transcript.offset()
             );
-            let mut body = place.client.stream(&path).await?;
-            let mut printed = Ok(());
-            while let (Ok(()), Some(piece)) = (printed.as_ref(), body.next().await?) {
-                printed = self.print(place, &piece)?;
-            }
-            if printed.is_ok() {
+            let mut body = place.client.download(&path).await?;
+            let is_at_end = loop {
+                match body.next().await {
+                    Ok(None) => break true,
+                    Ok(Some(piece)) if self.print(place, &piece)?.is_ok() => {}
+                    Err(error) if retries.next().is_none() => return Err(error.into()),
+                    Ok(Some(_)) | Err(_) => break false,
+                }
+            };
+            if is_at_end {
                 if self.transcript.has_caught_up() {
                     return Ok(());
                 }

@@ -127,7 +127,9 @@ impl Since {
 
 /// Notes due times that `--since` names and that get no run.
 fn note_unused_since(since_ms: u64, created: &ScheduleStatus, output: &Output) {
-    let mut earlier = created.runs.iter().filter(|run| run.at_ms < created.changed_at_ms);
+    // A run by `grey schedule run` is due at its own time, and uses no due time.
+    let mut earlier =
+        created.runs.iter().filter(|run| run.at_ms < created.changed_at_ms && run.due_at_ms < run.at_ms);
     if since_ms > created.changed_at_ms {
         output.note("--since lies in the future: it names missed runs, and is no start date");
     } else if earlier.any(|run| run.job.is_some() && run.due_at_ms >= since_ms) {

@@ -243,7 +243,8 @@ async fn save(
             output.during("writing the JUnit report", junit::write(client, job, path)).await?;
         }
         let Some(results) = results else { return Ok(()) };
-        let fetching = output.during("fetching the results", save_results(client, job, "", results, output));
+        let fetching =
+            output.during("fetching the results", save_results(client, job, "", results, output, drop));
         fetching.await.map_err(|error| with_way_to_results(error, job))
     };
     // The wait has replaced the default action of the signal for good.

@@ -224,3 +224,68 @@ fn submission_of_a_tenant_sends_its_inputs_again_to_a_new_leader() {
     assert_eq!(finish(submitting).text, "j2\n", "{}", said());
     assert_eq!(said().matches("sent 1 file").count(), 2, "{}", said());
 }
+
+#[test]
+fn events_of_a_tenant_have_new_jobs_after_a_transfer() {
+    let cluster = TestCluster::of_three();
+    let token = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "default"]).text;
+    let (printed, errors) = (cluster.path("printed"), cluster.path("errors"));
+    let mut command = cluster.command(&["events"]);
+    command.env("GREY_TOKEN", token.trim()).stdout(std::fs::File::create(&printed).unwrap());
+    let mut listening = command.stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
+    wait_until("it listens", || std::fs::read_to_string(&errors).unwrap().contains("listening"));
+    moved(&cluster);
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("late", "true").to_str().unwrap()]).status, 0);
+    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    let has = |text| std::fs::read_to_string(&printed).unwrap().contains(text);
+    wait_until("the events are printed", || has("j1 submitted") && has("j1 job ended"));
+    listening.kill().unwrap();
+    listening.wait().unwrap();
+}
+
+#[test]
+fn run_and_exec_succeed_during_transfers() {
+    let cluster = TestCluster::of_three();
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    let runs = || cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running");
+    for _ in 0..5 {
+        wait_until("the task runs", runs);
+        let start = || {
+            let mut command = cluster.command(&["run", "--cpu", "0.01", "--", "echo", "hi"]);
+            command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+        };
+        let running: Vec<_> = (0..6).map(|_| start()).collect();
+        assert_eq!(cluster.grey(&["cluster", "transfer"]).status, 0);
+        let inside = cluster.grey(&["task", "exec", "t1", "--", "echo", "hi"]);
+        // On a busy machine, the lease can end first.
+        let has_restarted = cluster.json(&["task", "status", "t1"]).unwrap()["attempt"] != 1;
+        for ran in running.into_iter().map(finish).chain((!has_restarted).then_some(inside)) {
+            assert_eq!((ran.status, ran.text.as_str()), (0, "hi\n"), "{}", ran.errors);
+        }
+    }
+}
+
+#[test]
+fn rerun_fetches_the_files_of_an_array_that_the_leader_lacks() {
+    // Given: an array over files, which was submitted while a server was down.
+    let cluster = TestCluster::of_three();
+    let down = if leader(&cluster).unwrap() == "s3" { "s2" } else { "s3" };
+    cluster.kill_9(down);
+    for name in ["a.txt", "b.txt"] {
+        std::fs::write(cluster.path(name), name).unwrap();
+    }
+    let job = "version = 1\n[[task]]\neach = { files = '*.txt' }\ncommand = ['true']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    // When: this server leads.
+    cluster.start_server(down);
+    wait_until("it leads", || {
+        cluster.grey(&["cluster", "transfer", down]);
+        leader(&cluster).as_deref() == Some(down)
+    });
+    // Then: it accepts a rerun.
+    let again = cluster.grey(&["job", "rerun", "j1", "--all"]);
+    assert_eq!(again.status, 0, "{}", again.errors);
+}

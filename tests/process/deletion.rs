@@ -146,3 +146,21 @@ fn deleted_output_file_is_no_input_of_a_later_job() {
     assert!(refused.status != 0 && refused.errors.contains("j3 is deleted"), "{}", refused.errors);
     site.end();
 }
+
+#[test]
+fn results_and_reports_have_the_rest_after_logs_have_expired() {
+    let home = Home::new();
+    let script = "seq 5000 >&2; echo kept > $GREY_OUT/file; exit 1";
+    assert_eq!(home.grey(&["run", "--out", "*", "--", "sh", "-c", script]).status, 1);
+    wait_until("the log has expired", || {
+        home.grey(&["cluster", "retention", "--logs", "1s"]);
+        home.grey(&["task", "logs", "t1", "--stderr"]).errors.contains("kept for 1s")
+    });
+    let read = |name| std::fs::read_to_string(home.path(name)).unwrap();
+    assert_eq!(home.grey(&["job", "result", "j1", "--junit", "report.xml"]).status, 0);
+    assert!(read("report.xml").contains("kept for 1s"), "{}", read("report.xml"));
+    let fetched = home.grey(&["job", "result", "j1", "--results", "saved"]);
+    assert!(fetched.status == 1 && fetched.errors.contains("kept for 1s"), "{fetched:?}");
+    assert_eq!(read("saved/t1/out/file"), "kept\n");
+    assert_eq!(home.grey(&["verify", "saved/t1/proof.json", "--results", "saved/t1/out"]).status, 0);
+}

@@ -280,3 +280,21 @@ fn second_fetch_removes_the_output_files_of_the_failed_attempt() {
     assert_eq!(names, ["added", "edited", "sum"]);
     assert_eq!(std::fs::read_to_string(out.join("sum")).unwrap(), "2\n");
 }
+
+#[test]
+fn table_of_results_has_the_attempts_that_were_saved() {
+    let home = Home::new();
+    let task =
+        "command = ['sh', '-c', 'test $GREY_ATTEMPT = 2 && sleep 1']\ncount = 15\nretries = 1\ncpu = 0.01";
+    std::fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]).text;
+    crate::support::wait_until("all have completed", || {
+        let table = fetch();
+        let completed = table.lines().filter(|row| row.contains("completed"));
+        let saved = completed.map(|row| home.path("saved").join(row.split(' ').next().unwrap()));
+        let results: Vec<_> = saved.map(|task| std::fs::read_to_string(task.join("result.json"))).collect();
+        assert!(results.iter().all(|text| text.as_ref().is_ok_and(|text| text.contains("\"attempt\": 2"))));
+        results.len() == 15
+    });
+}

@@ -93,6 +93,26 @@ fn replaced_schedule_keeps_its_missed_runs() {
 }
 
 #[test]
+fn manual_run_uses_no_due_time_and_a_paused_schedule_is_not_late() {
+    let home = Home::new();
+    let set = |options: &[&str]| {
+        let create = ["schedule", "create", "s", "--replace", "--cron", "@daily", "--missed", "all"];
+        home.grey(&[&create[..], options, &["--", "sleep", "600"]].concat()).errors
+    };
+    set(&[]);
+    assert_eq!(home.grey(&["schedule", "run", "s"]).status, 0);
+    assert_eq!(home.grey(&["tenant", "quota", "default", "--queued", "1"]).status, 0);
+    wait_until("the manual run has started", || {
+        home.grey(&["task", "status", "t1"]).text.contains("running")
+    });
+    let notes = set(&["--since", "5d"]);
+    assert!(notes.contains("next run") && !notes.contains("no effect"), "{notes}");
+    wait_until("the quota delays a run", || shown(&home, "s").delayed_by.is_some());
+    assert_eq!(home.grey(&["schedule", "pause", "s"]).status, 0);
+    assert_eq!(shown(&home, "s").delayed_by, None);
+}
+
+#[test]
 fn date_of_since_is_in_the_zone_of_the_schedule() {
     let home = Home::new();
     set(&home, "--cron @yearly --zone Europe/Berlin --since 2024-01-01");

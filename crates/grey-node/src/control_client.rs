@@ -82,10 +82,15 @@ impl ControlClient {
         let (answer, index) = self
             .read_linearizable(move |replica| (read(replica.state()), replica.state().applied_index()))
             .await?;
+        self.wait_for_history(index).await.map(|()| answer)
+    }
+
+    /// Waits until history has every record that had left the state at this index.
+    pub(crate) async fn wait_for_history(&self, index: u64) -> Result<(), Problem> {
         let mut kept = self.kept.clone();
         let caught_up = kept.wait_for(|kept| *kept >= index);
         match tokio::time::timeout(HISTORY_WAIT, caught_up).await {
-            Ok(Ok(_)) => Ok(answer),
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(gone()),
             Err(_) => Err(Problem::new(ErrorCode::Overloaded, "history lags behind").retry_after_ms(1_000)),
         }

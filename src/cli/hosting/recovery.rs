@@ -104,7 +104,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
         return Err(error.hint("name a file for the backup, such as backups/grey.snapshot"));
     }
     let client = connect(target, output).await?;
-    let mut body = client.stream("/v1/cluster/snapshot").await?;
+    let mut body = client.download("/v1/cluster/snapshot").await?;
     let mut name = file.as_os_str().to_owned();
     name.push(format!(".{UNFINISHED}"));
     let unfinished = PathBuf::from(name);

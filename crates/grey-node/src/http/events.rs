@@ -13,7 +13,8 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, Stream, StreamExt};
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Event as CoreEvent, EventKind, JobId};
+use grey_core::{Event as CoreEvent, EventKind, JobId, TenantId};
+use grey_replica::Replica;
 
 use super::open_stream::Session;
 use super::reply::{Refusal, value};
@@ -68,6 +69,23 @@ enum Topic {
     Scope { scope: Scope, known: BTreeMap<JobId, bool> },
 }
 
+/// The tenant of a job of which this server has applied an event. The read is local, because a stream continues after its
+/// server has stopped leading.
+async fn tenant_of(node: &Node, job: JobId) -> Result<Option<TenantId>, Problem> {
+    let read = move |replica: &Replica| {
+        let state = replica.state();
+        (state.jobs().get(&job).map(|job| job.info.tenant), state.applied_index())
+    };
+    match node.control.read_local(read).await? {
+        (Some(tenant), _) => Ok(Some(tenant)),
+        (None, index) => {
+            node.control.wait_for_history(index).await?;
+            node.control.wait_for_missing_history().await?;
+            views::tenant_of_ended_job(node, job)
+        }
+    }
+}
+
 /// A stream of events.
 struct Listener {
     node: Arc<Node>,
@@ -87,34 +105,33 @@ impl Listener {
     }
 
     /// Whether an event belongs to the stream.
-    async fn hears(&mut self, event: &CoreEvent) -> bool {
+    async fn hears(&mut self, event: &CoreEvent) -> Result<bool, Problem> {
         let (scope, known) = match &mut self.topic {
-            Topic::Job(job) => return *job == event.job,
-            Topic::Scope { scope: Scope::All, .. } => return true,
+            Topic::Job(job) => return Ok(*job == event.job),
+            Topic::Scope { scope: Scope::All, .. } => return Ok(true),
             Topic::Scope { scope, known } => (*scope, known),
         };
         let is_covered = match known.get(&event.job) {
             Some(is_covered) => *is_covered,
-            // Leave out a job whose tenant cannot be determined.
-            None => match views::tenant_of_job(&self.node, event.job).await {
-                Ok(Some(tenant)) => scope.has(tenant),
-                Ok(None) | Err(_) => false,
-            },
+            None => tenant_of(&self.node, event.job).await?.is_some_and(|tenant| scope.has(tenant)),
         };
         if matches!(event.kind, EventKind::Ended(_)) || known.len() >= JOBS_KNOWN {
             known.remove(&event.job);
         } else {
             known.insert(event.job, is_covered);
         }
-        is_covered
+        Ok(is_covered)
     }
 
     /// The next event of the stream, or how many events a slow client has missed; `None` at the stream's end.
     async fn next(&mut self) -> Option<Event> {
         loop {
             while let Some((id, found)) = self.read.pop_front() {
-                if !self.hears(&found).await {
-                    continue;
+                match self.hears(&found).await {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    // The event may belong to the stream.
+                    Err(_) => return Some(event("lagged", id, &serde_json::json!({ "missed": null }))),
                 }
                 self.has_ended = matches!((&self.topic, &found.kind), (Topic::Job(_), EventKind::Ended(_)));
                 let message = event_message(&found);

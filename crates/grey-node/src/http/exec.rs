@@ -85,7 +85,12 @@ async fn open(node: &Arc<Node>, task: TaskId) -> Result<(RecordExec, Link), Prob
             tokio::spawn(attend(executor.clone(), attempt, ours, theirs));
         }
         (None, Some(streams)) if streams.exec(&worker, attempt, ours, theirs).await => {}
-        _ => return Err(not_running()),
+        (None, Some(_)) => {
+            // A worker connects again after its restart, and after a change of the leader.
+            let detail = format!("the worker of task {task} is not connected at the moment");
+            return Err(Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200));
+        }
+        (None, None) => return Err(not_running()),
     }
     let record = RecordExec { tenant, attempt, program: String::new(), event: ExecEvent::Begun };
     Ok((record, Link { input, output }))

@@ -83,7 +83,7 @@ fn status(
         changed_at_ms: definition.changed_wall_ms,
         changed_by: definition.changed_by.clone(),
         next,
-        delayed_by: Some(progress.delayed_by.clone()).filter(|reason| !reason.is_empty()),
+        delayed_by: Some(progress.delayed_by.clone()).filter(|reason| !reason.is_empty() && !progress.paused),
         runs: progress.runs.iter().rev().take(if shown == 1 { 1 } else { usize::MAX }).map(run).collect(),
     }
 }

@@ -8,10 +8,11 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Query, State};
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, JobCreated, Problem, TaskRequest};
 use grey_core::{
-    Answer, Command, IdempotencyKey, Items, JobId, Resources, Source, Submit, TaskDefaults, TaskId, TenantId,
-    amount, limits, validate,
+    Answer, BlobReference, Command, IdempotencyKey, Items, JobId, Resources, Source, Submit, TaskDefaults,
+    TaskId, TenantId, amount, limits, validate,
 };
 use grey_health::Level;
 use grey_proof::{Digest, DigestBuilder};
@@ -30,6 +31,8 @@ use crate::worker::{ListProblem, items};
 
 /// The most tasks of earlier jobs whose output files a submission can use.
 const EARLIER_TASKS: usize = 1_000;
+/// Files of a rerun that are fetched from other servers at the same time.
+const CONCURRENT_FETCHES: usize = 8;
 
 pub(super) fn refuse(field: &str, detail: impl Into<String>) -> Refusal {
     Refusal(grey_request::refuse(field, detail))
@@ -354,6 +357,15 @@ async fn lists(
         blobs::check(node, scope, &field, &list.digest, list.size_bytes, again).await?;
         let count = submission.groups.get(first).map_or(0, |group| group.count);
         let until = node.keeping.promised_until();
+        if again.is_some() {
+            // Only a majority of the servers has each file, and nobody can send it again.
+            let missing = stream::iter(items::missing(&node.blobs.local, list).await).map(Ok);
+            let field = &field;
+            let fetch = |file: BlobReference| async move {
+                blobs::check(node, scope, field, &file.digest, file.size_bytes, again).await
+            };
+            missing.try_for_each_concurrent(CONCURRENT_FETCHES, fetch).await?;
+        }
         let claims = node.claims.clone();
         let may_name = move |digest: &Digest| again.is_some() || claims.may_name(scope, digest);
         let problem = match items::check(&node.blobs.local, list, count, until, may_name).await {

@@ -316,7 +316,7 @@ impl Submitter {
             let detail =
                 format!("line {number} waits for other tasks, and tasks of a stream cannot wait for others");
             return Err(Problem::new(ErrorCode::InvalidRequest, detail)
-                .hint("submit tasks that wait for one another as one job"));
+                .hint("submit tasks with `after` or `inputs_from` as one job, such as a task file"));
         }
         let heading = Heading { name: self.name.clone(), listed, ..Heading::default() };
         let key = self.job_key().map(|key| IdempotencyKey {

@@ -160,6 +160,11 @@ pub(crate) async fn tenant_of_job(node: &Node, id: JobId) -> Result<Option<Tenan
     {
         return Ok(Some(tenant));
     }
+    tenant_of_ended_job(node, id)
+}
+
+/// The tenant of a job that has ended and is still kept.
+pub(super) fn tenant_of_ended_job(node: &Node, id: JobId) -> Result<Option<TenantId>, Problem> {
     let record = node.records.job(id).map_err(|error| unreadable(&error))?;
     let horizon_ms = node.records.horizons().history_ms;
     Ok(record.filter(|record| record.ended_at_ms > horizon_ms).map(|record| record.info.tenant))

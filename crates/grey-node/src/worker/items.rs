@@ -107,6 +107,21 @@ pub(crate) fn files(path: &Path, mut each: impl FnMut(Digest)) -> std::io::Resul
     }
 }
 
+/// The files that a list names and that this node lacks. [`check`] reports a list that cannot be read.
+pub(crate) async fn missing(blobs: &Arc<BlobStore>, list: BlobReference) -> Vec<BlobReference> {
+    let blobs = blobs.clone();
+    let found = tokio::task::spawn_blocking(move || {
+        let mut missing = Vec::new();
+        let walked = walk(&File::open(blobs.path_of(&list.digest)).ok()?, |_, line| {
+            let file = parse(line).ok().and_then(|item| item.file).map(|file| file.blob);
+            missing.extend(file.filter(|file| !blobs.path_of(&file.digest).exists()));
+            Ok::<(), core::convert::Infallible>(())
+        });
+        walked.ok().map(|_| missing)
+    });
+    found.await.ok().flatten().unwrap_or_default()
+}
+
 /// The reason why a list is invalid for an array.
 pub(crate) enum ListProblem {
     /// A line is invalid. Lines are counted from 1.
