@@ -102,7 +102,7 @@ func (c *Client) JobTasks(ctx context.Context, id string, filter TaskFilter) (*T
 	return result[TaskPage](ctx, c, get("/v1/jobs/"+url.PathEscape(id)+"/tasks", query))
 }
 
-// Cluster returns the state of the cluster.
+// Cluster returns the state of the cluster. A token of a tenant may not read it.
 func (c *Client) Cluster(ctx context.Context) (*ClusterStatus, error) {
 	return result[ClusterStatus](ctx, c, get("/v1/cluster", nil))
 }

@@ -250,3 +250,13 @@ func TestRetriesAfterFailuresKeepTheDefaultForLostWorkers(t *testing.T) {
 		}
 	}
 }
+
+func TestSurroundingsOfATaskHaveTheNamesOfTheAPI(t *testing.T) {
+	content := Content{Digest: "d", SizeBytes: 1}
+	task := TaskRequest{Image: &content, Trees: []Tree{{"/opt", content}}, Mounts: []Mount{{Name: "data"}}}
+	wanted := `{"image":{"digest":"d","size_bytes":1},"trees":[{"path":"/opt","digest":"d","size_bytes":1}],` +
+		`"mounts":[{"name":"data"}]}`
+	if sent, err := json.Marshal(task); err != nil || string(sent) != wanted {
+		t.Errorf("sent %s, %v", sent, err)
+	}
+}

@@ -59,6 +59,10 @@ type TaskRequest struct {
 
 	// Network is "none", "internet" or "host". It demands the sandbox level "full".
 	Network string `json:"network,omitempty"`
+	// Image is an uploaded container image. Like Trees and Mounts, it demands the sandbox level "full".
+	Image  *Content `json:"image,omitempty"`
+	Trees  []Tree   `json:"trees,omitempty"`
+	Mounts []Mount  `json:"mounts,omitempty"`
 
 	TimeoutMS   *uint64 `json:"timeout_ms,omitempty"`
 	StopGraceMS *uint64 `json:"stop_grace_ms,omitempty"`
@@ -86,6 +90,20 @@ type Content struct {
 	// Digest is the SHA-256 in hexadecimal digits.
 	Digest    string `json:"digest"`
 	SizeBytes uint64 `json:"size_bytes"`
+}
+
+// Tree is an uploaded archive that a task sees as a directory at an absolute path.
+type Tree struct {
+	Path string `json:"path"`
+	Content
+}
+
+// Mount is a directory of the worker that its operator has declared by name.
+type Mount struct {
+	Name string `json:"name"`
+	// Path is where the task sees it; its path on the worker if it is empty.
+	Path     string `json:"path,omitempty"`
+	Writable bool   `json:"writable,omitempty"`
 }
 
 // Input is a file for the working directory of a task.

@@ -74,6 +74,15 @@ type TaskStatus struct {
 	Worker  string `json:"worker"`
 	// Result is nil before the end of an attempt.
 	Result *TaskResult `json:"result"`
+	// Verification is nil unless the task was run again for a comparison. Lists of tasks do not have it.
+	Verification *Verification `json:"verification"`
+}
+
+// Verification is the comparison of a result with those of other workers.
+type Verification struct {
+	// Verdict is reproduced, not-reproducible or inconclusive; it is empty until the other workers have ended.
+	Verdict string `json:"verdict"`
+	Reason  string `json:"reason"`
 }
 
 // TaskResult is the result of an attempt.

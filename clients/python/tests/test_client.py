@@ -271,3 +271,9 @@ def test_job_is_shortened_and_deleted_with_default_arguments(client):
     assert [ended["id"] for ended in client.ended_tasks([task])["ended"]] == [task]
     assert client.fairness()["cpu_millicores"] > 0
     assert client.delete_content(job)["job"] == job
+
+
+def test_job_waits_for_other_jobs(client):
+    failed = client.submit({"command": ["false"]})["job"]
+    later = [client.submit({"command": ["true"]}, **one)["job"] for one in ({"after": [failed]}, {"after_any": failed})]
+    assert [client.wait_job(job)["state"] for job in later] == ["cancelled", "completed"]

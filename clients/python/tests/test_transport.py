@@ -197,3 +197,21 @@ def test_followed_log_continues_after_a_broken_connection_in_the_same_attempt(se
     server.answers = [broken, (200, {"Grey-Attempt": "2"}, b"other")]
     with pytest.raises(grey.GreyError, match="attempt 1 of task t1 has ended"):
         list(client.follow_logs("t1"))
+
+
+def test_wait_ends_at_its_timeout_while_there_is_no_leader(server, client):
+    server.answers = [refusal("unavailable", retry_after_ms=30_000)]
+    with pytest.raises(TimeoutError, match="j1 has not ended within"):
+        client.wait_job("j1", timeout=0.1)
+
+
+def test_download_begins_again_after_a_broken_body(server, client, tmp_path):
+    server.answers = [(200, {"Content-Length": "9"}, b"one "), (200, {}, b"one two")] * 3
+    client.save_output("t1", 0, tmp_path / "file")
+    assert (tmp_path / "file").read_bytes() == client.output("t1", 0) == client.logs("t1") == b"one two"
+
+
+def test_events_report_a_gap_if_they_break_before_the_first_one(server, client):
+    server.answers = [(200, {}, b":\n\n"), (200, {}, b'event: submitted\nid: 7.1\ndata: {"job": "j2"}\n\n')]
+    events = client.events()
+    assert [next(events)["kind"], next(events)["kind"]] == ["lagged", "submitted"]

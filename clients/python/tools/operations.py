@@ -41,9 +41,10 @@ def operations(document: dict[str, Any]) -> list[tuple[str, str, dict[str, Any]]
     found = []
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
-            body = operation.get("requestBody", {}).get("content", {"application/json": None})
+            body = operation.get("requestBody", {}).get("content")
             response = operation["responses"]["200"].get("content", {})
-            is_json = "application/json" in body and reference(response.get("application/json"))
+            has_typed_body = body is None or reference(body.get("application/json"))
+            is_json = has_typed_body and reference(response.get("application/json"))
             if f"def {operation['operationId']}(" in client:
                 continue
             if is_json and (method.upper(), re.sub(r"\{[^}]*\}", "{}", path)) not in written:

@@ -154,12 +154,17 @@ class AsyncClient:
         parallel: int | None = None,
         max_failures: int | None = None,
         within_quota: bool = False,
+        after: Sequence[str] = (),
+        after_any: Sequence[str] = (),
+        notify: str | None = None,
+        notify_secret: str | None = None,
         key: str | None = None,
     ) -> JobCreated:
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
-        key of your own you can repeat the call.
+        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded and those in
+        `after_any` have ended. `notify` is the URL of a webhook, and `notify_secret` names the secret that signs it.
         """
         return await self._run(
             self.client.submit,
@@ -170,6 +175,10 @@ class AsyncClient:
             parallel=parallel,
             max_failures=max_failures,
             within_quota=within_quota,
+            after=after,
+            after_any=after_any,
+            notify=notify,
+            notify_secret=notify_secret,
             key=key,
         )
 
@@ -579,10 +588,6 @@ class AsyncClient:
     async def run_schedule(self, schedule: str, *, tenant: str | None = None) -> JobCreated:
         """Submit the job of a schedule now."""
         return await self._run(self.client.run_schedule, schedule, tenant=tenant)
-
-    async def submit_tasks(self, *, tenant: str | None = None, name: str | None = None) -> JobCreated:
-        """Submit tasks as one job: an object, an array, or one object per line (application/x-ndjson)."""
-        return await self._run(self.client.submit_tasks, tenant=tenant, name=name)
 
     async def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""

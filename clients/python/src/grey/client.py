@@ -21,7 +21,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 from . import cluster, programs
 from .errors import AttemptEndedError, BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
 from .operations import Operations
-from .transport import HELD_AFTER, RETRY_DEADLINE, Response, Transport
+from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineError, Response, Transport
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -51,7 +51,9 @@ if TYPE_CHECKING:
     )
 
 Stream = Literal["stdout", "stderr"]
-Status = TypeVar("Status")
+Saved = TypeVar("Saved")
+# Retries of a download whose body broke.
+BROKEN_RETRIES = 3
 # The default of `grey token create`: 90 days.
 TOKEN_VALID_MS = 90 * 24 * 3_600_000
 # The longest wait of one request, in seconds.
@@ -141,16 +143,24 @@ class Client(Operations):
         parallel: int | None = None,
         max_failures: int | None = None,
         within_quota: bool = False,
+        after: Sequence[str] = (),
+        after_any: Sequence[str] = (),
+        notify: str | None = None,
+        notify_secret: str | None = None,
         key: str | None = None,
     ) -> JobCreated:
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
-        key of your own you can repeat the call.
+        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded and those in
+        `after_any` have ended. `notify` is the URL of a webhook, and `notify_secret` names the secret that signs it.
         """
         listed = [tasks] if isinstance(tasks, dict) else list(tasks)
         job: dict[str, object] = {"tasks": listed, "name": name, "labels": dict(labels or {})}
         options = {"tenant": tenant or self.tenant, "parallel": parallel, "max_failures": max_failures}
+        options |= {"notify": notify, "notify_secret": notify_secret}
+        earlier = {"after": after, "after_any": after_any}
+        job |= {name: [jobs] if isinstance(jobs, str) else list(jobs) for name, jobs in earlier.items() if jobs}
         job |= {name: value for name, value in options.items() if value is not None}
         if within_quota:
             job["within_quota"] = True
@@ -207,17 +217,19 @@ class Client(Operations):
 
     def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
         """Wait for the end of a job. Raises `TimeoutError` after `timeout` seconds."""
-        polls = self._polls(lambda wait: self.job(job, wait=wait), timeout, job)
+        polls = cast("Iterator[JobStatus]", self._polls(f"/v1/jobs/{job}", timeout, job))
         return next(status for status in polls if status["ended"])
 
-    def _polls(self, ask: Callable[[float], Status], timeout: float | None, what: str) -> Iterator[Status]:
+    def _polls(self, path: str, timeout: float | None, what: str) -> Iterator[object]:
         """The responses of consecutive long polls. They outlast a restart of a cluster that was reached before."""
         failing_since: float | None = None
-        for wait in waits(timeout, what):
+        for wait, deadline in waits(timeout, what):
             asked = time.monotonic()
             try:
-                yield ask(wait)
+                yield self._transport.json("GET", path, query=waiting(wait), deadline=deadline)
                 failing_since = None
+            except DeadlineError:
+                continue  # `waits` raises the error.
             except UnreachableError:
                 now = time.monotonic()
                 has_been_held = self._transport.connected_at > asked and now - asked > HELD_AFTER
@@ -246,7 +258,7 @@ class Client(Operations):
 
     def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
         """Wait for the end of a task. Raises `TimeoutError` after `timeout` seconds."""
-        polls = self._polls(lambda wait: self.task(task, wait=wait), timeout, task)
+        polls = cast("Iterator[TaskStatus]", self._polls(f"/v1/tasks/{task}", timeout, task))
         return next(status for status in polls if status["state"] in ("completed", "failed", "cancelled"))
 
     def tasks(self, job: str | None = None, *, state: str | None = None) -> Iterator[TaskStatus]:
@@ -283,12 +295,16 @@ class Client(Operations):
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
         failing_since: float | None = None
+        was_open = False
         while True:
             headers = {"Last-Event-ID": after} if after else {}
             try:
                 response = self._transport.request("GET", path, headers=headers)
                 response.wait_forever()
-                has_ended = response.status == HTTPStatus.NO_CONTENT
+                if was_open and not after and not job:
+                    # The stream broke before its first event, so the server cannot know where to continue.
+                    yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
+                has_ended, was_open = response.status == HTTPStatus.NO_CONTENT, True
                 for kind, identity, data in server_sent(response):
                     failing_since = None
                     is_continued, after = bool(after), identity or after
@@ -320,7 +336,7 @@ class Client(Operations):
     def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
         query = {"stream": stream, "offset": offset, "attempt": attempt}
-        return self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query).read()
+        return downloaded(lambda: self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query).read())
 
     def follow_logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0) -> Iterator[bytes]:
         """Return the output of a task while it runs, until the end of its attempt.
@@ -380,11 +396,11 @@ class Client(Operations):
 
     def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""
-        return self._output(task, file, attempt).read()
+        return downloaded(lambda: self._output(task, file, attempt).read())
 
     def save_output(self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None) -> None:
         """Write an output file of a task to a local file, which is replaced at the end."""
-        self._save(self._output(task, file, attempt), path)
+        downloaded(lambda: self._save(self._output(task, file, attempt), path))
 
     def _save(self, response: Response, path: str | PathLike[str]) -> None:
         target = Path(path)
@@ -544,16 +560,24 @@ def waiting(seconds: float) -> dict[str, object]:
     return {"wait_ms": round(1000 * min(seconds, MAX_WAIT_SECONDS))} if seconds > 0 else {}
 
 
-def waits(timeout: float | None, what: str) -> Iterator[float]:
-    """The waits of consecutive requests until a timeout."""
+def waits(timeout: float | None, what: str) -> Iterator[tuple[float, float | None]]:
+    """The waits of consecutive requests until a timeout, each with the monotonic time of the timeout."""
     if timeout is not None and not hasattr(timeout, "__float__"):
         raise TypeError(f"`timeout` is {timeout!r}; write a number of seconds")
     deadline = None if timeout is None else time.monotonic() + timeout
     while True:
         left = POLL_SECONDS if deadline is None else min(deadline - time.monotonic(), POLL_SECONDS)
-        yield max(left, 0)
+        yield max(left, 0), deadline
         if deadline is not None and time.monotonic() >= deadline:
             raise TimeoutError(f"{what} has not ended within {timeout:g} s")
+
+
+def downloaded(download: Callable[[], Saved]) -> Saved:
+    """Call `download`, and again from its beginning if its connection breaks."""
+    for _ in range(BROKEN_RETRIES):
+        with contextlib.suppress(BrokenBodyError):
+            return download()
+    return download()
 
 
 def lines(response: Response) -> Iterator[bytes]:

@@ -293,10 +293,6 @@ class Operations:
             self.request("POST", f"/v1/schedules/{quote(schedule, safe='')}/run", query={"tenant": tenant}),
         )
 
-    def submit_tasks(self, *, tenant: str | None = None, name: str | None = None) -> JobCreated:
-        """Submit tasks as one job: an object, an array, or one object per line (application/x-ndjson)."""
-        return cast("JobCreated", self.request("POST", "/v1/tasks", query={"tenant": tenant, "name": name}))
-
     def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return cast(

@@ -45,6 +45,14 @@ OF_PROXIES = frozenset({502, 503, 504})
 RETRIED_REFUSALS = frozenset({"overloaded", "rate_exceeded", "queue_full", "unavailable"})
 
 
+class BrokenBodyError(BrokenConnectionError):
+    """A connection broke after the head of its response. `Transport.request` cannot retry then."""
+
+
+class DeadlineError(TimeoutError):
+    """The caller's deadline has passed during the retries of a request."""
+
+
 def is_readable(sock: socket.socket) -> bool:
     """Whether a socket has data, or was closed by its peer."""
     poll = select.poll()
@@ -130,9 +138,9 @@ class Response:
             self._response.close()
             self._transport.keep(connection)
 
-    def _broken(self, error: Exception) -> BrokenConnectionError:
+    def _broken(self, error: Exception) -> BrokenBodyError:
         self.close()
-        return BrokenConnectionError(f"the connection to {self._address} broke: {error or type(error)}")
+        return BrokenBodyError(f"the connection to {self._address} broke: {error or type(error)}")
 
 
 class Exchange:
@@ -234,11 +242,12 @@ class Transport:
         body: bytes | IO[bytes] | None = None,
         headers: Mapping[str, str] | None = None,
         repeatable: bool | None = None,
+        deadline: float | None = None,
     ) -> Response:
         """Send a request and return the response with its body unread.
 
         Refusals with a retry time are retried. Broken connections are retried only for repeatable requests: reads, and
-        writes with an idempotency key.
+        writes with an idempotency key. Retries end with a `DeadlineError` at the monotonic time `deadline`.
         """
         given = {name: value for name, value in (query or {}).items() if value is not None}
         target = quote(path) + ("?" + urlencode(given, doseq=True) if given else "")
@@ -271,6 +280,9 @@ class Transport:
                 wait = random.uniform(0, ceiling)
                 if not repeatable or time.monotonic() - begun + wait > RETRY_DEADLINE:
                     raise
+            if deadline is not None and (left := deadline - time.monotonic()) < wait:
+                time.sleep(max(left, 0))
+                raise DeadlineError
             time.sleep(wait)
             ceiling = min(2 * ceiling, MAX_RETRY_WAIT)
             if body is not None and not isinstance(body, bytes):
@@ -285,13 +297,16 @@ class Transport:
         json_body: object = None,
         headers: Mapping[str, str] | None = None,
         repeatable: bool | None = None,
+        deadline: float | None = None,
     ) -> Any:
         """Send a request with a JSON body, if any, and return the JSON of the response; None if it is empty."""
         sent, body = dict(headers or {}), None
         if json_body is not None:
             sent["Content-Type"] = "application/json"
             body = json.dumps(json_body, separators=(",", ":")).encode()
-        response = self.request(method, path, query=query, body=body, headers=sent, repeatable=repeatable)
+        response = self.request(
+            method, path, query=query, body=body, headers=sent, repeatable=repeatable, deadline=deadline
+        )
         content = response.read()
         if not content:
             return None

@@ -1095,8 +1095,8 @@ class ScheduleRequest(_ScheduleRequest, total=False):
     overlap: OverlapRule | None
     # Replace the schedule of this name, if there is one.
     replace: bool
-    # Due times from this time on count, milliseconds since 1970; now when left out. Those that have passed are missed
-    # runs.
+    # Due times from this time on count, milliseconds since 1970. Those that have passed are missed runs. When left
+    # out, a new schedule begins now, and a replaced one keeps its missed runs.
     since_ms: int | None
     # Time zone of the expression by its IANA name, such as `Europe/Berlin`; `UTC` when left out.
     zone: str | None
