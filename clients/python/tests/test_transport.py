@@ -134,14 +134,14 @@ def test_events_of_a_job_mark_a_gap_after_a_broken_connection(server, client):
 
 def test_wait_outlasts_a_restart_but_not_a_wrong_address(server, client, monkeypatch):
     failures = [grey.UnreachableError("away")] * 2
-    status = client.job
+    send = client.transport.request
 
-    def job(*arguments, **options):
-        if failures:
+    def request(method, path, **options):
+        if failures and path == "/v1/jobs/j1":
             raise failures.pop()
-        return status(*arguments, **options)
+        return send(method, path, **options)
 
-    monkeypatch.setattr(client, "job", job)
+    monkeypatch.setattr(client.transport, "request", request)
     with pytest.raises(grey.UnreachableError):
         client.wait_job("j1")
     server.answers = [(200, {}, {}), (200, {}, {"ended": True})]
