@@ -12,6 +12,7 @@ use grey_api::{
 use super::destination::Destination;
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::events;
+use super::expired::Expired;
 use super::job_results::{save_proofs, save_results};
 use super::junit;
 use super::listing;
@@ -314,14 +315,15 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 if *follow {
                     return logs::follow_job(&client, segment(job)?, routes, output).await;
                 }
+                let expired = Expired::default();
                 let printing = every_task(&client, segment(job)?, "", async |task| {
-                    logs::print_one_of_many(&client, &task, routes, output).await
+                    logs::print_one_of_many(&client, &task, routes, &expired, output).await
                 });
                 tokio::select! {
                     printed = printing => printed?,
-                    () = output.until_closed() => {}
+                    () = output.until_closed() => return Ok(0),
                 }
-                Ok(0)
+                expired.finish().map(|()| 0)
             }
             JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
             JobCommand::Result { job, state, junit, results } => {

@@ -1,6 +1,5 @@
 //! Saves everything that the tasks of a job left: output, files, results and proofs.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -9,6 +8,7 @@ use grey_api::{Client, ErrorCode, TaskList, TaskResult, TaskStatus};
 
 use super::destination::Destination;
 use super::error::CliError;
+use super::expired::Expired;
 use super::output::Output;
 use super::task::{proof, relative, save_outputs};
 use super::verify::digest_of;
@@ -26,33 +26,16 @@ pub async fn save_results(
     output: &Output,
     listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<(), CliError> {
-    let gone = Gone::default();
-    let save = async |task: &TaskStatus| save(client, task, to, &gone).await;
+    let expired = Expired::default();
+    let save = async |task: &TaskStatus| save(client, task, to, &expired).await;
     let saved = with_results(client, job, filter, output, save, listed).await?;
-    if let Some(error) = gone.0.into_inner() {
+    if let Err(error) = expired.finish() {
         return Err(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
         );
     }
     output.note(&format!("results of {} task(s) in {to}", saved.with_result));
     Ok(())
-}
-
-/// The first error about content that the cluster no longer has.
-#[derive(Default)]
-struct Gone(OnceCell<CliError>);
-
-impl Gone {
-    /// Returns other errors. Logs and output files have their own retention times.
-    fn tolerate(&self, fetched: Result<(), CliError>) -> Result<(), CliError> {
-        match fetched {
-            Err(error) if error.code == Some(ErrorCode::NotRetained.name()) => {
-                self.0.get_or_init(|| error);
-                Ok(())
-            }
-            other => other,
-        }
-    }
 }
 
 /// Saves the proofs of a job's tasks, each as a file. Returns the number of tasks with a result.
@@ -109,7 +92,12 @@ async fn with_results(
 }
 
 /// Saves what a task left: the streams, files, result and proof of one attempt. Returns whether it left anything.
-async fn save(client: &Client, task: &TaskStatus, to: &Destination, gone: &Gone) -> Result<bool, CliError> {
+async fn save(
+    client: &Client,
+    task: &TaskStatus,
+    to: &Destination,
+    expired: &Expired,
+) -> Result<bool, CliError> {
     let place = to.below(&task.id);
     let Some(result) = &task.result else { return save_cancelled(client, task, &place).await };
     place.create(Path::new(""))?;
@@ -122,10 +110,12 @@ async fn save(client: &Client, task: &TaskStatus, to: &Destination, gone: &Gone)
             continue;
         }
         let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
-        gone.tolerate(place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await)?;
+        expired.tolerate(
+            place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await,
+        )?;
     }
     if !result.files.is_empty() {
-        gone.tolerate(save_outputs(client, result, &place.below("out")).await)?;
+        expired.tolerate(save_outputs(client, result, &place.below("out")).await)?;
     }
     let text = serde_json::to_vec_pretty(result).unwrap_or_default();
     place.write("result.json", text.into()).await?;

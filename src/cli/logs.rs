@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use grey_api::{Client, ClientError, ErrorCode, TaskList, TaskStatus};
 
 use super::error::{CliError, INTERRUPTED};
+use super::expired::Expired;
 use super::output::Output;
 use super::retry::{BROKEN_RETRIES, has_ended};
 use super::system::interrupts;
@@ -59,29 +60,41 @@ pub async fn print(
     attempt: Option<u32>,
     output: &Output,
 ) -> Result<(), CliError> {
+    let expired = Expired::default();
     for route in routes {
-        let mut path = format!("/v1/tasks/{task}/logs?stream={}", route.from.name());
-        if let Some(attempt) = attempt {
-            path.push_str(&format!("&attempt={attempt}"));
-        }
-        let (mut body, mut offset, mut retries) = (client.download(&path).await?, 0, 0..BROKEN_RETRIES);
-        loop {
-            match body.next().await {
-                Ok(None) => break,
-                Ok(Some(piece)) => {
-                    route.print(&piece, output)?;
-                    offset += piece.len() as u64;
-                }
-                Err(error) if retries.next().is_some() => {
-                    let rest = client.download(&format!("{path}&offset={offset}")).await?;
-                    // The printed bytes belong to one attempt.
-                    if offset > 0 && rest.attempt() != body.attempt() {
-                        return Err(error.into());
-                    }
-                    body = rest;
-                }
-                Err(error) => return Err(error.into()),
+        expired.tolerate(print_stream(client, task, *route, attempt, output).await)?;
+    }
+    expired.finish()
+}
+
+async fn print_stream(
+    client: &Client,
+    task: &str,
+    route: Route,
+    attempt: Option<u32>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let mut path = format!("/v1/tasks/{task}/logs?stream={}", route.from.name());
+    if let Some(attempt) = attempt {
+        path.push_str(&format!("&attempt={attempt}"));
+    }
+    let (mut body, mut offset, mut retries) = (client.download(&path).await?, 0, 0..BROKEN_RETRIES);
+    loop {
+        match body.next().await {
+            Ok(None) => break,
+            Ok(Some(piece)) => {
+                route.print(&piece, output)?;
+                offset += piece.len() as u64;
             }
+            Err(error) if retries.next().is_some() => {
+                let rest = client.download(&format!("{path}&offset={offset}")).await?;
+                // The printed bytes belong to one attempt.
+                if offset > 0 && rest.attempt() != body.attempt() {
+                    return Err(error.into());
+                }
+                body = rest;
+            }
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())
@@ -92,6 +105,7 @@ pub async fn print_one_of_many(
     client: &Client,
     task: &TaskStatus,
     routes: &[Route],
+    expired: &Expired,
     output: &Output,
 ) -> Result<(), CliError> {
     let of_result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
@@ -104,9 +118,9 @@ pub async fn print_one_of_many(
         if size_bytes == Some(0) || task.attempt == 0 {
             continue;
         }
-        match print(client, &task.id, core::slice::from_ref(route), None, output).await {
+        match print_stream(client, &task.id, *route, None, output).await {
             Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
-            printed => printed?,
+            printed => expired.tolerate(printed)?,
         }
     }
     Ok(())
@@ -262,14 +276,14 @@ pub async fn follow_job(
     routes: &[Route],
     output: &Output,
 ) -> Result<u8, CliError> {
-    let mut from = String::new();
+    let (mut from, expired) = (String::new(), Expired::default());
     loop {
         let listed = Instant::now();
         let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{from}")).await?;
         let (mut tasks, mut next) = (list.tasks.into_iter(), list.next);
         while let Some(task) = tasks.next() {
             if has_all_output(&task) {
-                print_one_of_many(client, &task, routes, output).await?;
+                print_one_of_many(client, &task, routes, &expired, output).await?;
                 continue;
             }
             let status = follow(client, &task.id, routes, output).await?;
@@ -286,7 +300,7 @@ pub async fn follow_job(
         }
         match next {
             Some(next) => from = format!("&from={next}"),
-            None => return Ok(0),
+            None => return expired.finish().map(|()| 0),
         }
     }
 }

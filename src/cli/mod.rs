@@ -21,6 +21,7 @@ mod doctor;
 mod error;
 mod events;
 mod exec;
+mod expired;
 mod field_options;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -70,3 +70,29 @@ fn worker_removes_its_copies_of_inputs_and_outputs_and_fetches_them_again() {
     assert_eq!(cluster.grey(&["task", "logs", "t1"]).text, "y".repeat(100_000));
     run();
 }
+
+#[test]
+fn new_server_says_that_records_have_expired() {
+    // Given: a cluster whose first job has expired, and whose log no longer begins with it.
+    let cluster = TestCluster::founded(2);
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("old", "true").to_str().unwrap()]).status, 0);
+    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    let retain =
+        |time| cluster.grey(&["cluster", "retention", "--history", time, "--logs", time, "--results", time]);
+    let errors = |command: &[&str]| cluster.grey(command).errors;
+    wait_until("the job is removed", || {
+        retain("1s");
+        cluster.json(&["cluster", "status"]).unwrap()["retention"]["removed_segments"].as_u64() > Some(0)
+    });
+    assert_eq!(retain("90d").status, 0);
+    cluster.fill_log();
+    // When: a server that has joined later leads.
+    cluster.start_new_server(2, &cluster.token("server"));
+    wait_until("it leads", || {
+        cluster.grey(&["cluster", "transfer", "s2"]);
+        crate::leader(&cluster).as_deref() == Some("s2")
+    });
+    // Then: it knows that records are missing.
+    wait_until("it says so", || errors(&["job", "status", "j1"]).contains("no longer kept"));
+    assert!(errors(&["tenant", "usage", "--from", "1h"]).contains("may be missing"));
+}

@@ -164,3 +164,47 @@ fn results_and_reports_have_the_rest_after_logs_have_expired() {
     assert_eq!(read("saved/t1/out/file"), "kept\n");
     assert_eq!(home.grey(&["verify", "saved/t1/proof.json", "--results", "saved/t1/out"]).status, 0);
 }
+
+#[test]
+fn small_logs_and_files_stay_usable_after_large_ones_have_expired() {
+    let home = Home::new();
+    let job = r#"version = 1
+        [[task]]
+        name = "large"
+        command = ["sh", "-c", "seq 5000 | tee $GREY_OUT/n; echo warning >&2"]
+        outputs = ["n"]
+        [[task]]
+        name = "small"
+        command = ["sh", "-c", "echo 42 | tee $GREY_OUT/n"]
+        outputs = ["n"]
+        [[task]]
+        command = ["cat", "in/n"]
+        inputs = [{ from = "small", to = "in" }]
+        [[task]]
+        command = ["true"]
+        inputs = [{ from = "large", to = "in" }]"#;
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "--wait", "job.toml"]).status, 0);
+    wait_until("the large output has expired", || {
+        home.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]);
+        home.grey(&["task", "logs", "t1"]).status == 1
+    });
+    let scanned = || home.json(&["cluster", "status", "--json"])["retention"]["looked_at_ms"].as_u64();
+    for _ in 0..3 {
+        let before = scanned();
+        wait_until("the collector has scanned", || scanned() != before);
+    }
+    for (command, text) in [
+        (&["task", "logs", "t1"][..], ""),
+        (&["job", "logs", "j1"], "42\n42\n"),
+        (&["job", "logs", "j1", "--follow"], "42\n42\n"),
+    ] {
+        let ran = home.grey(command);
+        assert_eq!((ran.status, ran.text.as_str()), (1, text), "{command:?}");
+        assert!(ran.errors.contains("warning") && ran.errors.contains("kept for 1s"), "{}", ran.errors);
+    }
+    let rerun = |task| home.grey(&["job", "rerun", "j1", "--task", task]);
+    assert!(rerun("t4").errors.contains("the output of task t1 is no longer kept"));
+    assert_eq!(rerun("t3").text, "j2\n");
+    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "42\n");
+}

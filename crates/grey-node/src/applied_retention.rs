@@ -14,6 +14,8 @@ pub(crate) struct RetentionView {
     pub(crate) row: Option<RetentionRow>,
     /// Jobs whose content was deleted.
     pub(crate) deleted: BTreeSet<JobId>,
+    /// Wall clock, milliseconds since 1970.
+    pub(crate) founded_at_ms: u64,
 }
 
 impl RetentionView {
@@ -22,6 +24,7 @@ impl RetentionView {
             is_in_force: state.feature_level() >= STORAGE_LEVEL,
             row: state.retention().cloned(),
             deleted: state.deleted_content().map(|deleted| deleted.job).collect(),
+            founded_at_ms: state.meta().founded_at_ms,
         }
     }
 }

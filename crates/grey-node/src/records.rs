@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use grey_core::{
     AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions,
-    LostAttempt, Outcome, ReportRecord, StatementVersion, TaskId, TaskRange,
+    LostAttempt, Outcome, ReportRecord, Retained, StatementVersion, TaskId, TaskRange,
 };
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
@@ -239,6 +239,16 @@ impl Records {
     /// The retention horizons. Data of jobs that ended at or before these times may be missing.
     pub(crate) fn horizons(&self) -> Horizons {
         self.reader.horizons()
+    }
+
+    /// The time up to which records of ended jobs may be missing; 0 if all are there. A server that began with a snapshot
+    /// has no horizon for the records that its source had removed. It knows of them by the lack of the first job.
+    pub(crate) fn incomplete_until_ms(&self) -> u64 {
+        let (horizon_ms, view) = (self.horizons().history_ms, self.retention.view());
+        let released_ms = view.row.as_ref().map_or(0, |row| row.released_until_ms(Retained::History));
+        let is_inherited =
+            horizon_ms == 0 && released_ms > view.founded_at_ms && matches!(self.job(JobId(1)), Ok(None));
+        if is_inherited { released_ms } else { horizon_ms }
     }
 
     /// How many segments there are, and their bytes.

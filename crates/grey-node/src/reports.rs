@@ -27,7 +27,7 @@ impl LastReport {
         let report = records.report(position).map_err(|error| unreadable(&error))?;
         let missing = || {
             // It was there a moment ago, when the attempt was found.
-            let removed = records.horizons().history_ms > 0;
+            let removed = records.incomplete_until_ms() > 0;
             let code = if removed { ErrorCode::NotRetained } else { ErrorCode::Internal };
             Problem::new(code, format!("report {position} is no longer in history"))
         };

@@ -35,7 +35,7 @@ impl Period {
 
 /// The time before which records of the period may be missing, if there is one.
 fn incomplete_before(records: &Records, period: Period) -> Option<u64> {
-    Some(records.horizons().history_ms).filter(|horizon_ms| *horizon_ms > period.from_ms)
+    Some(records.incomplete_until_ms()).filter(|horizon_ms| *horizon_ms > period.from_ms)
 }
 
 fn damaged(error: grey_store::StoreError) -> Problem {

@@ -11,8 +11,8 @@ use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, JobCreated, Problem, TaskRequest};
 use grey_core::{
-    Answer, BlobReference, Command, IdempotencyKey, Items, JobId, Resources, Source, Submit, TaskDefaults,
-    TaskId, TenantId, amount, limits, validate,
+    Answer, BlobReference, Command, Content, IdempotencyKey, Items, JobId, Resources, Source, Submit,
+    TaskDefaults, TaskId, TaskRange, TenantId, amount, limits, validate,
 };
 use grey_health::Level;
 use grey_proof::{Digest, DigestBuilder};
@@ -260,8 +260,8 @@ pub(super) async fn propose_as(
         true => None,
         false => Some(node.keeping.name_earlier().await),
     };
-    for task in earlier {
-        may_be_named(node, task).await?;
+    for (first, count) in earlier {
+        may_be_named(node, TaskRange { first, count }).await?;
     }
     node.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
@@ -318,26 +318,47 @@ async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(
     Ok(())
 }
 
-/// The first task of each range of earlier jobs' tasks whose output files a submission uses.
-fn earlier(submission: &Submit) -> BTreeSet<TaskId> {
+/// The first task and the length of each range of earlier jobs' tasks whose output files a submission uses.
+fn earlier(submission: &Submit) -> BTreeSet<(TaskId, u32)> {
     let inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
     let tasks = inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
-        Source::Tasks(range) => Some(range.first),
+        Source::Tasks(range) => Some((range.first, range.count)),
         Source::Stage(_) => None,
     });
     tasks.collect()
 }
 
-/// Refuses an earlier task whose output files may have been removed.
-async fn may_be_named(node: &Node, task: TaskId) -> Result<(), Refusal> {
+/// Refuses earlier tasks of a job whose output files may have been removed.
+async fn may_be_named(node: &Node, tasks: TaskRange) -> Result<(), Refusal> {
+    let task = tasks.first;
     if node.control.find_live(move |state| state.group_of(task).map(drop)).await?.is_some() {
         return Ok(());
     }
     let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
-    match found {
-        Some((_, record)) if node.keeping.may_be_named(&node.records, record.ended_at_ms) => Ok(()),
-        _ => Err(Refusal(node.keeping.not_retained(format!("the output of task {task}"), Class::Results))),
+    let are_kept = |are_small| {
+        let ended_at_ms = found.as_ref().map(|(_, record)| record.ended_at_ms);
+        ended_at_ms
+            .is_some_and(|ended_at_ms| node.keeping.may_be_named(&node.records, ended_at_ms, are_small))
+    };
+    if are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?) {
+        return Ok(());
     }
+    Err(Refusal(node.keeping.not_retained(format!("the output of task {task}"), Class::Results)))
+}
+
+/// Whether the records of ended tasks contain all their output files. More than [`EARLIER_TASKS`] are not read.
+async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem> {
+    if tasks.count as usize > EARLIER_TASKS {
+        return Ok(false);
+    }
+    for task in tasks.tasks() {
+        let (_, attempt) = views::ended_attempt(node, task, None).await?;
+        let mut files = attempt.run().into_iter().flat_map(|(run, _)| &run.finished.result.files);
+        if files.any(|file| matches!(file.content, Content::Blob(_))) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Checks the lists of items of a submission's arrays.

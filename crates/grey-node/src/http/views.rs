@@ -124,7 +124,7 @@ async fn without_record(node: &Node, what: &str, number: u64, id: String) -> Pro
         Err(problem) => return problem,
     };
     let given = if what == "job" { jobs } else { tasks };
-    if (1..=given).contains(&number) && node.records.horizons().history_ms > 0 {
+    if (1..=given).contains(&number) && node.records.incomplete_until_ms() > 0 {
         return node.keeping.not_retained(format!("{what} {id}"), Class::History);
     }
     no_such(what, id)

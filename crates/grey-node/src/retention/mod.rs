@@ -165,11 +165,11 @@ impl RetentionState {
         self.naming.read().await
     }
 
-    /// Whether a new job can use the output files of a job that ended at `ended_at_ms`.
-    pub(crate) fn may_be_named(&self, records: &Records, ended_at_ms: u64) -> bool {
+    /// Whether a new job can use the output files of a job that ended at `ended_at_ms`. Small files are in its records.
+    pub(crate) fn may_be_named(&self, records: &Records, ended_at_ms: u64, are_small: bool) -> bool {
         let cutoffs = self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner).horizons;
         let Horizons { results_ms, history_ms, .. } = cutoffs.later(records.horizons());
-        ended_at_ms > results_ms.max(history_ms)
+        ended_at_ms > history_ms && (are_small || ended_at_ms > results_ms)
     }
 
     /// The retention times, and the amount of data as of the last scan.
@@ -179,7 +179,7 @@ impl RetentionState {
         (status.logs_ms, status.results_ms) = (policy.logs_ms, policy.results_ms);
         (status.history_ms, status.inputs_ms) = (policy.history_ms, policy.inputs_ms);
         (status.history_segments, status.history_bytes) = records.size();
-        let horizon_ms = records.horizons().history_ms;
+        let horizon_ms = records.incomplete_until_ms();
         status.history_gone_until_ms = (horizon_ms > 0).then_some(horizon_ms);
         status
     }
