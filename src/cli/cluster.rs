@@ -303,17 +303,17 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::HalfLife { time } => {
                 let request = ServiceHalfLife { half_life_ms: time.0 };
-                let now: ServiceHalfLife = client.post("/v1/cluster/half-life", &request, None).await?;
+                let now: ServiceHalfLife = client.query("/v1/cluster/half-life", &request).await?;
                 output.result(&now, || format!("{}\n", faded(now.half_life_ms)))?;
             }
             ClusterCommand::Isolation { level } => {
                 let now: LeastIsolation =
-                    client.post("/v1/cluster/isolation", &least_isolation(level), None).await?;
+                    client.query("/v1/cluster/isolation", &least_isolation(level)).await?;
                 output.result(&now, || format!("{}\n", isolated(now.least.as_deref())))?;
             }
             ClusterCommand::Network { network } => {
                 let now: WidestNetwork =
-                    client.post("/v1/cluster/network", &widest_network(network), None).await?;
+                    client.query("/v1/cluster/network", &widest_network(network)).await?;
                 output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
             }
             ClusterCommand::Retention(arguments) => {
@@ -321,7 +321,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now: RetentionTimes = if request == RetentionTimes::default() {
                     client.get("/v1/cluster/retention").await?
                 } else {
-                    client.post("/v1/cluster/retention", &request, None).await?
+                    client.query("/v1/cluster/retention", &request).await?
                 };
                 output.result(&now, || retention_text(&now))?;
             }
@@ -330,7 +330,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now: QuotaLimits = if request.is_empty() {
                     client.get("/v1/cluster/quota").await?
                 } else {
-                    client.post("/v1/cluster/quota", &request, None).await?
+                    client.query("/v1/cluster/quota", &request).await?
                 };
                 output.result(&now, || format!("{}\n", limits_text(&now)))?;
             }

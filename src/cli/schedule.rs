@@ -300,11 +300,11 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
                 output.result(&found, || shown(&found))?;
             }
             ScheduleCommand::Pause(named) => {
-                let paused: ScheduleStatus = client.post(&path(named, "/pause")?, &nothing, None).await?;
+                let paused: ScheduleStatus = client.query(&path(named, "/pause")?, &nothing).await?;
                 output.result(&paused, || format!("{}\n", paused.name))?;
             }
             ScheduleCommand::Resume(named) => {
-                let resumed: ScheduleStatus = client.post(&path(named, "/resume")?, &nothing, None).await?;
+                let resumed: ScheduleStatus = client.query(&path(named, "/resume")?, &nothing).await?;
                 output.result(&resumed, || format!("{}\n", resumed.name))?;
                 note_next(&resumed, output);
             }

@@ -387,7 +387,7 @@ pub async fn change_timeout(
     output: &Output,
 ) -> Result<u8, CliError> {
     let path = format!("/v1/{what}/{}/timeout", segment(id)?);
-    let changed: TimeoutChanged = client.post(&path, &TimeoutRequest { timeout_ms }, None).await?;
+    let changed: TimeoutChanged = client.query(&path, &TimeoutRequest { timeout_ms }).await?;
     output.result(&About::new(id, &changed), || {
         format!("{} task(s) may run for {} ms from their start\n", changed.tasks, changed.timeout_ms)
     })?;

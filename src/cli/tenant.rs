@@ -193,20 +193,20 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Quota(arguments) => {
                 let path = format!("{}/quota", path(&arguments.name)?);
-                client.post(&path, &arguments.request()?, None).await?
+                client.query(&path, &arguments.request()?).await?
             }
             TenantCommand::Show { name } => client.get(&path(name)?).await?,
             TenantCommand::Isolation { name, level } => {
-                client.post(&format!("{}/isolation", path(name)?), &least_isolation(level), None).await?
+                client.query(&format!("{}/isolation", path(name)?), &least_isolation(level)).await?
             }
             TenantCommand::Network { name, network } => {
-                client.post(&format!("{}/network", path(name)?), &widest_network(network), None).await?
+                client.query(&format!("{}/network", path(name)?), &widest_network(network)).await?
             }
             TenantCommand::Suspend { name } => {
-                client.post(&format!("{}/suspend", path(name)?), &nothing, None).await?
+                client.query(&format!("{}/suspend", path(name)?), &nothing).await?
             }
             TenantCommand::Resume { name } => {
-                client.post(&format!("{}/resume", path(name)?), &nothing, None).await?
+                client.query(&format!("{}/resume", path(name)?), &nothing).await?
             }
         };
         output.result(&one, || described(&one))?;

@@ -38,7 +38,20 @@ fn task_keeps_running_when_the_leader_hangs() {
 
 #[test]
 fn connected_clients_leave_a_server_that_hangs() {
+    streams_end_although_server_hangs(&TestCluster::of_three(), "s1");
+}
+
+#[test]
+fn streams_through_a_follower_continue_when_the_leader_hangs() {
     let cluster = TestCluster::of_three();
+    wait_until("a follower is the first server of the clients", || {
+        cluster.grey(&["cluster", "transfer", "s3"]);
+        leader(&cluster).as_deref() == Some("s3")
+    });
+    streams_end_although_server_hangs(&cluster, "s3");
+}
+
+fn streams_end_although_server_hangs(cluster: &TestCluster, server: &str) {
     cluster.start_worker("w1");
     let go = cluster.path("go");
     let script = format!("echo begun; until test -e '{}'; do sleep 0.05; done; echo over", go.display());
@@ -55,8 +68,8 @@ fn connected_clients_leave_a_server_that_hangs() {
     let mut jobs = BufReader::new(submitting.stdout.take().unwrap()).lines().map(Result::unwrap);
     let mut lines = BufReader::new(following.stdout.take().unwrap()).lines().map(Result::unwrap);
     assert!(jobs.next().is_some() && lines.next().unwrap().ends_with("begun"));
-    // When: the first server of the clients hangs until they have ended.
-    kill(cluster.process_id("s1"), "STOP");
+    // When: the server hangs until the clients have ended.
+    kill(cluster.process_id(server), "STOP");
     std::fs::write(&go, "").unwrap();
     writeln!(input, r#"{{"executor":"noop"}}"#).unwrap();
     drop(input);
@@ -66,7 +79,7 @@ fn connected_clients_leave_a_server_that_hangs() {
     }
     assert_eq!(jobs.count(), 1);
     assert!(lines.last().unwrap().ends_with("over"));
-    kill(cluster.process_id("s1"), "CONT");
+    kill(cluster.process_id(server), "CONT");
 }
 
 #[test]

@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use grey_api::{BlobCreated, Client, ErrorCode, Trust};
 use tokio::sync::mpsc;
 
 use crate::leader;
-use crate::support::{finish, wait_until};
+use crate::support::{finish, kill, wait_until};
 use crate::test_cluster::TestCluster;
 
 /// Transfers leadership, and returns the previous leader.
@@ -288,4 +289,57 @@ fn rerun_fetches_the_files_of_an_array_that_the_leader_lacks() {
     // Then: it accepts a rerun.
     let again = cluster.grey(&["job", "rerun", "j1", "--all"]);
     assert_eq!(again.status, 0, "{}", again.errors);
+}
+
+#[test]
+fn applied_change_is_not_refused_as_its_own_duplicate_during_transfers() {
+    let cluster = TestCluster::of_three();
+    let is_over = AtomicBool::new(false);
+    let create = |thread: usize| {
+        let names = (0..200).take_while(|_| !is_over.load(Ordering::Relaxed));
+        let ran = names.map(|number| cluster.grey(&["tenant", "create", &format!("t{thread}x{number}")]));
+        ran.map(|ran| ran.errors).filter(|errors| errors.contains("already exists")).collect::<String>()
+    };
+    let refusals: String = std::thread::scope(|scope| {
+        let creating: Vec<_> = (0..4).map(|thread| scope.spawn(move || create(thread))).collect();
+        (0..10).for_each(|_| drop(cluster.grey(&["cluster", "transfer"])));
+        is_over.store(true, Ordering::Relaxed);
+        creating.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    assert_eq!(refusals, "");
+}
+
+#[test]
+fn follower_that_stops_completes_a_forwarded_request() {
+    let cluster = TestCluster::of_three();
+    let token = std::fs::read_to_string(cluster.path("operator.token")).unwrap();
+    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let completes = || {
+        let leads = leader(&cluster).unwrap();
+        let way = (1..=3).find(|number| format!("s{number}") != leads).unwrap();
+        let (name, address) = (format!("s{way}"), cluster.address(way));
+        let client =
+            Client::new(address.parse().unwrap(), Some(token.trim().to_owned())).with_trust(trust.clone());
+        let (sender, pieces) = mpsc::channel(1);
+        let upload = runtime.spawn(async move {
+            client.post_pieces("/v1/blobs", "application/octet-stream", pieces, None).await?.next().await
+        });
+        runtime.block_on(sender.send(Ok(Bytes::from("first")))).unwrap();
+        let incoming = cluster.path(&leads).join("blobs/incoming");
+        wait_until("it has begun to come", || std::fs::read_dir(&incoming).unwrap().count() == 1);
+        kill(cluster.process_id(&name), "TERM");
+        let port = address.trim_start_matches("https://");
+        wait_until("the follower listens no more", || std::net::TcpStream::connect(port).is_err());
+        // The follower has the time to end, if it does not wait for the request.
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        drop(sender);
+        let is_complete = runtime.block_on(upload).unwrap().is_ok();
+        wait_until("the follower has ended", || cluster.status_of(&name).is_some());
+        cluster.start_server(&name);
+        wait_until("all servers have the same state", || cluster.states_agree(3));
+        is_complete
+    };
+    // On a busy machine, the request can take longer than the follower waits.
+    assert!((0..3).any(|_| completes()));
 }

@@ -49,6 +49,58 @@ fn followed_log_outlasts_the_10_s_for_which_nginx_avoids_a_failed_server() {
     assert_eq!(after_refusals(24, &["task", "logs", "--follow", "t1"]).text, "one\ntwo\n");
 }
 
+#[test]
+fn change_without_an_answer_is_repeated_or_named_as_uncertain() {
+    let home = Home::new();
+    for tenant in ["a", "b"] {
+        assert_eq!(home.grey(&["tenant", "create", tenant]).status, 0);
+    }
+    assert_eq!(home.grey(&["schedule", "create", "s", "--cron", "@yearly", "--", "true"]).status, 0);
+    for (command, status, said) in [
+        (["tenant", "suspend", "a"], 0, ""),
+        (["tenant", "resume", "b"], 0, ""),
+        (["schedule", "pause", "s"], 0, ""),
+        (["tenant", "create", "c"], 4, "the change may have taken effect"),
+        (["schedule", "remove", "s"], 1, "may have removed it"),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, socket) = (listener.local_addr().unwrap().to_string(), home.data().join("grey.sock"));
+        // The proxy loses the first answer.
+        std::thread::spawn(move || {
+            for (number, client) in listener.incoming().map(Result::unwrap).enumerate() {
+                let mut server = UnixStream::connect(&socket).unwrap();
+                let (mut from, mut to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+                std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+                if number == 0 {
+                    server.read_exact(&mut [0]).unwrap();
+                    client.shutdown(Shutdown::Both).unwrap();
+                } else {
+                    std::thread::spawn(move || std::io::copy(&mut server, &mut &client));
+                }
+            }
+        });
+        let ran = home.grey(&[&["--addr", &address][..], &command].concat());
+        assert!(ran.status == status && ran.errors.contains(said), "{command:?}: {ran:?}");
+    }
+}
+
+#[test]
+fn size_limit_of_a_proxy_is_named() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map(Result::unwrap) {
+            BufReader::new(&client).lines().map(Result::unwrap).find(String::is_empty);
+            write!(client, "HTTP/1.1 413 Content Too Large\r\ncontent-length: 0\r\n\r\n").unwrap();
+        }
+    });
+    let errors = Home::new().grey(&["--addr", &address, "job", "list"]).errors;
+    assert!(
+        errors.contains("client_max_body_size") && errors.contains("a proxy limits the size"),
+        "{errors}"
+    );
+}
+
 /// Runs a command that succeeds, through a proxy that refuses its first requests.
 fn after_refusals(refusals: usize, arguments: &[&str]) -> Ran {
     let home = with_waiting_task();

@@ -23,7 +23,7 @@ use crate::address::Address;
 use crate::connect;
 use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
-use crate::retry::{Attempts, Repeat, Retries, RetryOptions};
+use crate::retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
 use crate::slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
 use crate::system::read_exact_at;
 use crate::trust::Trust;
@@ -456,7 +456,7 @@ impl Client {
         body: Bytes,
         repeat: Repeat,
     ) -> Result<Bytes, ClientError> {
-        let mut attempts = self.retries.begin();
+        let (mut attempts, mut was_unanswered) = (self.retries.begin(), false);
         if method != Method::GET && repeat == Repeat::Always {
             tokio::time::sleep(self.retries.pause()).await;
         }
@@ -472,8 +472,9 @@ impl Client {
                         attempts = self.retries.begin();
                     }
                     if !self.wait_to_repeat(&mut attempts, &error, repeat).await {
-                        return Err(error);
+                        return Err(with_doubt(error, repeat, was_unanswered && method == Method::DELETE));
                     }
+                    was_unanswered |= may_have_effect(&error);
                 }
             }
         }

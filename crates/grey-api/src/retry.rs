@@ -198,6 +198,27 @@ fn worth(error: &ClientError, repeat: Repeat) -> Option<Duration> {
     }
 }
 
+/// Whether a failed write may have taken effect.
+pub(crate) fn may_have_effect(error: &ClientError) -> bool {
+    matches!(error, ClientError::Broken { .. })
+        || error.problem().is_some_and(|problem| problem.code == ErrorCode::OutcomeUnknown)
+}
+
+/// Says in the final error of a request that it may have taken effect. `is_repeated_removal`: an earlier attempt of a
+/// `DELETE` had no answer.
+pub(crate) fn with_doubt(error: ClientError, repeat: Repeat, is_repeated_removal: bool) -> ClientError {
+    match error {
+        ClientError::Broken { address, reason } if repeat == Repeat::Refused => {
+            ClientError::Broken { address, reason: format!("{reason}; the change may have taken effect") }
+        }
+        ClientError::Refused(problem) if is_repeated_removal => {
+            let hint = "an earlier attempt of this request had no answer, and may have removed it";
+            ClientError::Refused(Box::new(problem.hint(hint)))
+        }
+        other => other,
+    }
+}
+
 /// A random part of a time, from 0 to all of it ("full jitter": Brooker, "Exponential backoff and jitter", 2015).
 fn part(random: &mut u64, of: Duration) -> Duration {
     *random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -1,5 +1,6 @@
 //! Requests to the control thread: proposals, reads of the state at 3 levels of consistency, and waits.
 
+use std::cell::Cell;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,17 @@ use crate::problems::{gone, not_leading};
 
 /// How long history may lag behind the state before a read gives up.
 const HISTORY_WAIT: Duration = Duration::from_secs(30);
+
+tokio::task_local! {
+    /// Whether a command of the present request has been applied.
+    static HAS_CHANGED: Cell<bool>;
+}
+
+/// Runs the handler of a request, so that it can read its own change after this server has stopped leading. Otherwise the
+/// client would get `unavailable`, which says that nothing has changed, and repeat the change.
+pub(crate) async fn reading_own_change<F: Future>(handler: F) -> F::Output {
+    HAS_CHANGED.scope(Cell::new(false), handler).await
+}
 
 /// Sends requests to the control thread, and waits for the answers.
 #[derive(Clone)]
@@ -38,10 +50,18 @@ impl ControlClient {
         &self,
         command: Command,
     ) -> Result<(Result<Answer, Rejection>, Level), Problem> {
+        // A stream of tasks continues long after its first submission, and a key protects each of them.
+        let is_change = !matches!(command, Command::Submit(_));
         let (reply, answer) = oneshot::channel();
         self.sender.send(Message::Propose(attributed(command), Instant::now(), reply)).map_err(|_| gone())?;
         match answer.await {
-            Ok(ProposalOutcome::Applied(answer, level)) => Ok((answer, level)),
+            Ok(ProposalOutcome::Applied(answer, level)) => {
+                if is_change && answer.is_ok() {
+                    // The server's own tasks propose outside of any request.
+                    let _ = HAS_CHANGED.try_with(|has_changed| has_changed.set(true));
+                }
+                Ok((answer, level))
+            }
             Ok(ProposalOutcome::Refused(ReplicaError::Rejected(rejection))) => {
                 Ok((Err(rejection), Level::Normal))
             }
@@ -62,13 +82,19 @@ impl ControlClient {
     ) -> Result<T, Problem> {
         let (reply, answer) = oneshot::channel();
         let read = Box::new(move |replica: Result<&Replica, ReplicaError>| {
-            let answer = replica.map(read);
-            drop(reply.send(answer));
+            drop(reply.send(match replica {
+                Ok(replica) => Ok(read(replica)),
+                Err(error) => Err((error, read)),
+            }));
         });
         self.sender.send(Message::ReadLinearizable(read)).map_err(|_| gone())?;
         match answer.await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(not_leading(&error)),
+            // The change was committed after the request began, so the state with it has every earlier entry.
+            Ok(Err((_, read))) if HAS_CHANGED.try_with(Cell::get).unwrap_or(false) => {
+                self.read_local(read).await
+            }
+            Ok(Err((error, _))) => Err(not_leading(&error)),
             Err(_) => Err(gone()),
         }
     }

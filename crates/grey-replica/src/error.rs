@@ -39,8 +39,11 @@ pub enum ReplicaError {
         /// The leader's number, 0 when unknown.
         leader: u64,
     },
-    /// Too many bytes are proposed and not yet committed.
-    #[error("more than {} bytes are proposed and not yet committed", UNCOMMITTED_BYTES)]
+    /// Raft has dropped a proposal, and does not say for which of its reasons.
+    #[error(
+        "leadership is moving, or more than {} bytes are proposed and not yet committed",
+        UNCOMMITTED_BYTES
+    )]
     Overloaded,
     /// Admission control refused the request. Nothing was proposed or charged.
     #[error(transparent)]

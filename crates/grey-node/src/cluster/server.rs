@@ -44,8 +44,8 @@ use crate::messages::{Message, ProposalOutcome};
 use crate::node::{Node, NodeParts};
 use crate::node_client::{Asker, Dialler, Joining, RemovalCheck, Servers};
 use crate::node_rpc::{
-    Admission, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Served, WorkerAddresses, dial_servers,
-    listen,
+    Admission, Connections, ListenerTls, MAX_STANDING_REQUESTS, OwnHello, Plane, Served, WorkerAddresses,
+    dial_servers, listen,
 };
 use crate::oidc::Providers;
 use crate::proofs::{Cosigner, Cosigners};
@@ -193,8 +193,12 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     runtime.block_on(begin(&disk, &papers))?;
     let mut threads = start_server_threads(disk.clone(), directory, options)?;
     let orders = Orders { dial: asked, copies: copied, snapshots, disk };
-    let served = runtime.block_on(serve(config, papers, joining, orders, &mut threads, on_ready));
+    let connections = Connections::new();
+    let served =
+        runtime.block_on(serve(config, papers, joining, orders, &connections, &mut threads, on_ready));
     let ended = end(threads);
+    // Forwarded requests need no thread of this server, and their changes take effect at the leader.
+    drop(runtime.block_on(async { tokio::time::timeout(SHUTDOWN_GRACE, connections.closed()).await }));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     served.and(ended)
 }
@@ -268,6 +272,7 @@ async fn serve(
     papers: NodeCredentials,
     joining: Joining,
     orders: Orders,
+    connections: &Connections,
     threads: &mut ServerThreads,
     on_ready: impl FnOnce(&ServerReady),
 ) -> Result<(), NodeError> {
@@ -464,7 +469,14 @@ async fn serve(
     let (stop, stopping) = watch::channel(false);
     let listens = spawn_task(
         "listen",
-        listen(listener, tls, node_plane, http::for_cluster(node.clone(), forwarder), stopping),
+        listen(
+            listener,
+            tls,
+            node_plane,
+            http::for_cluster(node.clone(), forwarder),
+            connections.clone(),
+            stopping,
+        ),
     );
     on_ready(&ServerReady {
         server: own,
@@ -487,7 +499,7 @@ async fn serve(
     hand_over(&node).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);
-    // These tasks hold senders of the history thread, which ends when the last sender is dropped.
+    // These tasks need the history thread.
     for task in [Some(backfill), Some(catching_up), backing_up].into_iter().flatten() {
         task.abort();
         drop(task.await);

@@ -1,6 +1,6 @@
 //! Forwards requests to the leader. Request and response bodies are streamed.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::blobs;
 use super::body_timeout::NEXT_PIECE;
+use super::former_leader::{self, Prober};
 use super::reply::Refusal;
 use crate::membership::MembershipView;
 use crate::messages::Role;
@@ -25,7 +26,7 @@ pub(crate) const FORWARDED: HeaderName = HeaderName::from_static("grey-forwarded
 /// The client's address in a forwarded request.
 pub(crate) const CLIENT: HeaderName = HeaderName::from_static("grey-client");
 /// Time limit for a connection to the leader.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Retry delay for clients while there is no leader. An election takes about as long.
 const CLIENT_RETRY_MS: u64 = 500;
 /// Idle connections that are kept for later requests.
@@ -56,6 +57,7 @@ const STANDS_STILL: Duration = NEXT_PIECE;
 pub(crate) struct Forwarder {
     trust: Trust,
     idle: Mutex<Vec<(Address, SendRequest<Body>)>>,
+    prober: Arc<Prober>,
 }
 
 /// The reason why the leader did not answer a request.
@@ -75,7 +77,7 @@ fn unavailable(detail: impl Into<String>) -> Problem {
 impl Forwarder {
     /// `trust` verifies the leader's certificate against the cluster's root.
     pub(crate) fn new(trust: Trust) -> Forwarder {
-        Forwarder { trust, idle: Mutex::new(Vec::new()) }
+        Forwarder { prober: Arc::new(Prober::new(trust.clone())), trust, idle: Mutex::new(Vec::new()) }
     }
 
     /// Forwards a request to the leader and returns the response.
@@ -102,7 +104,14 @@ impl Forwarder {
             why = given_up => Err(Failure::NotAnswered(why.to_owned())),
         };
         match answered {
-            Ok(response) => response,
+            Ok(response) => {
+                let (changes, prober) = (node.role.clone(), self.prober.clone());
+                let lost = async move {
+                    leads_no_longer(changes, role.leader).await;
+                    prober.until_silent(leader).await;
+                };
+                response.map(|body| former_leader::until(body, lost))
+            }
             Err(failure) => Refusal(failed(&leader, may_be_repeated, failure)).into_response(),
         }
     }

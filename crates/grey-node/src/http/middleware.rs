@@ -23,6 +23,7 @@ use crate::audit::on_behalf_of;
 use crate::auth;
 use crate::auth::{Entrance, Principal, Scope};
 use crate::clock::wall_ms;
+use crate::control_client::reading_own_change;
 use crate::node::Node;
 use crate::node_rpc::Connection;
 use crate::traces::RequestSpan;
@@ -227,7 +228,8 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
             request.extensions_mut().insert(principal.clone());
             let response = if is_told {
                 let mut told = AuditEntry { by: principal.clone(), status: None };
-                let response = on_behalf_of(facts.requester(&principal), next.run(request)).await;
+                let response =
+                    on_behalf_of(facts.requester(&principal), reading_own_change(next.run(request))).await;
                 told.status = Some(response.status().as_u16());
                 response
             } else if request.uri().query().is_some_and(|query| query.contains("wait_ms=")) {
@@ -240,7 +242,7 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
                 next.run(request).await
             } else {
                 // Any change may leave an audit record, also one that the log does not tell.
-                on_behalf_of(facts.requester(&principal), next.run(request)).await
+                on_behalf_of(facts.requester(&principal), reading_own_change(next.run(request))).await
             };
             if let Some(code) = response.extensions().get::<ErrorCode>() {
                 refusals.count(facts.requester(&principal), &facts.action(), *code);

@@ -14,6 +14,7 @@ mod estimate;
 mod events;
 mod exec;
 mod flow;
+mod former_leader;
 mod forward;
 mod isolation;
 mod job_filter;

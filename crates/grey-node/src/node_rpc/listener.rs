@@ -57,16 +57,31 @@ pub(crate) struct ListenerTls {
     pub(crate) clients: Arc<ServerConfig>,
 }
 
+/// The open connections of a listener.
+#[derive(Clone)]
+pub(crate) struct Connections(Arc<Semaphore>);
+
+impl Connections {
+    pub(crate) fn new() -> Connections {
+        Connections(Arc::new(Semaphore::new(CONNECTIONS)))
+    }
+
+    /// Waits until all have ended, which takes at most `SHUTDOWN_GRACE` after their handshakes and the stop.
+    pub(crate) async fn closed(&self) {
+        drop(self.0.acquire_many(u32::try_from(CONNECTIONS).unwrap_or(u32::MAX)).await);
+    }
+}
+
 /// Accepts connections until `stopping` is true. Open requests then have `SHUTDOWN_GRACE` to end.
 pub(crate) async fn listen(
     listener: TcpListener,
     tls: ListenerTls,
     node_plane: Router,
     client_plane: Router,
+    Connections(connections): Connections,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let (connections, handshakes) =
-        (Arc::new(Semaphore::new(CONNECTIONS)), Arc::new(Semaphore::new(HANDSHAKES)));
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     loop {
         let Ok(place) = connections.clone().acquire_owned().await else { break };
         let Ok(turn) = handshakes.clone().acquire_owned().await else { break };
@@ -201,7 +216,7 @@ mod tests {
         let (_running, stopping) = watch::channel(false);
         let tls = Arc::new(tls);
         let tls = ListenerTls { nodes: tls.clone(), clients: tls };
-        tokio::spawn(listen(listener, tls, Router::new(), Router::new(), stopping));
+        tokio::spawn(listen(listener, tls, Router::new(), Router::new(), Connections::new(), stopping));
 
         let mut roots = RootCertStore::empty();
         roots.add(certificate.der().clone()).unwrap();

@@ -8,7 +8,7 @@ mod service;
 mod worker_addresses;
 
 pub(crate) use admission::Admission;
-pub(crate) use listener::{Connection, ListenerTls, listen};
+pub(crate) use listener::{Connection, Connections, ListenerTls, listen};
 pub(crate) use server_links::{OwnHello, dial_servers};
 pub(crate) use service::{MAX_STANDING_REQUESTS, Plane, Served};
 pub(crate) use worker_addresses::WorkerAddresses;
