@@ -298,3 +298,14 @@ fn table_of_results_has_the_attempts_that_were_saved() {
         results.len() == 15
     });
 }
+
+#[test]
+fn exec_passes_on_keys_that_were_typed_ahead() {
+    let home = Home::new();
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    let mut terminal = Terminal::with(home.command(&["task", "exec", "-it", "t1", "--", "sh"]));
+    terminal.type_keys(b"exit 7\n");
+    assert_eq!(terminal.finish().status, 7);
+}

@@ -37,7 +37,8 @@ const DEVICES: [(&str, u32, u32); 6] =
 /// The place of terminals. The guard mounts them when a user wants one.
 pub(crate) const TERMINALS: &str = "/dev/pts";
 /// Links in `/dev`.
-const DEVICE_LINKS: [(&str, &str); 4] = [
+const DEVICE_LINKS: [(&str, &str); 5] = [
+    ("ptmx", "pts/ptmx"),
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),

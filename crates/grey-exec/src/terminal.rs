@@ -17,12 +17,14 @@ use crate::private_root::{TERMINALS, attach, new_mount};
 
 /// The file that makes a terminal.
 const MAKER: &str = "/dev/pts/ptmx";
+/// The most terminals of an attempt. All attempts of a machine share the kernel's 3,072.
+const MAX_TERMINALS: &str = "32";
 
 /// Makes a terminal with the size of `given`. Returns the end of the user, which does not block, and those of the
 /// program. `is_mounted` says whether this process has mounted the attempt's terminals already.
 pub(crate) fn make(given: &OwnedFd, is_mounted: &mut bool) -> io::Result<(OwnedFd, [OwnedFd; 3])> {
     if !*is_mounted {
-        let options = [("ptmxmode", "0666"), ("mode", "0620")];
+        let options = [("ptmxmode", "0666"), ("mode", "0620"), ("max", MAX_TERMINALS)];
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
         attach(&new_mount(c"devpts", &options, attributes)?, CWD, Path::new(TERMINALS))?;
         *is_mounted = true;

@@ -150,7 +150,8 @@ impl InputMode {
     pub fn pass_all(&self) -> io::Result<()> {
         let mut raw = self.0.clone();
         raw.make_raw();
-        Ok(tcsetattr(io::stdin(), OptionalActions::Flush, &raw)?)
+        // `Flush` would drop the keys that were typed ahead.
+        Ok(tcsetattr(io::stdin(), OptionalActions::Drain, &raw)?)
     }
 
     pub fn restore(&self) -> io::Result<()> {

@@ -95,8 +95,7 @@ fn gives_a_terminal() {
     let rig = Rig::new();
     let attempt = begun(&rig);
     let size = TerminalSize { columns: 91, rows: 17 };
-    let text =
-        "test -t 0 && test -t 2 && stty size; echo $TERM; tty; read line; echo $line >$(tty); kill -INT $$";
+    let text = "test -t 0 && test -t 2 && true <>/dev/ptmx && stty size; echo $TERM; tty; read line; echo $line >$(tty); kill -INT $$";
     let terminal = ExecOrder { terminal: Some((size, "dumb".to_owned())), ..order(&["sh", "-c", text]) };
     let ExecStreams { stdin, stdout, stderr, reports } = rig.executor.exec(attempt, &terminal).unwrap();
     assert!(stderr.is_none());
