@@ -215,3 +215,31 @@ def test_events_report_a_gap_if_they_break_before_the_first_one(server, client):
     server.answers = [(200, {}, b":\n\n"), (200, {}, b'event: submitted\nid: 7.1\ndata: {"job": "j2"}\n\n')]
     events = client.events()
     assert [next(events)["kind"], next(events)["kind"]] == ["lagged", "submitted"]
+
+
+def test_repeated_poll_waits_only_for_the_rest_of_its_time(server, client):
+    server.answers = [refusal("unavailable", retry_after_ms=300), (200, {}, {})]
+    client.job("j1", wait=20)
+    first, second = (int(path.rpartition("=")[2]) for _, path, *_ in server.requests)
+    assert first == 20_000
+    assert second <= 19_700
+
+
+def test_writes_that_set_a_value_are_repeated_and_others_are_not(server, client):
+    server.answers = [None, (200, {}, {}), None, (200, {}, {}), None]
+    assert client.uncordon_node("w1") == client.simulate_changes({}) == {}
+    with pytest.raises(grey.GreyError, match="broke"):
+        client.create_tenant({"name": "ada"})
+
+
+def test_request_writes_its_query_and_names_a_response_without_json(server, client):
+    server.answers = [(200, {"Content-Type": "text/plain"}, b"ready")]
+    with pytest.raises(grey.GreyError, match="text/plain, and not with JSON"):
+        client.request("GET", "/v1/jobs?limit=1", query={"stale": True})
+    assert server.requests[0][1] == "/v1/jobs?limit=1&stale=true"
+
+
+def test_only_its_owner_can_read_a_backup(server, client, tmp_path):
+    server.answers = [(200, {}, b"backup")]
+    client.save_snapshot(tmp_path / "backup")
+    assert (tmp_path / "backup").stat().st_mode & 0o777 == 0o600

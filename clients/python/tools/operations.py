@@ -12,6 +12,8 @@ from typing import Any
 
 SOURCE = Path(__file__).parent.parent / "src/grey"
 REFERENCE = "#/components/schemas/"
+# Writes whose repetition has no further effect.
+REPEATABLE = re.compile(r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_).*")
 HEAD = '''"""Operations of the HTTP API, mostly for operators. `tools/operations.py` writes this file."""
 
 from __future__ import annotations
@@ -28,7 +30,15 @@ if TYPE_CHECKING:
 class Operations:
     """The part of `Client` that follows the description of the API. `docs/api.md` explains the members of requests."""
 
-    def request(self, method: str, path: str, *, query: dict[str, object] | None = None, json: object = None) -> Any:
+    def request(
+        self,
+        method: str,
+        path: str,
+        *,
+        query: dict[str, object] | None = None,
+        json: object = None,
+        repeatable: bool | None = None,
+    ) -> Any:
         """Send a request to any endpoint of the API, and return its JSON."""
         raise NotImplementedError
 '''
@@ -98,6 +108,7 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     if queries:
         given.append("query={" + ", ".join(f'"{name}": {name.replace("from", "from_")}' for name in queries) + "}")
     given += ["json=body"] if body else []
+    given += ["repeatable=True"] if REPEATABLE.fullmatch(operation["operationId"]) else []
     summary, _, rest = operation["summary"].partition(". ")
     more = f"\n\n        {rest}.\n        " if rest else ""
     return (

@@ -140,9 +140,15 @@ class AsyncClient:
         query: Mapping[str, object] | None = None,
         json: object = None,
         key: str | None = None,
+        repeatable: bool | None = None,
     ) -> Any:
-        """Send a request to any endpoint of the API, and return its JSON."""
-        return await self._run(self.client.request, method, path, query=query, json=json, key=key)
+        """Send a request to an endpoint of the API that answers with JSON, and return that.
+
+        A request without an answer is sent again if it is a read, has a `key`, or is `repeatable`.
+        """
+        return await self._run(
+            self.client.request, method, path, query=query, json=json, key=key, repeatable=repeatable
+        )
 
     async def submit(
         self,
@@ -296,7 +302,10 @@ class AsyncClient:
         return await self._run(self.client.verification, task, wait=wait)
 
     async def exec(self, task: str, command: Sequence[str], *, stdin: bytes = b"") -> ProgramResult:
-        """Run a program inside of a running task, with its files and limits, and wait for its end."""
+        """Run a program inside of a running task, with its files and limits, and wait for its end.
+
+        `stdin` has at most 64 KiB.
+        """
         return await self._run(self.client.exec, task, command, stdin=stdin)
 
     async def cancel_job(self, job: str) -> CancelResponse:
@@ -357,7 +366,7 @@ class AsyncClient:
         return self._iterate(self.client.export_audit_records, from_=from_)
 
     async def save_snapshot(self, path: str | PathLike[str]) -> None:
-        """Write a backup of the whole cluster to a local file."""
+        """Write a backup of the whole cluster to a local file, which only its owner can read."""
         return await self._run(self.client.save_snapshot, path)
 
     async def tokens(self) -> list[TokenStatus]:

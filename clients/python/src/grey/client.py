@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import io
 import json
+import os
 import re
 import shutil
 import tempfile
@@ -127,9 +128,14 @@ class Client(Operations):
         query: Mapping[str, object] | None = None,
         json: object = None,
         key: str | None = None,
+        repeatable: bool | None = None,
     ) -> Any:
-        """Send a request to any endpoint of the API, and return its JSON."""
-        return self._transport.json(method, path, query=query, json_body=json, headers=idempotency(key))
+        """Send a request to an endpoint of the API that answers with JSON, and return that.
+
+        A request without an answer is sent again if it is a read, has a `key`, or is `repeatable`.
+        """
+        headers = idempotency(key)
+        return self._transport.json(method, path, query=query, json_body=json, headers=headers, repeatable=repeatable)
 
     # Submissions
 
@@ -402,13 +408,12 @@ class Client(Operations):
         """Write an output file of a task to a local file, which is replaced at the end."""
         downloaded(lambda: self._save(self._output(task, file, attempt), path))
 
-    def _save(self, response: Response, path: str | PathLike[str]) -> None:
+    def _save(self, response: Response, path: str | PathLike[str], mode: int = 0o666) -> None:
         target = Path(path)
         temporary = target.with_name(f".{target.name}.{uuid.uuid4().hex}")
         try:
-            with temporary.open("wb") as opened:
-                for piece in response.pieces():
-                    opened.write(piece)
+            with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
+                opened.writelines(response.pieces())
             temporary.replace(target)
         finally:
             temporary.unlink(missing_ok=True)
@@ -440,7 +445,10 @@ class Client(Operations):
         return cast("TaskVerification", self.request("GET", f"/v1/tasks/{task}/verification", query=waiting(wait)))
 
     def exec(self, task: str, command: Sequence[str], *, stdin: bytes = b"") -> ProgramResult:
-        """Run a program inside of a running task, with its files and limits, and wait for its end."""
+        """Run a program inside of a running task, with its files and limits, and wait for its end.
+
+        `stdin` has at most 64 KiB.
+        """
         if len(stdin) > MAX_STDIN_BYTES:
             message = f"`stdin` has {len(stdin)} bytes, and the limit is {MAX_STDIN_BYTES}"
             raise ConfigurationError(message, "`grey task exec -i` accepts any length")
@@ -529,8 +537,8 @@ class Client(Operations):
             yield json.loads(line)
 
     def save_snapshot(self, path: str | PathLike[str]) -> None:
-        """Write a backup of the whole cluster to a local file."""
-        self._save(self._transport.request("GET", "/v1/cluster/snapshot"), path)
+        """Write a backup of the whole cluster to a local file, which only its owner can read."""
+        downloaded(lambda: self._save(self._transport.request("GET", "/v1/cluster/snapshot"), path, 0o600))
 
     def tokens(self) -> list[TokenStatus]:
         """The tokens of the tenant, without their secrets."""

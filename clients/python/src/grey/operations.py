@@ -54,7 +54,15 @@ if TYPE_CHECKING:
 class Operations:
     """The part of `Client` that follows the description of the API. `docs/api.md` explains the members of requests."""
 
-    def request(self, method: str, path: str, *, query: dict[str, object] | None = None, json: object = None) -> Any:
+    def request(
+        self,
+        method: str,
+        path: str,
+        *,
+        query: dict[str, object] | None = None,
+        json: object = None,
+        repeatable: bool | None = None,
+    ) -> Any:
         """Send a request to any endpoint of the API, and return its JSON."""
         raise NotImplementedError
 
@@ -102,15 +110,15 @@ class Operations:
 
     def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
         """Set the half-life of tenants' past service in their fair shares."""
-        return cast("ServiceHalfLife", self.request("POST", "/v1/cluster/half-life", json=body))
+        return cast("ServiceHalfLife", self.request("POST", "/v1/cluster/half-life", json=body, repeatable=True))
 
     def set_isolation(self, body: LeastIsolation) -> LeastIsolation:
         """Set the least sandbox level of all tasks."""
-        return cast("LeastIsolation", self.request("POST", "/v1/cluster/isolation", json=body))
+        return cast("LeastIsolation", self.request("POST", "/v1/cluster/isolation", json=body, repeatable=True))
 
     def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
-        return cast("WidestNetwork", self.request("POST", "/v1/cluster/network", json=body))
+        return cast("WidestNetwork", self.request("POST", "/v1/cluster/network", json=body, repeatable=True))
 
     def get_default_quota(self) -> QuotaLimits:
         """Get the limits of tenants that have none of their own."""
@@ -118,7 +126,7 @@ class Operations:
 
     def set_default_quota(self, body: QuotaRequest) -> QuotaLimits:
         """Change the limits of tenants that have none of their own."""
-        return cast("QuotaLimits", self.request("POST", "/v1/cluster/quota", json=body))
+        return cast("QuotaLimits", self.request("POST", "/v1/cluster/quota", json=body, repeatable=True))
 
     def get_retention(self) -> RetentionTimes:
         """Get the retention times."""
@@ -129,7 +137,7 @@ class Operations:
 
         Omitted ones stay.
         """
-        return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body))
+        return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body, repeatable=True))
 
     def replace_secrets_key(self) -> SecretsKeyStatus:
         """Begin to encrypt the secrets of all tenants with another key.
@@ -222,7 +230,7 @@ class Operations:
 
     def cordon_node(self, node: str) -> NodeStatus:
         """Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere."""
-        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/cordon"))
+        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/cordon", repeatable=True))
 
     def promote_node(self, node: str) -> NodeStatus:
         """Make a spare server a voter, after it has caught up."""
@@ -246,7 +254,7 @@ class Operations:
 
     def uncordon_node(self, node: str) -> NodeStatus:
         """Uncordon a worker."""
-        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/uncordon"))
+        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/uncordon", repeatable=True))
 
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""
@@ -276,14 +284,18 @@ class Operations:
         """Pause a schedule."""
         return cast(
             "ScheduleStatus",
-            self.request("POST", f"/v1/schedules/{quote(schedule, safe='')}/pause", query={"tenant": tenant}),
+            self.request(
+                "POST", f"/v1/schedules/{quote(schedule, safe='')}/pause", query={"tenant": tenant}, repeatable=True
+            ),
         )
 
     def resume_schedule(self, schedule: str, *, tenant: str | None = None) -> ScheduleStatus:
         """Resume a paused schedule."""
         return cast(
             "ScheduleStatus",
-            self.request("POST", f"/v1/schedules/{quote(schedule, safe='')}/resume", query={"tenant": tenant}),
+            self.request(
+                "POST", f"/v1/schedules/{quote(schedule, safe='')}/resume", query={"tenant": tenant}, repeatable=True
+            ),
         )
 
     def run_schedule(self, schedule: str, *, tenant: str | None = None) -> JobCreated:
@@ -310,19 +322,30 @@ class Operations:
 
     def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the least sandbox level of a tenant's tasks."""
-        return cast("TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/isolation", json=body))
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/isolation", json=body, repeatable=True),
+        )
 
     def set_tenant_network(self, tenant: str, body: WidestNetwork) -> TenantStatus:
         """Set the widest network of a tenant's tasks at the sandbox level `full`."""
-        return cast("TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/network", json=body))
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/network", json=body, repeatable=True),
+        )
 
     def set_tenant_quota(self, tenant: str, body: QuotaRequest) -> TenantStatus:
         """Change a tenant's quota and weight."""
-        return cast("TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/quota", json=body))
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/quota", json=body, repeatable=True),
+        )
 
     def resume_tenant(self, tenant: str) -> TenantStatus:
         """Resume a suspended tenant."""
-        return cast("TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/resume"))
+        return cast(
+            "TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/resume", repeatable=True)
+        )
 
     def list_secrets(self, tenant: str) -> SecretList:
         """List the secrets of a tenant, without their values."""
@@ -342,16 +365,23 @@ class Operations:
         """
         return cast(
             "SecretStatus",
-            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/secrets/{quote(secret, safe='')}", json=body),
+            self.request(
+                "POST",
+                f"/v1/tenants/{quote(tenant, safe='')}/secrets/{quote(secret, safe='')}",
+                json=body,
+                repeatable=True,
+            ),
         )
 
     def suspend_tenant(self, tenant: str) -> TenantStatus:
         """Suspend a tenant: new submissions are refused, existing tasks continue."""
-        return cast("TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/suspend"))
+        return cast(
+            "TenantStatus", self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/suspend", repeatable=True)
+        )
 
     def simulate_changes(self, body: WhatIfRequest) -> WhatIf:
         """Simulate the next attempts with other weights or workers, on a copy of the present state.
 
         Nothing changes.
         """
-        return cast("WhatIf", self.request("POST", "/v1/whatif", json=body))
+        return cast("WhatIf", self.request("POST", "/v1/whatif", json=body, repeatable=True))

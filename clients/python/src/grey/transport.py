@@ -53,6 +53,14 @@ class DeadlineError(TimeoutError):
     """The caller's deadline has passed during the retries of a request."""
 
 
+def target_of(path: str, query: Mapping[str, object]) -> str:
+    """The target of a request. `path` can have a query of its own."""
+    path, _, own = path.partition("?")
+    written = {name: str(value).lower() if isinstance(value, bool) else value for name, value in query.items()}
+    parts = [part for part in (own, urlencode(written, doseq=True)) if part]
+    return quote(path) + ("?" + "&".join(parts) if parts else "")
+
+
 def is_readable(sock: socket.socket) -> bool:
     """Whether a socket has data, or was closed by its peer."""
     poll = select.poll()
@@ -250,7 +258,6 @@ class Transport:
         writes with an idempotency key. Retries end with a `DeadlineError` at the monotonic time `deadline`.
         """
         given = {name: value for name, value in (query or {}).items() if value is not None}
-        target = quote(path) + ("?" + urlencode(given, doseq=True) if given else "")
         sent = dict(headers or {})
         if self.cluster.token:
             sent["Authorization"] = f"Bearer {self.cluster.token}"
@@ -259,11 +266,12 @@ class Transport:
         begun, ceiling = time.monotonic(), FIRST_WAIT
         offset = 0 if body is None or isinstance(body, bytes) else body.tell()
         poll_seconds = float(str(given.get("wait_ms", 0))) / 1000
+        poll_end = begun + poll_seconds
         while True:
             attempted = time.monotonic()
             try:
                 try:
-                    return self._attempt(method, target, body, sent)
+                    return self._attempt(method, target_of(path, given), body, sent)
                 finally:
                     # A server has held the poll as it was asked to, so that time was no outage.
                     if poll_seconds and HELD_AFTER < time.monotonic() - attempted < poll_seconds + 2 * HELD_AFTER:
@@ -285,6 +293,8 @@ class Transport:
                 raise DeadlineError
             time.sleep(wait)
             ceiling = min(2 * ceiling, MAX_RETRY_WAIT)
+            if poll_seconds:
+                given["wait_ms"] = max(round(1000 * (poll_end - time.monotonic())), 0)
             if body is not None and not isinstance(body, bytes):
                 body.seek(offset)
 
@@ -313,7 +323,9 @@ class Transport:
         try:
             return json.loads(content)
         except ValueError as error:
-            raise GreyError(f"{self.address} sent a response that is not from Grey: {error}") from error
+            kind = response.header("Content-Type") or "a body without a type"
+            hint = "is this an address of Grey? Logs, files and metrics are no JSON, and have their own methods"
+            raise GreyError(f"{self.address} answered {path} with {kind}, and not with JSON", hint) from error
 
     def exchange(self, path: str, first: bytes) -> Exchange:
         """Begin a request with the first part of its body, and wait for the beginning of the response."""
