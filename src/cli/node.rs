@@ -92,7 +92,7 @@ pub enum NodeCommand {
         /// Name or identity of the node; its first digits are enough
         node: String,
     },
-    /// Remove a node from the cluster. A server first transfers leadership; a worker gets no new tasks
+    /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
     Remove {
         /// Name or identity of the node; its first digits are enough
         node: String,

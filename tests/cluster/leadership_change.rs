@@ -343,3 +343,40 @@ fn follower_that_stops_completes_a_forwarded_request() {
     // On a busy machine, the request can take longer than the follower waits.
     assert!((0..3).any(|_| completes()));
 }
+
+#[test]
+fn task_of_a_worker_that_is_being_removed_outlasts_a_transfer() {
+    let cluster = TestCluster::of_three();
+    let survives = |number: usize| {
+        let (worker, task) = (format!("w{number}"), format!("t{number}"));
+        cluster.start_worker(&worker);
+        let go = cluster.path(&task);
+        let script = format!("until test -e '{}'; do sleep 0.05; done", go.display());
+        assert_eq!(cluster.grey(&["submit", cluster.task_file("long", &script).to_str().unwrap()]).status, 0);
+        let status = || cluster.json(&["task", "status", &task]).unwrap();
+        wait_until("the task runs", || status()["state"] == "running");
+        assert_eq!(cluster.grey(&["node", "remove", &worker]).status, 0);
+        moved(&cluster);
+        std::fs::write(go, "").unwrap();
+        wait_until("the attempt has ended", || status()["state"] != "running");
+        status()["state"] == "completed"
+    };
+    // On a busy machine, an election can take longer than the lease.
+    assert!((1..=2).any(survives));
+}
+
+#[test]
+fn blocked_server_is_not_ready() {
+    let cluster = TestCluster::of_three();
+    let number = if leader(&cluster).unwrap() == "s3" { 2 } else { 3 };
+    let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
+    let is_ready = || {
+        let client = Client::new(cluster.address(number).parse().unwrap(), None).with_trust(trust.clone());
+        crate::support::runtime().block_on(client.with_retries(None).get_bytes("/health/ready")).is_ok()
+    };
+    wait_until("it is ready", is_ready);
+    assert_eq!(cluster.grey(&["node", "block", &format!("s{number}")]).status, 0);
+    wait_until("it is not ready", || !is_ready());
+    assert_eq!(cluster.grey(&["node", "unblock", &format!("s{number}")]).status, 0);
+    wait_until("it is ready again", is_ready);
+}

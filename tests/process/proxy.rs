@@ -85,6 +85,33 @@ fn change_without_an_answer_is_repeated_or_named_as_uncertain() {
 }
 
 #[test]
+fn long_poll_that_continues_on_a_new_connection_is_not_reported_as_slow() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    // The first connection answers a request, holds the poll and breaks. The second one holds it for all of its time.
+    std::thread::spawn(move || {
+        let polls: [&[(u64, bool)]; 2] = [&[(0, true), (2_500, false)], &[(4_000, true)]];
+        for (requests, mut client) in polls.into_iter().zip(listener.incoming().map(Result::unwrap)) {
+            for (held_ms, is_answered) in requests {
+                BufReader::new(&client).lines().map(Result::unwrap).find(String::is_empty);
+                std::thread::sleep(std::time::Duration::from_millis(*held_ms));
+                if *is_answered {
+                    write!(client, "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").unwrap();
+                }
+            }
+        }
+    });
+    let (sender, reports) = std::sync::mpsc::channel();
+    let observer = grey_api::Observer::new(move |report| drop(sender.send(report.cloned())));
+    let client = grey_api::Client::new(address.parse().unwrap(), None).with_observer(Some(observer));
+    crate::support::runtime().block_on(async {
+        client.get_bytes("/v1/jobs/j1?wait_ms=60000").await.unwrap();
+        client.get_bytes("/v1/jobs/j1?wait_ms=4000").await.unwrap();
+    });
+    assert_eq!(reports.try_iter().collect::<Vec<_>>(), []);
+}
+
+#[test]
 fn size_limit_of_a_proxy_is_named() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -357,6 +357,7 @@ impl Client {
             // An idle connection that the node closed reports it only on the next use. The node has taken nothing of
             // the request then. Repeated reads, and repeated writes with one idempotency key, are harmless.
             Err(error) if reused && (error.is_closed() || error.is_canceled() || method == Method::GET) => {
+                self.retries.note_reconnection();
                 open = self.connect().await?;
                 let again = self.request(open.number, &method, path, headers, Full::new(body))?;
                 open.sender.send_request(again).await.map_err(|error| self.broken(error))?

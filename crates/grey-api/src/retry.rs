@@ -133,6 +133,11 @@ impl Retries {
         self.options.map(|options| options.deadline)
     }
 
+    /// Notes that a request is sent again on a new connection. A long poll then begins its wait again.
+    pub(crate) fn note_reconnection(&self) {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).failed_at = Some(Instant::now());
+    }
+
     /// The time since the last failure that was retried.
     pub(crate) fn since_failure(&self) -> Option<Duration> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).failed_at.map(|at| at.elapsed())

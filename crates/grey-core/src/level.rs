@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = FORMER_LEASE_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = LEAVING_WORKER_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -125,6 +125,9 @@ pub(crate) const QUARANTINE_TIME_LEVEL: u16 = 24;
 
 /// Attempts that a new incarnation of a worker does not hold run again only after the lease of the former one.
 pub(crate) const FORMER_LEASE_LEVEL: u16 = 25;
+
+/// A worker that is being removed can register again while it holds attempts, so that they outlast a change of the leader.
+pub(crate) const LEAVING_WORKER_LEVEL: u16 = 26;
 
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -313,6 +313,12 @@ impl Replica {
         self.engine.raft.leader_id
     }
 
+    /// Whether the known leader has been silent for longer than an election takes to begin. A server without a vote never
+    /// begins one, so it does not forget its leader.
+    pub fn is_leader_silent(&self) -> bool {
+        self.engine.raft.election_elapsed > MAX_ELECTION_TICKS
+    }
+
     /// This node's number among the servers.
     pub fn id(&self) -> u64 {
         self.engine.raft.id

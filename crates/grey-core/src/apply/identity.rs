@@ -412,14 +412,21 @@ impl Application<'_> {
         if nodes.peek().is_none() {
             return Ok(Tier::Software);
         }
+        let finishes_attempts = |row: &NodeRow| {
+            row.standing == NodeStanding::Leaving
+                && self.rows.meta.feature_level >= crate::level::LEAVING_WORKER_LEVEL
+                && self.rows.base.workers.values().any(|worker| worker.node == *node && worker.held > 0)
+        };
         match self.rows.base.node(node) {
             Some(row) if row.role != NodeRole::Worker => not_admitted("the node is not a worker"),
-            Some(row) if row.standing != NodeStanding::Admitted => {
+            Some(row) if row.standing != NodeStanding::Admitted && !finishes_attempts(row) => {
                 not_admitted("the node is blocked or leaving")
             }
             Some(row) if !row.certificates.contains(certificate) => {
                 not_admitted("the certificate does not belong to the node")
             }
+            // It gets no new tasks.
+            Some(row) if row.standing == NodeStanding::Leaving => Ok(Tier::Blocked),
             Some(row) => Ok(row.tier),
             None => not_admitted("the node does not belong to the cluster"),
         }

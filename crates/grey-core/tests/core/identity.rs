@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use grey_core::{
     AdmitNode, Answer, AttemptId, Command, CordonNode, CreateJoinToken, CreateTenant, CreateToken,
     EnrolFounder, Entry, Epoch, ForgetNode, JoinTokenRow, LoadError, LoseWorker, NewNode, NodeRole, NodeRow,
-    NodeStanding, NodeVersion, Outcome, PLAN_VERSION, Phase, Placement, Plan, Presence, RaiseFeatureLevel,
-    Recover, RecoverySource, Rejection, RenewNode, RevokeJoinToken, RevokeToken, Revoked, SetNodeAddress,
+    NodeStanding, NodeVersion, Outcome, PLAN_VERSION, Phase, Placement, Plan, RaiseFeatureLevel, Recover,
+    RecoverySource, Rejection, RenewNode, RevokeJoinToken, RevokeToken, Revoked, SetNodeAddress,
     SetNodeStanding, SetNodeVersion, SetTenantSuspended, State, TaskId, TaskRange, TenantId, Tier, TokenRole,
     TokenRow, WorkerId, apply, limits, plan, steal,
 };
@@ -18,9 +18,9 @@ use crate::support::{
     TENANT, announcement, announcement_in, applied, finished, founded, new_node, phase, report, spec, submit,
 };
 
-const NOW: u64 = 1_000_000;
+pub(crate) const NOW: u64 = 1_000_000;
 
-fn token(seed: u8, role: TokenRole) -> TokenRow {
+pub(crate) fn token(seed: u8, role: TokenRole) -> TokenRow {
     TokenRow {
         id: Digest::of(&[seed, 3]),
         name: "somebody".to_owned(),
@@ -46,19 +46,19 @@ fn enrolled() -> State {
     state
 }
 
-fn join_token(state: &mut State, seed: u8, role: NodeRole) -> Digest {
+pub(crate) fn join_token(state: &mut State, seed: u8, role: NodeRole) -> Digest {
     let id = Digest::of(&[seed, 4]);
     let token = JoinTokenRow { id, role, expires_wall_ms: NOW + 1_000, created_wall_ms: NOW };
     applied(state, Command::CreateJoinToken(CreateJoinToken { token })).answer.unwrap();
     id
 }
 
-fn admit(token: Digest, nonce: u8, node: NewNode, wall_ms: u64) -> Command {
+pub(crate) fn admit(token: Digest, nonce: u8, node: NewNode, wall_ms: u64) -> Command {
     Command::AdmitNode(AdmitNode { token, nonce: [nonce; 32], node, wall_ms })
 }
 
 /// Checks that the rows alone give the same state.
-fn assert_rows_are_all(state: &State) {
+pub(crate) fn assert_rows_are_all(state: &State) {
     let rows = state.all_rows();
     let loaded = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
     assert!(loaded == *state);
@@ -626,7 +626,7 @@ fn load_rejects_inconsistent_identity_rows_with_reason() {
     }
 }
 
-fn newcomer(seed: u8) -> RecoverySource {
+pub(crate) fn newcomer(seed: u8) -> RecoverySource {
     RecoverySource::Newcomer {
         node: Box::new(new_node(seed, NodeRole::Server)),
         token: token(seed, TokenRole::Operator),
@@ -635,7 +635,7 @@ fn newcomer(seed: u8) -> RecoverySource {
 }
 
 /// Servers 1 and 2, and a worker that runs 1 of 2 tasks.
-fn at_work() -> State {
+pub(crate) fn at_work() -> State {
     let mut state = enrolled();
     for (seed, role) in [(2, NodeRole::Server), (3, NodeRole::Worker)] {
         let token = join_token(&mut state, seed, role);
@@ -649,18 +649,43 @@ fn at_work() -> State {
     state
 }
 
-#[test]
-fn tasks_of_a_former_incarnation_wait_for_the_end_of_its_lease() {
-    let mut state = at_work();
-    for level in state.feature_level() + 1..=grey_core::NEWEST_FEATURE_LEVEL {
+fn raise_to(state: &mut State, newest: u16) {
+    for level in state.feature_level() + 1..=newest {
         let servers: Vec<Digest> =
             state.nodes().filter(|row| row.server.is_some()).map(|row| row.node).collect();
         for node in servers {
             let version = SetNodeVersion { node, version: NodeVersion::newest("1") };
-            applied(&mut state, Command::SetNodeVersion(version)).answer.unwrap();
+            applied(state, Command::SetNodeVersion(version)).answer.unwrap();
         }
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
     }
+}
+
+#[test]
+fn leaving_worker_registers_again_only_to_finish_its_attempts() {
+    let mut state = with_two_workers();
+    applied(&mut state, cordon(3, true)).answer.unwrap();
+    applied(&mut state, Command::Submit(submit(vec![(spec("t"), 1)]))).answer.unwrap();
+    let planned = plan(&state, 10);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    for number in [2, 3] {
+        let (node, standing) = (Digest::of(&[number; 32]), NodeStanding::Leaving);
+        applied(&mut state, Command::SetNodeStanding(SetNodeStanding { node, standing })).answer.unwrap();
+    }
+    raise_to(&mut state, 25);
+    assert!(applied(&mut state, announcement_in(2, 2)).answer.is_err());
+    raise_to(&mut state, 26);
+    applied(&mut state, announcement_in(2, 2)).answer.unwrap();
+    assert!(applied(&mut state, announcement_in(3, 2)).answer.is_err(), "it holds no attempt");
+    applied(&mut state, Command::Submit(submit(vec![(spec("t"), 1)]))).answer.unwrap();
+    assert!(plan(&state, 10).placements.is_empty());
+    assert_rows_are_all(&state);
+}
+
+#[test]
+fn tasks_of_a_former_incarnation_wait_for_the_end_of_its_lease() {
+    let mut state = at_work();
+    raise_to(&mut state, grey_core::NEWEST_FEATURE_LEVEL);
     let Command::RegisterWorker(mut copy) = announcement(3) else { panic!("it is no registration") };
     copy.incarnation += 1;
     applied(&mut state, Command::RegisterWorker(copy)).answer.unwrap();
@@ -668,72 +693,6 @@ fn tasks_of_a_former_incarnation_wait_for_the_end_of_its_lease() {
     assert!(plan(&state, 10).placements.is_empty());
     crate::support::pass(&mut state, 200);
     assert!(!plan(&state, 10).placements.is_empty());
-}
-
-#[test]
-fn recovery_with_survivor_reuses_no_epoch_or_number() {
-    let mut state = at_work();
-    let survivor = Digest::of(&[2; 32]);
-    let before = state.live().clone();
-    let command = Command::Recover(Recover { keeper: RecoverySource::Survivor(survivor), wall_ms: NOW });
-    assert_eq!(applied(&mut state, command).answer, Ok(Answer::Admitted { server: Some(2) }));
-    // All other nodes are removed, and the worker's task waits.
-    assert_eq!(state.nodes().map(|row| row.name.as_str()).collect::<Vec<_>>(), ["host-2"]);
-    assert!(state.workers().values().all(|worker| worker.presence == Presence::Lost));
-    assert!(state.live().values().all(|live| live.phase.worker().is_none()));
-    assert!(applied(&mut state, announcement_in(3, 2)).answer.is_err(), "what it was told is not known");
-    // The next attempt has a later epoch, and new tasks get numbers that the lost part cannot have used.
-    let token = join_token(&mut state, 9, NodeRole::Worker);
-    applied(&mut state, admit(token, 9, new_node(9, NodeRole::Worker), NOW)).answer.unwrap();
-    applied(&mut state, announcement(9)).answer.unwrap();
-    let again = plan(&state, 10);
-    applied(&mut state, Command::Plan(again)).answer.unwrap();
-    let held = state.live().iter().filter(|(_, live)| live.phase.worker().is_some());
-    let held: Vec<_> = held.map(|(task, live)| (*task, live.epoch)).collect();
-    assert_eq!(held.len(), 2);
-    for (task, epoch) in held {
-        assert!(before.get(&task).is_none_or(|before| before.epoch < epoch), "{task} is the same attempt");
-    }
-    let Ok(Answer::Submitted { job, tasks, .. }) =
-        applied(&mut state, Command::Submit(submit(vec![(spec("b"), 1)]))).answer
-    else {
-        panic!("it is not taken")
-    };
-    assert_eq!((job.0, tasks.first.0), (limits::NUMBERS_SKIPPED + 2, limits::NUMBERS_SKIPPED + 3));
-    assert_rows_are_all(&state);
-}
-
-#[test]
-fn recovery_with_newcomer_removes_all_earlier_nodes() {
-    let mut state = at_work();
-    let command = Command::Recover(Recover { keeper: newcomer(7), wall_ms: NOW });
-    assert_eq!(applied(&mut state, command).answer, Ok(Answer::Admitted { server: Some(3) }));
-    assert_eq!(state.nodes().map(|row| row.name.as_str()).collect::<Vec<_>>(), ["host-7"]);
-    assert!(state.tokens().any(|row| row.id == Digest::of(&[7, 3])));
-    assert_eq!(state.issuers().collect::<Vec<_>>(), [[7]]);
-    assert!(
-        applied(&mut state, announcement_in(3, 2)).answer.is_err(),
-        "a worker of before is none of this cluster"
-    );
-    assert!(state.certificate(&Digest::of(&[3, 2])).is_some(), "what it signed can still be proved");
-    assert_rows_are_all(&state);
-    // Neither a worker nor an unknown node can continue the cluster, and a refusal changes nothing.
-    for keeper in [
-        RecoverySource::Survivor(Digest::of(b"nobody")),
-        RecoverySource::Newcomer {
-            node: Box::new(new_node(9, NodeRole::Worker)),
-            token: token(9, TokenRole::Operator),
-            issuers: Vec::new(),
-        },
-        newcomer(7),
-    ] {
-        let whole = state.all_rows();
-        let answer =
-            applied(&mut state, Command::Recover(Recover { keeper: keeper.clone(), wall_ms: NOW })).answer;
-        assert!(answer.is_err(), "{keeper:?}");
-        let counted = |rows: Vec<(Vec<u8>, Vec<u8>)>| rows.len();
-        assert_eq!(counted(whole), counted(state.all_rows()), "{keeper:?}");
-    }
 }
 
 #[test]

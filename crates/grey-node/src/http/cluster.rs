@@ -160,8 +160,11 @@ pub(crate) async fn live() -> Response {
 /// `GET /health/ready`: whether this server answers requests. A follower forwards them to the leader.
 pub(crate) async fn ready(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     let role = *node.role.borrow();
-    let (applied, committed) =
-        node.control.read_local(|replica| (replica.state().applied_index(), replica.commit_index())).await?;
+    let read = |replica: &grey_replica::Replica| {
+        (replica.state().applied_index(), replica.commit_index(), replica.is_leader_silent())
+    };
+    let (applied, committed, is_leader_silent) = node.control.read_local(read).await?;
+    let role = if is_leader_silent { Role { leader: 0, ..role } } else { role };
     not_ready(role, applied, committed).map_or(Ok(()), Err)?;
     match node.disk.refusal() {
         Some(problem) => Err(Refusal(problem)),

@@ -93,9 +93,12 @@ impl Forwarder {
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {
             let why = leads_no_longer(node.role.clone(), role.leader).await;
-            // The old leader can still store an upload, as any server can. Wait until the upload stalls.
+            // The old leader can still store an upload, as any server can. Wait until the upload stalls, or it hangs.
             if let Some(moves) = moves {
-                stands_still(moves, STANDS_STILL).await;
+                tokio::select! {
+                    () = stands_still(moves, STANDS_STILL) => {}
+                    () = self.prober.clone().until_silent(leader.clone()) => {}
+                }
             }
             why
         };
