@@ -321,6 +321,12 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now: RetentionTimes = if request == RetentionTimes::default() {
                     client.get("/v1/cluster/retention").await?
                 } else {
+                    if let Target::Local(_) = target {
+                        output.note(
+                            "a local cluster keeps these times until it stops; for lasting ones, set variables such as \
+                             GREY_RETAIN_LOGS",
+                        );
+                    }
                     client.query("/v1/cluster/retention", &request).await?
                 };
                 output.result(&now, || retention_text(&now))?;

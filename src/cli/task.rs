@@ -12,6 +12,7 @@ use super::atomic_file::write_whole;
 use super::destination::Destination;
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
+use super::expired::Expired;
 use super::listing;
 use super::logs::{self, Route};
 use super::object_storage::must_be_local;
@@ -152,6 +153,7 @@ pub fn relative(file: &FileStatus) -> Option<PathBuf> {
 /// Fetches an attempt's output files.
 pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), CliError> {
     to.create(Path::new(""))?;
+    let expired = Expired::default();
     for file in &result.files {
         let path = relative(file).ok_or_else(|| {
             CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
@@ -161,9 +163,9 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
             continue;
         }
         let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
-        to.download(&path, file.size_bytes, file.executable, (client, &source)).await?;
+        expired.tolerate(to.download(&path, file.size_bytes, file.executable, (client, &source)).await)?;
     }
-    Ok(())
+    expired.finish()
 }
 
 pub fn tasks_header(wide: bool) -> Vec<&'static str> {

@@ -148,12 +148,13 @@ fn deleted_output_file_is_no_input_of_a_later_job() {
 }
 
 #[test]
-fn results_and_reports_have_the_rest_after_logs_have_expired() {
+fn results_and_reports_have_the_rest_after_large_logs_and_files_have_expired() {
     let home = Home::new();
-    let script = "seq 5000 >&2; echo kept > $GREY_OUT/file; exit 1";
+    let script = "seq 5000 | tee $GREY_OUT/big >&2; echo kept > $GREY_OUT/file; exit 1";
     assert_eq!(home.grey(&["run", "--out", "*", "--", "sh", "-c", script]).status, 1);
     wait_until("the log has expired", || {
-        home.grey(&["cluster", "retention", "--logs", "1s"]);
+        let set = home.grey(&["cluster", "retention", "--logs", "1s", "--results", "1s"]);
+        assert!(set.errors.contains("keeps these times until it stops"), "{}", set.errors);
         home.grey(&["task", "logs", "t1", "--stderr"]).errors.contains("kept for 1s")
     });
     let read = |name| std::fs::read_to_string(home.path(name)).unwrap();
@@ -162,7 +163,7 @@ fn results_and_reports_have_the_rest_after_logs_have_expired() {
     let fetched = home.grey(&["job", "result", "j1", "--results", "saved"]);
     assert!(fetched.status == 1 && fetched.errors.contains("kept for 1s"), "{fetched:?}");
     assert_eq!(read("saved/t1/out/file"), "kept\n");
-    assert_eq!(home.grey(&["verify", "saved/t1/proof.json", "--results", "saved/t1/out"]).status, 0);
+    assert_eq!(home.grey(&["verify", "saved/t1/proof.json"]).status, 0);
 }
 
 #[test]
