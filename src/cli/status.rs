@@ -58,7 +58,7 @@ impl Instead {
     fn says(&self) -> String {
         let cause = match self.has_expired {
             true => "no server forwards requests to the leader until `grey cluster rekey`",
-            false => "no leader can reach a majority",
+            false => "this server is blocked or cut off, or no leader can reach a majority",
         };
         format!("{cause}; this is the state that {} knows", self.asked)
     }

@@ -228,6 +228,19 @@ fn submission_of_a_tenant_sends_its_inputs_again_to_a_new_leader() {
 
 #[test]
 fn events_of_a_tenant_have_new_jobs_after_a_transfer() {
+    events_have_new_jobs_after(|cluster| drop(moved(cluster)));
+}
+
+#[test]
+fn events_have_new_jobs_after_their_server_was_blocked() {
+    events_have_new_jobs_after(|cluster| {
+        let blocked = leader(cluster).unwrap();
+        assert_eq!(cluster.grey(&["node", "block", &blocked]).status, 0);
+        wait_until("it no longer votes", || cluster.voters() == 2);
+    });
+}
+
+fn events_have_new_jobs_after(change: impl FnOnce(&TestCluster)) {
     let cluster = TestCluster::of_three();
     let token = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "default"]).text;
     let (printed, errors) = (cluster.path("printed"), cluster.path("errors"));
@@ -235,11 +248,14 @@ fn events_of_a_tenant_have_new_jobs_after_a_transfer() {
     command.env("GREY_TOKEN", token.trim()).stdout(std::fs::File::create(&printed).unwrap());
     let mut listening = command.stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
     wait_until("it listens", || std::fs::read_to_string(&errors).unwrap().contains("listening"));
-    moved(&cluster);
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("late", "true").to_str().unwrap()]).status, 0);
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    // A stream can continue only after an event.
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("early", "true").to_str().unwrap()]).status, 0);
     let has = |text| std::fs::read_to_string(&printed).unwrap().contains(text);
-    wait_until("the events are printed", || has("j1 submitted") && has("j1 job ended"));
+    wait_until("an event is printed", || has("j1 submitted"));
+    change(&cluster);
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("late", "true").to_str().unwrap()]).status, 0);
+    assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
+    wait_until("the events are printed", || has("j2 submitted") && has("j2 job ended"));
     listening.kill().unwrap();
     listening.wait().unwrap();
 }

@@ -74,7 +74,8 @@ fn status_without_majority_is_local_and_waiting_command_shows_reason() {
     let ran = status(&cluster, &[]);
     assert_eq!(ran.status, 4, "{}", ran.errors);
     let marked = format!(
-        "agreed    no: no leader can reach a majority; this is the state that {} knows\n",
+        "agreed    no: this server is blocked or cut off, or no leader can reach a majority; this is the \
+         state that {} knows\n",
         cluster.address(1)
     );
     assert!(ran.text.starts_with(&marked), "{}", ran.text);

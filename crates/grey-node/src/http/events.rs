@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Extension, Path, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode};
@@ -27,6 +28,9 @@ use crate::server::{EventId, event_message};
 const JOBS_KNOWN: usize = 10_000;
 /// Events that are read at once.
 const EVENTS_READ: usize = 256;
+/// A stream ends after this many consecutive checks that found no leader.
+const CHECKS_WITHOUT_LEADER: u32 = 3;
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 type Sent = Result<Event, Infallible>;
@@ -163,8 +167,26 @@ fn lagged(node: &Node, reader: u64, missed: Option<u64>) -> Event {
     event("lagged", node.events.id_before(reader), &serde_json::json!({ "missed": missed }))
 }
 
-fn response(events: impl Stream<Item = Sent> + Send + 'static, session: Session) -> Response {
-    Sse::new(events.take_until(session.over())).keep_alive(KeepAlive::default()).into_response()
+/// Resolves when this server has had no leader for longer than an election takes. A server that is blocked or cut off
+/// applies no entries, so its streams would stay silent while the cluster works.
+async fn until_cut_off(node: Arc<Node>) {
+    let mut checks_without_leader = 0;
+    while checks_without_leader < CHECKS_WITHOUT_LEADER {
+        tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        let leads = node.leads();
+        let follows = |replica: &Replica| replica.leader() != 0 && !replica.is_leader_silent();
+        let has_leader = leads || node.control.read_local(follows).await.unwrap_or(false);
+        checks_without_leader = if has_leader { 0 } else { checks_without_leader + 1 };
+    }
+}
+
+fn response(
+    node: &Arc<Node>,
+    events: impl Stream<Item = Sent> + Send + 'static,
+    session: Session,
+) -> Response {
+    let events = events.take_until(session.over()).take_until(until_cut_off(node.clone()));
+    Sse::new(events).keep_alive(KeepAlive::default()).into_response()
 }
 
 /// `GET /v1/events`.
@@ -178,7 +200,7 @@ pub(crate) async fn all(
     let Place { reader, has_gap } = place.unwrap_or(Place { reader: node.events.now(), has_gap: false });
     let gap = has_gap.then(|| Ok(lagged(&node, reader, None)));
     let topic = Topic::Scope { scope: principal.scope(), known: BTreeMap::new() };
-    Ok(response(stream::iter(gap).chain(Listener::new(&node, topic, reader).stream()), session))
+    Ok(response(&node, stream::iter(gap).chain(Listener::new(&node, topic, reader).stream()), session))
 }
 
 /// `GET /v1/jobs/{id}/events`: the job's status, then its events. A client that reconnects gets the events after its
@@ -205,7 +227,7 @@ pub(crate) async fn of_job(
         });
     }
     let events = Listener::new(&node, Topic::Job(id), reader).stream();
-    Ok(response(stream::iter(first).chain(events), session))
+    Ok(response(&node, stream::iter(first).chain(events), session))
 }
 
 /// Whether there are events of a job after a reader's place.
