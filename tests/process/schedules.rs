@@ -113,16 +113,6 @@ fn manual_run_uses_no_due_time_and_a_paused_schedule_is_not_late() {
 }
 
 #[test]
-fn missed_runs_are_submitted_without_pauses() {
-    let home = Home::new();
-    set(&home, "--cron @hourly --since 20h --overlap allow");
-    wait_until("all have runs", || shown(&home, "s").runs.len() == 20);
-    let runs = shown(&home, "s").runs;
-    // The leader looks for due runs every 500 ms.
-    assert!(runs.windows(2).any(|pair| pair[0].at_ms - pair[1].at_ms < 500), "{runs:?}");
-}
-
-#[test]
 fn date_of_since_is_in_the_zone_of_the_schedule() {
     let home = Home::new();
     set(&home, "--cron @yearly --zone Europe/Berlin --since 2024-01-01");

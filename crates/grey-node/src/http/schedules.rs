@@ -200,7 +200,7 @@ pub(crate) async fn set(
         if !replaces || problem.code != ErrorCode::Conflict {
             return Err(Refusal(problem));
         }
-        // The loop repeats only if a run has used `next_due_ms` meanwhile, so at most once for each missed run.
+        // The loop repeats only if a run has used `next_due_ms` meanwhile, and runs are 500 ms apart.
         before = stored(&node, tenant, &name).await?;
         if before.as_ref().is_none_or(|(_, progress)| progress.last_due_ms < next_due_ms) {
             return Err(Refusal(problem));

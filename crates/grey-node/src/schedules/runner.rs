@@ -63,18 +63,15 @@ async fn run_due(node: &Arc<Node>, delayed: &mut BTreeMap<Key, Instant>) -> bool
         found.collect::<Vec<_>>()
     };
     let Ok(due) = node.control.read_local(read).await else { return false };
-    let mut is_more = due.len() == PAGE;
+    let is_more = due.len() == PAGE;
     let mut steps = JoinSet::new();
     for schedule in due {
         let node = node.clone();
         steps.spawn(async move { (schedule.key.clone(), advance(&node, schedule).await) });
     }
     while let Some(ended) = steps.join_next().await {
-        match ended {
-            Ok((key, Some(wait))) => drop(delayed.insert(key, Instant::now() + wait)),
-            // The schedule has advanced, and may have further missed runs.
-            Ok((_, None)) => is_more = true,
-            Err(_) => {}
+        if let Ok((key, Some(wait))) = ended {
+            delayed.insert(key, Instant::now() + wait);
         }
     }
     is_more
