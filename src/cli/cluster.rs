@@ -303,17 +303,17 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::HalfLife { time } => {
                 let request = ServiceHalfLife { half_life_ms: time.0 };
-                let now: ServiceHalfLife = client.query("/v1/cluster/half-life", &request).await?;
+                let now: ServiceHalfLife = client.post_repeatable("/v1/cluster/half-life", &request).await?;
                 output.result(&now, || format!("{}\n", faded(now.half_life_ms)))?;
             }
             ClusterCommand::Isolation { level } => {
                 let now: LeastIsolation =
-                    client.query("/v1/cluster/isolation", &least_isolation(level)).await?;
+                    client.post_repeatable("/v1/cluster/isolation", &least_isolation(level)).await?;
                 output.result(&now, || format!("{}\n", isolated(now.least.as_deref())))?;
             }
             ClusterCommand::Network { network } => {
                 let now: WidestNetwork =
-                    client.query("/v1/cluster/network", &widest_network(network)).await?;
+                    client.post_repeatable("/v1/cluster/network", &widest_network(network)).await?;
                 output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
             }
             ClusterCommand::Retention(arguments) => {
@@ -327,7 +327,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                              GREY_RETAIN_LOGS",
                         );
                     }
-                    client.query("/v1/cluster/retention", &request).await?
+                    client.post_repeatable("/v1/cluster/retention", &request).await?
                 };
                 output.result(&now, || retention_text(&now))?;
             }
@@ -336,7 +336,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now: QuotaLimits = if request.is_empty() {
                     client.get("/v1/cluster/quota").await?
                 } else {
-                    client.query("/v1/cluster/quota", &request).await?
+                    client.post_repeatable("/v1/cluster/quota", &request).await?
                 };
                 output.result(&now, || format!("{}\n", limits_text(&now)))?;
             }

@@ -6,7 +6,7 @@ use grey_api::ErrorCode;
 
 use super::error::CliError;
 
-/// The first error about content that the cluster no longer has. Large logs, large output files and small ones have
+/// The first error about expired or deleted content. Large logs, large output files and small ones have
 /// their own retention times, so the rest may still be there.
 #[derive(Default)]
 pub struct Expired(OnceCell<CliError>);

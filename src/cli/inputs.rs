@@ -391,7 +391,7 @@ impl Inputs {
         let digests: Vec<String> = self.sources.keys().cloned().collect();
         for digests in digests.chunks(MAX_DIGESTS) {
             let query = BlobQuery { digests: digests.to_vec() };
-            let answer: BlobsMissing = client.query("/v1/blobs/missing", &query).await?;
+            let answer: BlobsMissing = client.post_repeatable("/v1/blobs/missing", &query).await?;
             let lengths = answer.missing.iter().filter_map(|digest| Some(self.sources.get(digest)?.1));
             sent.needed_bytes.set(sent.needed_bytes.get() + lengths.sum::<u64>());
             for digest in answer.missing {

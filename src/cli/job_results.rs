@@ -123,11 +123,15 @@ async fn save(
     Ok(true)
 }
 
-/// Removes the output files that an earlier fetch wrote to a task's directory and that `result` lacks, such as those of
-/// a failed attempt. Files that the user has added or changed stay.
+/// Removes the output files of an earlier attempt from a task's directory, if `result` lacks them. Files that the user
+/// has added or changed stay.
 fn remove_earlier_outputs(directory: &Path, result: &TaskResult) -> Result<(), CliError> {
     let Ok(saved) = std::fs::read(directory.join("result.json")) else { return Ok(()) };
     let Ok(earlier) = serde_json::from_slice::<TaskResult>(&saved) else { return Ok(()) };
+    // Another cluster has tasks with the same ids, and the directory may have the only copy of their files.
+    if earlier.job != result.job || earlier.attempt >= result.attempt {
+        return Ok(());
+    }
     let present: BTreeSet<_> = result.files.iter().filter_map(relative).collect();
     for file in &earlier.files {
         let Some(name) = relative(file).filter(|name| !present.contains(name)) else { continue };

@@ -37,7 +37,7 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
     write_whole(path, report(name, &cases).as_bytes())
 }
 
-/// The last lines that a task wrote to stderr, or the reason why the cluster no longer has them.
+/// The last lines that a task wrote to stderr, or a message that they have expired or were deleted.
 async fn end_of_stderr(client: &Client, task: &TaskStatus) -> Result<String, CliError> {
     let Some(result) = task.result.as_ref().filter(|result| result.stderr.size_bytes > 0) else {
         return Ok(String::new());

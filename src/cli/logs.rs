@@ -120,6 +120,8 @@ pub async fn print_one_of_many(
         }
         match print_stream(client, &task.id, *route, None, output).await {
             Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
+            // A deletion covers all tasks of the job, so further requests would all be refused.
+            Err(error) if error.message.ends_with("is deleted") => return Err(error),
             printed => expired.tolerate(printed)?,
         }
     }

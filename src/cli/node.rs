@@ -229,7 +229,8 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
     let mut interrupts = interrupts()?;
     let begun = Instant::now();
     let longest = wait_ms.map(Duration::from_millis);
-    let mut status: NodeStatus = client.query(&format!("{path}/cordon"), &serde_json::json!({})).await?;
+    let mut status: NodeStatus =
+        client.post_repeatable(&format!("{path}/cordon"), &serde_json::json!({})).await?;
     while status.cordoned && held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
         let left = longest.map_or(POLL_INTERVAL, |longest| longest.saturating_sub(begun.elapsed()));
         output.progress(&format!("{} attempt(s) remain", held(&status)));
@@ -278,10 +279,10 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             NodeCommand::Show { node } => client.get(&path(node)?).await?,
             NodeCommand::Drain { node, wait } => return drain(&client, &path(node)?, *wait, output).await,
             NodeCommand::Cordon { node } => {
-                client.query(&format!("{}/cordon", path(node)?), &nothing).await?
+                client.post_repeatable(&format!("{}/cordon", path(node)?), &nothing).await?
             }
             NodeCommand::Uncordon { node } => {
-                client.query(&format!("{}/uncordon", path(node)?), &nothing).await?
+                client.post_repeatable(&format!("{}/uncordon", path(node)?), &nothing).await?
             }
             NodeCommand::Quarantine { node } => {
                 client.post(&format!("{}/quarantine", path(node)?), &nothing, None).await?

@@ -35,7 +35,9 @@ pub fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> 
 
 /// Reads a text file as UTF-8 without a byte order mark. `>` of Windows PowerShell writes UTF-16.
 pub fn read_text(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
-    read_all(path, File::open(path).and_then(as_utf8), limit_bytes)
+    // `as_utf8` reads all of a UTF-16 text, which has at most 2 bytes for each byte in UTF-8.
+    let bounded = File::open(path).map(|file| file.take(2 * (limit_bytes + 2)));
+    read_all(path, bounded.and_then(as_utf8), limit_bytes)
 }
 
 fn read_all(path: &Path, opened: std::io::Result<impl Read>, limit_bytes: u64) -> Result<Vec<u8>, CliError> {

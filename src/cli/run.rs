@@ -309,8 +309,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
                 ));
                 return Ok(INTERRUPTED);
             };
-        // An error from here on would make the user run the command a second time.
-        client.outlast_restarts();
+            // An error from here on would make the user run the command a second time.
+            client.outlast_restarts();
             if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
                 live.complete(result).await?;
             }

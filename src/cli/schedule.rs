@@ -121,7 +121,7 @@ impl Since {
     /// The server refuses a wrong expression or zone.
     fn time_ms(self, cron: &str, zone: Option<&str>) -> u64 {
         let calendar = zone.filter(|_| self.is_local).and_then(|zone| Calendar::of(cron, zone).ok());
-        calendar.and_then(|calendar| calendar.when_clocks_show(self.time_ms)).unwrap_or(self.time_ms)
+        calendar.and_then(|calendar| calendar.local_to_utc_ms(self.time_ms)).unwrap_or(self.time_ms)
     }
 }
 
@@ -300,11 +300,13 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
                 output.result(&found, || shown(&found))?;
             }
             ScheduleCommand::Pause(named) => {
-                let paused: ScheduleStatus = client.query(&path(named, "/pause")?, &nothing).await?;
+                let paused: ScheduleStatus =
+                    client.post_repeatable(&path(named, "/pause")?, &nothing).await?;
                 output.result(&paused, || format!("{}\n", paused.name))?;
             }
             ScheduleCommand::Resume(named) => {
-                let resumed: ScheduleStatus = client.query(&path(named, "/resume")?, &nothing).await?;
+                let resumed: ScheduleStatus =
+                    client.post_repeatable(&path(named, "/resume")?, &nothing).await?;
                 output.result(&resumed, || format!("{}\n", resumed.name))?;
                 note_next(&resumed, output);
             }

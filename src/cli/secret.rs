@@ -236,7 +236,7 @@ pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Resu
                 let client = connect(target, output).await?;
                 let tenant = tenant_of(&client, &arguments.tenant, target).await?;
                 let path = secret_path(&tenant, &arguments.name)?;
-                let set: SecretStatus = client.query(&path, &request(value)).await?;
+                let set: SecretStatus = client.post_repeatable(&path, &request(value)).await?;
                 output.result(&set, || format!("{}\n", set.name))?;
                 output.note(&format!("version {} of tenant {}", set.version, harmless(&tenant)));
             }

@@ -81,7 +81,7 @@ pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Outpu
     };
     runtime()?.block_on(async {
         let client = connect(target, output).await?;
-        let result: WhatIf = client.query("/v1/whatif", &request).await?;
+        let result: WhatIf = client.post_repeatable("/v1/whatif", &request).await?;
         if result.is_cut {
             output.note(
                 "there are too many tasks to simulate the whole time; the figures are of its beginning",

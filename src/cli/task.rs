@@ -389,7 +389,7 @@ pub async fn change_timeout(
     output: &Output,
 ) -> Result<u8, CliError> {
     let path = format!("/v1/{what}/{}/timeout", segment(id)?);
-    let changed: TimeoutChanged = client.query(&path, &TimeoutRequest { timeout_ms }).await?;
+    let changed: TimeoutChanged = client.post_repeatable(&path, &TimeoutRequest { timeout_ms }).await?;
     output.result(&About::new(id, &changed), || {
         format!("{} task(s) may run for {} ms from their start\n", changed.tasks, changed.timeout_ms)
     })?;
@@ -404,7 +404,7 @@ pub async fn cancel(client: &Client, path: &str, id: &str, output: &Output) -> R
         None => matches!(error, grey_api::ClientError::Broken { .. }),
     };
     let (response, is_repeated): (CancelResponse, bool) = match client.post(path, &nothing, None).await {
-        Err(error) if is_unknown(&error) => (client.query(path, &nothing).await?, true),
+        Err(error) if is_unknown(&error) => (client.post_repeatable(path, &nothing).await?, true),
         answer => (answer?, false),
     };
     let text = format!("{} cancelled, {} had ended before\n", response.cancelled, response.already_ended);

@@ -193,20 +193,20 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Quota(arguments) => {
                 let path = format!("{}/quota", path(&arguments.name)?);
-                client.query(&path, &arguments.request()?).await?
+                client.post_repeatable(&path, &arguments.request()?).await?
             }
             TenantCommand::Show { name } => client.get(&path(name)?).await?,
             TenantCommand::Isolation { name, level } => {
-                client.query(&format!("{}/isolation", path(name)?), &least_isolation(level)).await?
+                client.post_repeatable(&format!("{}/isolation", path(name)?), &least_isolation(level)).await?
             }
             TenantCommand::Network { name, network } => {
-                client.query(&format!("{}/network", path(name)?), &widest_network(network)).await?
+                client.post_repeatable(&format!("{}/network", path(name)?), &widest_network(network)).await?
             }
             TenantCommand::Suspend { name } => {
-                client.query(&format!("{}/suspend", path(name)?), &nothing).await?
+                client.post_repeatable(&format!("{}/suspend", path(name)?), &nothing).await?
             }
             TenantCommand::Resume { name } => {
-                client.query(&format!("{}/resume", path(name)?), &nothing).await?
+                client.post_repeatable(&format!("{}/resume", path(name)?), &nothing).await?
             }
         };
         output.result(&one, || described(&one))?;

@@ -82,8 +82,8 @@ fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginReque
     }
     let mut bytes = Vec::new();
     let read = File::open(file)
-        .and_then(super::stream::as_utf8)
-        .and_then(|opened| opened.take(MAX_KEY_BYTES).read_to_end(&mut bytes));
+        .and_then(|opened| super::stream::as_utf8(opened.take(MAX_KEY_BYTES)))
+        .and_then(|mut text| text.read_to_end(&mut bytes));
     read.map_err(|error| CliError::io("read", file.display(), &error))?;
     let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
         CliError::usage(format!("{} is no root key: a key has 64 hexadecimal digits", file.display()))

@@ -73,7 +73,7 @@ fn worker_removes_its_copies_of_inputs_and_outputs_and_fetches_them_again() {
 
 #[test]
 fn new_server_says_that_records_have_expired() {
-    // Given: a cluster whose first job has expired, and whose log no longer begins with it.
+    // Given: a cluster whose first job has expired, and whose log is compacted.
     let cluster = TestCluster::founded(2);
     assert_eq!(cluster.grey(&["submit", cluster.task_file("old", "true").to_str().unwrap()]).status, 0);
     assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);

@@ -236,7 +236,7 @@ fn events_have_new_jobs_after_their_server_was_blocked() {
     events_have_new_jobs_after(|cluster| {
         let blocked = leader(cluster).unwrap();
         assert_eq!(cluster.grey(&["node", "block", &blocked]).status, 0);
-        wait_until("it no longer votes", || cluster.voters() == 2);
+        wait_until("2 voters remain", || cluster.voters() == 2);
     });
 }
 

@@ -309,3 +309,17 @@ fn exec_passes_on_keys_that_were_typed_ahead() {
     terminal.type_keys(b"exit 7\n");
     assert_eq!(terminal.finish().status, 7);
 }
+
+#[test]
+fn fetch_keeps_the_output_files_of_another_cluster_with_the_same_task_id() {
+    let (first, second) = (Home::new(), Home::new());
+    let saved = first.path("saved");
+    for (home, name) in [(&first, "one"), (&second, "two")] {
+        assert_eq!(
+            home.grey(&["run", "--out", "*", "--", "sh", "-c", &format!("date > $GREY_OUT/{name}")]).status,
+            0
+        );
+        assert_eq!(home.grey(&["job", "result", "j1", "--results", saved.to_str().unwrap()]).status, 0);
+    }
+    assert!(saved.join("t1/out/one").exists() && saved.join("t1/out/two").exists());
+}

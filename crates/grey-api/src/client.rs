@@ -661,7 +661,7 @@ impl Client {
     }
 
     /// Sends a document to an endpoint at which a repetition is harmless, so that it is retried as a read is.
-    pub async fn query<B: Serialize, T: DeserializeOwned>(
+    pub async fn post_repeatable<B: Serialize, T: DeserializeOwned>(
         &self,
         path: &str,
         body: &B,

@@ -78,11 +78,11 @@ impl Calendar {
         u64::try_from(last.timestamp().as_millisecond()).ok().filter(|last_ms| *last_ms < before_ms)
     }
 
-    /// The time at which clocks in the time zone show what UTC clocks show at `shown_ms`.
-    pub fn when_clocks_show(&self, shown_ms: u64) -> Option<u64> {
-        let shown =
-            TimeZone::UTC.to_datetime(Timestamp::from_millisecond(i64::try_from(shown_ms).ok()?).ok()?);
-        u64::try_from(self.zone.to_timestamp(shown).ok()?.as_millisecond()).ok()
+    /// Converts a local time of the time zone to UTC. `local_ms` is the local date and time, read as if they were UTC.
+    pub fn local_to_utc_ms(&self, local_ms: u64) -> Option<u64> {
+        let local =
+            TimeZone::UTC.to_datetime(Timestamp::from_millisecond(i64::try_from(local_ms).ok()?).ok()?);
+        u64::try_from(self.zone.to_timestamp(local).ok()?.as_millisecond()).ok()
     }
 
     /// A time as clocks in the time zone show it, with its distance from UTC.

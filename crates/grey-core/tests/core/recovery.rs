@@ -49,7 +49,7 @@ fn recovery_with_newcomer_removes_all_earlier_nodes() {
     assert_eq!(state.issuers().collect::<Vec<_>>(), [[7]]);
     assert!(
         applied(&mut state, announcement_in(3, 2)).answer.is_err(),
-        "a worker of before is none of this cluster"
+        "the recovered cluster has none of the earlier workers"
     );
     assert!(state.certificate(&Digest::of(&[3, 2])).is_some(), "what it signed can still be proved");
     assert_rows_are_all(&state);
