@@ -297,3 +297,11 @@ func TestLocalDirectoryFollowsTheEnvironment(t *testing.T) {
 		t.Error(found, err)
 	}
 }
+
+func TestTaskHasItsVerification(t *testing.T) {
+	_, client := serve(t, answering(`{"id":"t1","verification":{"verdict":"inconclusive","reason":"no worker"}}`))
+	task, err := client.Task(within(t), "t1")
+	if err != nil || *task.Verification != (Verification{Verdict: "inconclusive", Reason: "no worker"}) {
+		t.Error(task, err)
+	}
+}

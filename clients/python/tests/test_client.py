@@ -90,6 +90,15 @@ def test_usage_tenants_and_explanations_are_readable(client):
     assert "statement" in next(client.usage_proofs())
 
 
+def test_usage_proofs_continue_after_the_first_response(client):
+    client.create_tenant({"name": "billed"})
+    job = client.submit([{"executor": "noop"}] * 2000, tenant="billed")["job"]
+    client.wait_job(job, timeout=50)
+    proofs = [json.dumps(proof) for proof in client.usage_proofs(tenant="billed")]
+    assert sum(map(len, proofs)) > 5 << 20, "a response has about 4 MiB"
+    assert len(proofs) == len(set(proofs)) == 2000
+
+
 def test_refusal_has_the_code_and_hint_of_the_server(client):
     with pytest.raises(grey.RefusedError, match="grey job list") as refused:
         client.job("j999999")

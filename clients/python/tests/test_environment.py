@@ -16,7 +16,7 @@ from conftest import run
 from helper_module import seen
 
 import grey
-from grey import environment
+from grey import bundle, environment, tasks
 from grey.complete_packages import CompletePackages
 
 PROGRAM = """
@@ -201,3 +201,9 @@ def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
             assert f"{end} (hint" in str(executor.submit(abs, 1).exception(60))
     with grey.Executor(client, options=grey.Options(image=tmp_path / "text")) as executor:
         assert "python=" not in str(executor.submit(abs, 1).exception(60))
+
+
+def test_advice_names_a_python_that_lies_in_a_system_directory(client):
+    brought = tasks.Surroundings(tasks.VERSION, {}, {}, {})
+    builder = tasks.TaskBuilder(client, None, bundle.Bundle(), _environment=brought)
+    assert "yours is not sent" in builder.advice(grey.Options(environment="local"), tasks.VERSION)

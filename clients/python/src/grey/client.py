@@ -520,8 +520,7 @@ class Client(Operations):
     ) -> Iterator[dict[str, Any]]:
         """The proof of each attempt behind the usage."""
         query = {"from_ms": from_ms, "until_ms": until_ms, "tenant": tenant}
-        for line in lines(self._transport.request("GET", "/v1/usage/proofs", query=query)):
-            yield json.loads(line)
+        return self._all_parts("/v1/usage/proofs", query)
 
     def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
         """Return the fair shares of tenants: owed and received."""
@@ -533,8 +532,22 @@ class Client(Operations):
 
     def export_audit_records(self, *, from_: int | None = None) -> Iterator[dict[str, Any]]:
         """Audit records, oldest first, from one on. `grey audit verify` checks them, if they were written as lines."""
-        for line in lines(self._transport.request("GET", "/v1/audit/export", query={"from": from_})):
-            yield json.loads(line)
+        return self._all_parts("/v1/audit/export", {"from": from_})
+
+    def _all_parts(self, path: str, query: Mapping[str, object]) -> Iterator[dict[str, Any]]:
+        """The JSON lines of a response, and of each further part that its header `Link` names."""
+
+        def part() -> tuple[bytes, str]:
+            response = self._transport.request("GET", path, query=query)
+            return response.read(), response.header("Link") or ""
+
+        while True:
+            # A part is read whole, so that a slow consumer holds no connection, and a retry repeats no line.
+            content, link = downloaded(part)
+            yield from map(json.loads, content.splitlines())
+            if not (following := re.match(r'<([^>]+)>; *rel="next"', link)):
+                return
+            path, query = following[1], {}
 
     def save_snapshot(self, path: str | PathLike[str]) -> None:
         """Write a backup of the whole cluster to a local file, which only its owner can read."""
