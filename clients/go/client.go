@@ -110,7 +110,7 @@ func transport(to address, trust *tls.Config) *http.Transport {
 		}
 	}
 	return &http.Transport{
-		DialContext:         dial,
+		DialContext:         draining(dial),
 		TLSClientConfig:     trust,
 		TLSHandshakeTimeout: dialTimeout,
 		MaxIdleConnsPerHost: 16,

@@ -74,6 +74,7 @@ type EventStream struct {
 	// isLost is set when a stream broke before its first event, so that nobody knows where it stopped.
 	isLost  bool
 	idle    int
+	opened  time.Time
 	body    io.Closer
 	lines   *bufio.Scanner
 	watch   *time.Timer
@@ -126,6 +127,9 @@ func (s *EventStream) Next() bool {
 		s.watch.Stop()
 		s.lines = nil
 		s.isLost = s.lastID == ""
+		if time.Since(s.opened) > heldAfter {
+			s.idle = 0
+		}
 		var syntax *json.SyntaxError
 		var wrongType *json.UnmarshalTypeError
 		if errors.As(err, &syntax) || errors.As(err, &wrongType) {
@@ -204,7 +208,7 @@ func (s *EventStream) open() error {
 		cancel()
 		return response.Body.Close()
 	})
-	s.watch = watch
+	s.watch, s.opened = watch, time.Now()
 	s.lines = bufio.NewScanner(watched{response.Body, watch})
 	s.lines.Buffer(nil, maxEventBytes)
 	return nil

@@ -93,3 +93,43 @@ func TestEventsEndWithARefusalOrClose(t *testing.T) {
 		t.Error("a closed stream has events")
 	}
 }
+
+// quiet holds a stream open without data for longer than heldAfter, and then breaks it.
+func quiet(t *testing.T, header http.Header) answer {
+	usual := heldAfter
+	t.Cleanup(func() { heldAfter = usual })
+	heldAfter = 10 * time.Millisecond
+	return func(writer http.ResponseWriter) {
+		for name, values := range header {
+			writer.Header()[name] = values
+		}
+		writer.(http.Flusher).Flush()
+		time.Sleep(200 * time.Millisecond)
+		panic(http.ErrAbortHandler)
+	}
+}
+
+func TestEventsForgetEarlierRetriesAfterAQuietStream(t *testing.T) {
+	_, client := serve(t, quiet(t, nil), refusing(502, ""), answering("event: job_ended\nid: 2.1\ndata: {}\n\n"))
+	events, err := client.Events(within(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer events.Close()
+	events.idle = maxIdleRetries
+	for _, kind := range []EventKind{EventLagged, EventJobEnded} {
+		if !events.Next() || events.Event().Kind != kind {
+			t.Fatal(events.Event(), events.Err())
+		}
+	}
+}
+
+func TestFollowLogsForgetsEarlierRetriesAfterAQuietStream(t *testing.T) {
+	_, client := serve(t, quiet(t, attempt("1")), refusing(502, ""), logging("1", "one"))
+	logs := client.FollowLogs(within(t), "t1", Stdout)
+	defer logs.Close()
+	logs.idle = maxIdleRetries
+	if count, err := logs.Read(make([]byte, 10)); count != 3 {
+		t.Error(count, err)
+	}
+}

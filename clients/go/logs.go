@@ -13,8 +13,11 @@ import (
 // streamPause precedes the continuation of a broken stream.
 const streamPause = 500 * time.Millisecond
 
-// maxIdleRetries limits successive retries of a stream without new data.
+// maxIdleRetries limits successive retries of a stream that neither has new data nor stays open for heldAfter.
 const maxIdleRetries = 120
+
+// heldAfter is the time after which an open stream counts as working, although it is quiet. Tests shorten it.
+var heldAfter = 5 * time.Second
 
 // LogReader reads the output of a task while the task writes it.
 type LogReader struct {
@@ -31,6 +34,7 @@ type LogReader struct {
 	attempt  uint64
 	offset   uint64
 	idle     int
+	opened   time.Time
 	err      error
 }
 
@@ -60,6 +64,9 @@ func (r *LogReader) Read(buffer []byte) (int, error) {
 		if err != nil {
 			r.body.Close()
 			r.body = nil
+			if time.Since(r.opened) > heldAfter {
+				r.idle = 0
+			}
 		}
 		if err == io.EOF {
 			r.finished, r.offset = r.attempt, 0
@@ -108,7 +115,7 @@ func (r *LogReader) open() error {
 			return nil
 		}
 	}
-	r.body = response.Body
+	r.body, r.opened = response.Body, time.Now()
 	return nil
 }
 

@@ -12,9 +12,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 )
@@ -84,16 +86,36 @@ func (r request) withKey(key string) (request, error) {
 // call sends a request until it has a response or a final error, and decodes the response into result.
 func (c *Client) call(ctx context.Context, sent request, result any) error {
 	attempts := c.retries.begin()
+	// uncertain is the error of the last attempt that may have had an effect.
+	var uncertain error
 	for {
 		err := c.callOnce(ctx, sent, result)
 		if err == nil {
 			c.retries.succeeded()
 			return nil
 		}
-		if err := attempts.wait(ctx, err, c.inTouch.Load()); err != nil {
+		if sent.method != http.MethodGet && mayHaveHadEffect(err) {
+			uncertain = err
+		}
+		if err := attempts.wait(ctx, err, c.inTouch.Load() || uncertain != nil); err != nil {
+			var unreachable *UnreachableError
+			if uncertain != nil && errors.As(err, &unreachable) {
+				return uncertain
+			}
 			return err
 		}
 	}
+}
+
+// mayHaveHadEffect tells whether a server may have applied the request of a failed attempt.
+func mayHaveHadEffect(err error) bool {
+	var refusal *Refusal
+	if errors.As(err, &refusal) {
+		isOfProxy := refusal.Code == "" && refusal.Status >= http.StatusInternalServerError
+		return isOfProxy || refusal.Code == CodeOutcomeUnknown
+	}
+	var broken *brokenError
+	return errors.As(err, &broken)
 }
 
 func (c *Client) callOnce(ctx context.Context, sent request, result any) error {
@@ -150,6 +172,11 @@ func (c *Client) broken(ctx context.Context, from address, err error) error {
 func (c *Client) open(ctx context.Context, sent request) (*http.Response, address, error) {
 	first := int(c.current.Load())
 	var unreachable error
+	// net/http repeats a request whose reused connection broke, and returns only the error of its second dial.
+	var wasSent atomic.Bool
+	if sent.method != http.MethodGet {
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { wasSent.Store(true) }})
+	}
 	for offset := range c.addresses {
 		number := (first + offset) % len(c.addresses)
 		to := c.addresses[number]
@@ -172,7 +199,7 @@ func (c *Client) open(ctx context.Context, sent request) (*http.Response, addres
 				"ca.pem of a server, or with the root of the operator's own certificate", to, err)
 		}
 		var dialing *net.OpError
-		if !errors.As(err, &dialing) || dialing.Op != "dial" || ctx.Err() != nil {
+		if !errors.As(err, &dialing) || dialing.Op != "dial" || wasSent.Load() || ctx.Err() != nil {
 			return nil, to, c.broken(ctx, to, err)
 		}
 		unreachable = err
