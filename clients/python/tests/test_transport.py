@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
 import grey
+from grey import transport
 
 
 class Server(ThreadingHTTPServer):
@@ -42,7 +44,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
         self.close_connection = "Content-Length" in headers
 
-    do_POST = do_GET  # noqa: N815
+    do_POST = do_DELETE = do_GET  # noqa: N815
 
     def log_message(self, *_):
         pass
@@ -79,8 +81,6 @@ def test_submission_is_repeated_with_the_same_key_after_refusals_and_a_broken_co
 
 
 def test_retry_waits_as_long_as_the_server_asks(server, client):
-    import time
-
     status, _, body = refusal("rate_exceeded", 429)
     server.answers = [(status, {"Retry-After": "1"}, body), CREATED]
     begun = time.monotonic()
@@ -163,10 +163,6 @@ def test_upload_sends_whole_views_and_repeats_a_file_from_its_offset(server, cli
 
 
 def test_time_of_a_held_poll_does_not_count_against_its_retries(server, client, monkeypatch):
-    import time
-
-    from grey import transport
-
     class Held(list):
         def pop(self, position):
             time.sleep(0.6 if len(self) == 2 else 0)
@@ -243,3 +239,125 @@ def test_only_its_owner_can_read_a_backup(server, client, tmp_path):
     server.answers = [(200, {}, b"backup")]
     client.save_snapshot(tmp_path / "backup")
     assert (tmp_path / "backup").stat().st_mode & 0o777 == 0o600
+
+
+def test_schedule_methods_use_the_tenant_of_the_client_unless_they_get_one(server, client):
+    client.tenant = "acme"
+    named = [client.get_schedule, client.remove_schedule, client.pause_schedule, client.resume_schedule]
+    for method in [lambda _, **given: client.list_schedules(**given), client.run_schedule, *named]:
+        server.answers, server.requests = [(200, {}, {})] * 2, []
+        method("nightly")
+        method("nightly", tenant="other")
+        assert [path.partition("?")[2] for _, path, *_ in server.requests] == ["tenant=acme", "tenant=other"]
+
+
+def test_set_schedule_gives_a_job_without_a_tenant_that_of_the_client(server, client):
+    server.answers, schedule = [(200, {}, {})] * 3, {"name": "nightly", "cron": "0 3 * * *", "job": {"tasks": []}}
+    client.set_schedule(schedule)
+    client.tenant = "acme"
+    client.set_schedule(schedule)
+    client.set_schedule({**schedule, "job": {"tasks": [], "tenant": "other"}})
+    assert [json.loads(body)["job"].get("tenant") for *_, body in server.requests] == [None, "acme", "other"]
+    assert schedule["job"] == {"tasks": []}
+
+
+def test_token_gets_the_tenant_of_the_client_if_its_role_has_one(server, client):
+    server.answers, client.tenant = [(200, {}, {})] * 3, "acme"
+    client.create_token("ci", "submitter")
+    client.create_token("ci", "submitter", tenant="other")
+    client.create_token("ci", "operator")
+    assert [json.loads(body).get("tenant") for *_, body in server.requests] == ["acme", "other", None]
+
+
+def test_parts_of_a_path_are_quoted_once(server, client):
+    server.answers = [(200, {}, {})] * 2
+    client.get_node("a b/c?d%")
+    client.request("GET", "/v1/nodes/a b")
+    assert [path for _, path, *_ in server.requests] == ["/v1/nodes/a%20b%2Fc%3Fd%25", "/v1/nodes/a%20b"]
+
+
+BROKEN_BODY = 200, {"Content-Length": "99"}, b'{"job"'
+
+
+def test_repeatable_request_is_repeated_after_a_broken_body_and_others_are_not(server, client):
+    server.answers = [BROKEN_BODY, CREATED] * 4 + [BROKEN_BODY]
+    assert client.submit({"command": ["true"]}) == client.job("j1") == client.upload(b"rows") == CREATED[2]
+    assert json.loads(client.metrics()) == CREATED[2]
+    with pytest.raises(grey.BrokenConnectionError):
+        client.create_token("ci", "viewer")
+    assert len(server.requests) == 9
+
+
+def unreachable_after_a_request(server, client, monkeypatch, times):
+    """Let so many attempts find no server once the first request has arrived."""
+    connect, failures = client.transport._open, iter(range(times))
+
+    def opened():
+        if server.requests and next(failures, None) is not None:
+            raise grey.UnreachableError("away")
+        return connect()
+
+    monkeypatch.setattr(client.transport, "_open", opened)
+    monkeypatch.setattr(transport, "FIRST_WAIT", 0.001)
+
+
+def test_submission_that_broke_waits_for_an_unreachable_cluster(server, client, monkeypatch):
+    server.answers = [None, CREATED]
+    unreachable_after_a_request(server, client, monkeypatch, 3)
+    assert client.submit({"command": ["true"]})["job"] == "j1"
+
+
+@pytest.mark.parametrize(
+    ("answer", "error"),
+    [
+        (None, grey.BrokenConnectionError),
+        (refusal("outcome_unknown"), grey.RefusedError),
+        (refusal("overloaded"), grey.UnreachableError),
+    ],
+)
+def test_submission_ends_as_unreachable_only_if_it_had_no_effect(server, client, monkeypatch, answer, error):
+    server.answers = [answer]
+    unreachable_after_a_request(server, client, monkeypatch, 10_000)
+    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.2)
+    with pytest.raises(error):
+        client.submit({"command": ["true"]})
+
+
+def test_refusal_before_the_end_of_an_upload_is_raised_at_once(server, client, monkeypatch):
+    def refuse(handler):
+        server.requests.append(handler.path)
+        content = json.dumps(refusal("forbidden", 403)[2]).encode()
+        handler.wfile.write(b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\n\r\n%b" % (len(content), content))
+        handler.close_connection = True
+
+    monkeypatch.setattr(Handler, "do_POST", refuse)
+    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
+    with pytest.raises(grey.RefusedError) as refused:
+        client.upload(bytes(32 << 20))
+    assert (refused.value.code, len(server.requests)) == ("forbidden", 1)
+    server.answers = [(200, {}, {})]
+    assert client.cluster() == {}
+
+
+@pytest.mark.parametrize("second", [BROKEN_BODY, (200, {}, b":\n\n")], ids=["broken", "closed"])
+def test_events_outlast_short_breaks_of_a_quiet_stream(server, client, monkeypatch, second):
+    read = grey.client.server_sent
+
+    def quiet(response):
+        time.sleep(0.15 if len(server.requests) == 2 else 0)
+        return read(response)
+
+    monkeypatch.setattr("grey.client.server_sent", quiet)
+    for name, seconds in {"HELD_AFTER": 0.1, "RETRY_DEADLINE": 0.14, "RECONNECT_WAIT": 0}.items():
+        monkeypatch.setattr(grey.client, name, seconds)
+    server.answers = [BROKEN_BODY, second, BROKEN_BODY, (200, {}, b"event: job_ended\nid: 2.1\ndata: {}\n\n")]
+    assert [event["kind"] for event in client.events("j1")] == ["job_ended"]
+
+
+def test_events_end_if_each_stream_breaks_at_once(server, client, monkeypatch):
+    monkeypatch.setattr(grey.client, "RETRY_DEADLINE", 0.05)
+    monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.01)
+    server.answers = [BROKEN_BODY] * 100
+    with pytest.raises(grey.BrokenConnectionError):
+        list(client.events("j1"))
+    assert server.answers

@@ -14,6 +14,11 @@ SOURCE = Path(__file__).parent.parent / "src/grey"
 REFERENCE = "#/components/schemas/"
 # Writes whose repetition has no further effect.
 REPEATABLE = re.compile(r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_).*")
+# Their `tenant` names an owner, so the client's own is the default. Elsewhere it is a filter.
+OF_OWN_TENANT = re.compile(r"/v1/schedules\b.*")
+OWN_JOB = """        if self.tenant and not body["job"].get("tenant"):
+            body = {**body, "job": {**body["job"], "tenant": self.tenant}}
+"""
 HEAD = '''"""Operations of the HTTP API, mostly for operators. `tools/operations.py` writes this file."""
 
 from __future__ import annotations
@@ -29,6 +34,9 @@ if TYPE_CHECKING:
 
 class Operations:
     """The part of `Client` that follows the description of the API. `docs/api.md` explains the members of requests."""
+
+    tenant: str | None
+    """The tenant of jobs, schedules and tokens that name none: that of `GREY_TENANT` or of the context."""
 
     def request(
         self,
@@ -105,8 +113,11 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     arguments += [f"{name.replace('from', 'from_')}: {kind} | None = None" for name, kind in queries.items()]
     target = re.sub(r"\{([^}]*)\}", r"{quote(\1, safe='')}", path)
     given = [f'"{method}"', f'f"{target}"' if names else f'"{path}"']
-    if queries:
-        given.append("query={" + ", ".join(f'"{name}": {name.replace("from", "from_")}' for name in queries) + "}")
+    values = {name: name.replace("from", "from_") for name in queries}
+    if "tenant" in values and OF_OWN_TENANT.fullmatch(path):
+        values["tenant"] = "tenant or self.tenant"
+    if values:
+        given.append("query={" + ", ".join(f'"{name}": {value}' for name, value in values.items()) + "}")
     given += ["json=body"] if body else []
     given += ["repeatable=True"] if REPEATABLE.fullmatch(operation["operationId"]) else []
     summary, _, rest = operation["summary"].partition(". ")
@@ -114,6 +125,7 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     return (
         f"    def {operation['operationId']}({', '.join(arguments)}) -> {returned}:\n"
         f'        """{summary}.{more}"""\n'
+        f"{OWN_JOB if body == 'ScheduleRequest' else ''}"
         f'        return cast("{returned}", self.request({", ".join(given)}))\n'
     )
 

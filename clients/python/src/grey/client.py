@@ -57,6 +57,8 @@ Saved = TypeVar("Saved")
 BROKEN_RETRIES = 3
 # The default of `grey token create`: 90 days.
 TOKEN_VALID_MS = 90 * 24 * 3_600_000
+# Tokens of the other roles belong to the whole cluster.
+TENANT_ROLES = frozenset({"viewer", "submitter", "tenant-admin"})
 # The longest wait of one request, in seconds.
 MAX_WAIT_SECONDS = 60.0
 # Proxies often end a silent request after 50 s.
@@ -193,8 +195,8 @@ class Client(Operations):
     def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
         headers = {"Content-Length": str(size_bytes), "Content-Type": "application/octet-stream"}
         # The same content is the same blob.
-        response = self._transport.request("POST", "/v1/blobs", body=file, headers=headers, repeatable=True)
-        return cast("BlobCreated", json.loads(response.read()))
+        response = self._transport.request("POST", "/v1/blobs", body=file, headers=headers, repeatable=True, whole=True)
+        return cast("BlobCreated", json.loads(response.content))
 
     def missing_blobs(self, digests: Iterable[str]) -> list[str]:
         """Those of up to 1,000 SHA-256 digests whose content the cluster lacks."""
@@ -304,8 +306,10 @@ class Client(Operations):
         was_open = False
         while True:
             headers = {"Last-Event-ID": after} if after else {}
+            opened = None
             try:
                 response = self._transport.request("GET", path, headers=headers)
+                opened = time.monotonic()
                 response.wait_forever()
                 if was_open and not after and not job:
                     # The stream broke before its first event, so the server cannot know where to continue.
@@ -324,13 +328,16 @@ class Client(Operations):
                         response.close()
                         return
             except (BrokenConnectionError, UnreachableError):
-                failing_since = failing_since or time.monotonic()
-                if time.monotonic() - failing_since > RETRY_DEADLINE:
+                now = time.monotonic()
+                # A stream that stayed open has ended the outage before it, also without an event.
+                failing_since = now if opened and now - opened > HELD_AFTER else failing_since or now
+                if now - failing_since > RETRY_DEADLINE:
                     raise
                 time.sleep(RECONNECT_WAIT)
             else:
                 if has_ended:
                     return
+                failing_since = None
                 time.sleep(RECONNECT_WAIT)  # A server that stops closes its streams without an error.
 
     # Results
@@ -528,7 +535,7 @@ class Client(Operations):
 
     def metrics(self) -> str:
         """Metrics of the tenants that the token may see, for Prometheus."""
-        return self._transport.request("GET", "/v1/metrics").read().decode()
+        return self._transport.request("GET", "/v1/metrics", whole=True).content.decode()
 
     def export_audit_records(self, *, from_: int | None = None) -> Iterator[dict[str, Any]]:
         """Audit records, oldest first, from one on. `grey audit verify` checks them, if they were written as lines."""
@@ -562,6 +569,7 @@ class Client(Operations):
     ) -> TokenCreated:
         """Create a token, for 90 days unless `valid_ms` is given. Only this response has its secret."""
         valid_ms = TOKEN_VALID_MS if valid_ms is None else valid_ms
+        tenant = tenant or (self.tenant if role in TENANT_ROLES else None)
         options = {"name": name, "role": role, "tenant": tenant, "valid_ms": valid_ms}
         body = {name: value for name, value in options.items() if value is not None}
         return cast("TokenCreated", self.request("POST", "/v1/tokens", json=body))

@@ -25,7 +25,7 @@ class ConfigurationError(GreyError):
 
 
 class UnreachableError(GreyError):
-    """No server accepts a connection, or the local cluster cannot start."""
+    """No server accepts a connection, or the local cluster cannot start. The request had no effect."""
 
 
 class BrokenConnectionError(GreyError):

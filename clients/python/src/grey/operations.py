@@ -54,6 +54,9 @@ if TYPE_CHECKING:
 class Operations:
     """The part of `Client` that follows the description of the API. `docs/api.md` explains the members of requests."""
 
+    tenant: str | None
+    """The tenant of jobs, schedules and tokens that name none: that of `GREY_TENANT` or of the context."""
+
     def request(
         self,
         method: str,
@@ -258,10 +261,12 @@ class Operations:
 
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""
-        return cast("ScheduleList", self.request("GET", "/v1/schedules", query={"tenant": tenant}))
+        return cast("ScheduleList", self.request("GET", "/v1/schedules", query={"tenant": tenant or self.tenant}))
 
     def set_schedule(self, body: ScheduleRequest) -> ScheduleStatus:
         """Create or replace a schedule, which submits a job at due times."""
+        if self.tenant and not body["job"].get("tenant"):
+            body = {**body, "job": {**body["job"], "tenant": self.tenant}}
         return cast("ScheduleStatus", self.request("POST", "/v1/schedules", json=body))
 
     def remove_schedule(self, schedule: str, *, tenant: str | None = None) -> ScheduleStatus:
@@ -271,13 +276,16 @@ class Operations:
         """
         return cast(
             "ScheduleStatus",
-            self.request("DELETE", f"/v1/schedules/{quote(schedule, safe='')}", query={"tenant": tenant}),
+            self.request(
+                "DELETE", f"/v1/schedules/{quote(schedule, safe='')}", query={"tenant": tenant or self.tenant}
+            ),
         )
 
     def get_schedule(self, schedule: str, *, tenant: str | None = None) -> ScheduleStatus:
         """Get a schedule, its next due times and its latest runs."""
         return cast(
-            "ScheduleStatus", self.request("GET", f"/v1/schedules/{quote(schedule, safe='')}", query={"tenant": tenant})
+            "ScheduleStatus",
+            self.request("GET", f"/v1/schedules/{quote(schedule, safe='')}", query={"tenant": tenant or self.tenant}),
         )
 
     def pause_schedule(self, schedule: str, *, tenant: str | None = None) -> ScheduleStatus:
@@ -285,7 +293,10 @@ class Operations:
         return cast(
             "ScheduleStatus",
             self.request(
-                "POST", f"/v1/schedules/{quote(schedule, safe='')}/pause", query={"tenant": tenant}, repeatable=True
+                "POST",
+                f"/v1/schedules/{quote(schedule, safe='')}/pause",
+                query={"tenant": tenant or self.tenant},
+                repeatable=True,
             ),
         )
 
@@ -294,7 +305,10 @@ class Operations:
         return cast(
             "ScheduleStatus",
             self.request(
-                "POST", f"/v1/schedules/{quote(schedule, safe='')}/resume", query={"tenant": tenant}, repeatable=True
+                "POST",
+                f"/v1/schedules/{quote(schedule, safe='')}/resume",
+                query={"tenant": tenant or self.tenant},
+                repeatable=True,
             ),
         )
 
@@ -302,7 +316,9 @@ class Operations:
         """Submit the job of a schedule now."""
         return cast(
             "JobCreated",
-            self.request("POST", f"/v1/schedules/{quote(schedule, safe='')}/run", query={"tenant": tenant}),
+            self.request(
+                "POST", f"/v1/schedules/{quote(schedule, safe='')}/run", query={"tenant": tenant or self.tenant}
+            ),
         )
 
     def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:

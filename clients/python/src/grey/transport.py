@@ -40,13 +40,15 @@ PIECE_BYTES = 256 * 1024
 MAX_SOCKET_PATH_BYTES = 107
 MAX_IDLE = 8
 BROKEN = (http.client.HTTPException, OSError)
+# A write fails so if the server has closed the connection.
+CLOSED_BY_SERVER = (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 # A proxy answers so while a server restarts, and after its own time limit.
 OF_PROXIES = frozenset({502, 503, 504})
 RETRIED_REFUSALS = frozenset({"overloaded", "rate_exceeded", "queue_full", "unavailable"})
 
 
 class BrokenBodyError(BrokenConnectionError):
-    """A connection broke after the head of its response. `Transport.request` cannot retry then."""
+    """A connection broke after the head of its response. `Transport.request` retries only with `whole`."""
 
 
 class DeadlineError(TimeoutError):
@@ -54,11 +56,11 @@ class DeadlineError(TimeoutError):
 
 
 def target_of(path: str, query: Mapping[str, object]) -> str:
-    """The target of a request. `path` can have a query of its own."""
+    """The target of a request. `path` can have a query of its own, and parts that are quoted already."""
     path, _, own = path.partition("?")
     written = {name: str(value).lower() if isinstance(value, bool) else value for name, value in query.items()}
     parts = [part for part in (own, urlencode(written, doseq=True)) if part]
-    return quote(path) + ("?" + "&".join(parts) if parts else "")
+    return quote(path, safe="/%") + ("?" + "&".join(parts) if parts else "")
 
 
 def is_readable(sock: socket.socket) -> bool:
@@ -99,6 +101,8 @@ class Response:
         self._response = connection.getresponse()
         self.status = self._response.status
         self._address = transport.address_of(connection)
+        self.content = b""
+        """The body, if the request has asked for the whole response."""
 
     def header(self, name: str) -> str | None:
         """A header's value."""
@@ -251,27 +255,31 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         repeatable: bool | None = None,
         deadline: float | None = None,
+        whole: bool = False,
     ) -> Response:
-        """Send a request and return the response with its body unread.
+        """Send a request and return the response with its body unread, or with `whole` in its `content`.
 
         Refusals with a retry time are retried. Broken connections are retried only for repeatable requests: reads, and
         writes with an idempotency key. Retries end with a `DeadlineError` at the monotonic time `deadline`.
         """
         given = {name: value for name, value in (query or {}).items() if value is not None}
-        sent = dict(headers or {})
-        if self.cluster.token:
-            sent["Authorization"] = f"Bearer {self.cluster.token}"
+        sent = {**(headers or {}), **self._authorization()}
         if repeatable is None:
             repeatable = method == "GET" or "Idempotency-Key" in sent
         begun, ceiling = time.monotonic(), FIRST_WAIT
         offset = 0 if body is None or isinstance(body, bytes) else body.tell()
         poll_seconds = float(str(given.get("wait_ms", 0))) / 1000
         poll_end = begun + poll_seconds
+        # The error of the last attempt that may have had an effect.
+        uncertain: GreyError | None = None
         while True:
             attempted = time.monotonic()
             try:
                 try:
-                    return self._attempt(method, target_of(path, given), body, sent)
+                    response = self._attempt(method, target_of(path, given), body, sent)
+                    if whole:
+                        response.content = response.read()
+                    return response
                 finally:
                     # A server has held the poll as it was asked to, so that time was no outage.
                     if poll_seconds and HELD_AFTER < time.monotonic() - attempted < poll_seconds + 2 * HELD_AFTER:
@@ -284,10 +292,18 @@ class Transport:
                 wait = asked + random.uniform(0, ceiling)
                 if time.monotonic() - begun + wait > RETRY_DEADLINE:
                     raise
-            except BrokenConnectionError:
-                wait = random.uniform(0, ceiling)
+                uncertain = error if error.code == "outcome_unknown" else uncertain
+            except BrokenConnectionError as error:
+                uncertain, wait = error, random.uniform(0, ceiling)
                 if not repeatable or time.monotonic() - begun + wait > RETRY_DEADLINE:
                     raise
+            except UnreachableError as error:
+                # This error tells the caller that a write had no effect.
+                if uncertain is None or method == "GET":
+                    raise
+                wait = random.uniform(0, ceiling)
+                if time.monotonic() - begun + wait > RETRY_DEADLINE:
+                    raise uncertain from error
             if deadline is not None and (left := deadline - time.monotonic()) < wait:
                 time.sleep(max(left, 0))
                 raise DeadlineError
@@ -315,13 +331,12 @@ class Transport:
             sent["Content-Type"] = "application/json"
             body = json.dumps(json_body, separators=(",", ":")).encode()
         response = self.request(
-            method, path, query=query, body=body, headers=sent, repeatable=repeatable, deadline=deadline
+            method, path, query=query, body=body, headers=sent, repeatable=repeatable, deadline=deadline, whole=True
         )
-        content = response.read()
-        if not content:
+        if not response.content:
             return None
         try:
-            return json.loads(content)
+            return json.loads(response.content)
         except ValueError as error:
             kind = response.header("Content-Type") or "a body without a type"
             hint = "is this an address of Grey? Logs, files and metrics are no JSON, and have their own methods"
@@ -335,8 +350,8 @@ class Transport:
             connection.putrequest("POST", quote(path))
             connection.putheader("Transfer-Encoding", "chunked")
             connection.putheader("Content-Type", "application/octet-stream")
-            if self.cluster.token:
-                connection.putheader("Authorization", f"Bearer {self.cluster.token}")
+            for name, value in self._authorization().items():
+                connection.putheader(name, value)
             connection.endheaders()
             exchange.send(first)
             response = connection.getresponse()
@@ -350,12 +365,20 @@ class Transport:
         exchange.close()
         raise refusal
 
+    def _authorization(self) -> dict[str, str]:
+        return {"Authorization": f"Bearer {self.cluster.token}"} if self.cluster.token else {}
+
     def _attempt(
         self, method: str, target: str, body: bytes | IO[bytes] | None, headers: Mapping[str, str]
     ) -> Response:
         connection = self._open()
         try:
-            connection.request(method, target, body, dict(headers))
+            try:
+                connection.request(method, target, body, dict(headers))
+            except CLOSED_BY_SERVER:
+                if refusal := self._early_refusal(connection):
+                    raise refusal from None
+                raise
             response = Response(self, connection)
         except BROKEN as error:
             connection.close()
@@ -367,6 +390,13 @@ class Transport:
         if response.status < http.HTTPStatus.BAD_REQUEST:
             return response
         raise self._refusal_of(response.status, response.read(), response.header("Retry-After"))
+
+    def _early_refusal(self, connection: http.client.HTTPConnection) -> GreyError | None:
+        """The response of a server that has refused a request, and closed the connection before the end of its body."""
+        with contextlib.closing(connection), contextlib.suppress(*BROKEN), connection.getresponse() as response:
+            if response.status >= http.HTTPStatus.BAD_REQUEST:
+                return self._refusal_of(response.status, response.read(), response.getheader("Retry-After"))
+        return None
 
     def _refusal_of(self, status: int, content: bytes, after: str | None) -> GreyError:
         try:
