@@ -23,6 +23,13 @@ def fail(reason):
     raise ValueError(reason)
 
 
+def fail_after(gate):
+    """Fail once a file exists, so that a test decides when the call ends."""
+    while not gate.exists():
+        time.sleep(0.001)
+    fail("no luck")
+
+
 def nap(seconds):
     print(f"nap of {seconds} s")
     time.sleep(seconds)

@@ -84,7 +84,7 @@ def when_ready(call: Call, start: Callable[[], None]) -> None:
             start()
 
     for dependency in call.dependencies:
-        dependency.add_done_callback(one_ended)
+        dependency.add_inline_callback(one_ended)
 
 
 class EarlierResults(NamedTuple):

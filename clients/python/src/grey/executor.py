@@ -21,22 +21,24 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
 from . import pickling
 from .bundle import LAUNCHER, MODULES, Bundle
+from .callbacks import Callbacks
 from .client import Client, small_content
 from .dependencies import when_ready
-from .errors import BrokenConnectionError, CallError, GreyError, PickleError, RefusedError, UnreachableError
+from .errors import CallError, GreyError, PickleError
 from .futures import Call, Function, Future, Place, Stored
 from .mapped import MappedCall, Mapping
 from .options import Options, whole_number
 from .packing import Packing
 from .running import RunningTasks
 from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
+from .submission import Submitter, is_awaited, smaller_size
 from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size, ranges
 from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from .types import EndedTask, FileStatus, TaskRequest
+    from .types import EndedTask, FileStatus, JobCreated, TaskRequest
 
 LOGGER = logging.getLogger("grey")
 
@@ -56,16 +58,11 @@ PAUSE_SECONDS = 5e-6
 # A task with several calls that takes longer than this returns the results so far, and the calls that wait.
 SPLIT_SECONDS = 1.0
 MAX_SPLITS = 4
-# A new leader does not know the earlier uploads of a tenant.
-MAX_RESENDS = 5
 # A value of this size stays in the cluster until somebody reads it.
 STORED_BYTES = 1 << 20
-# How long a cluster may be unreachable before the calls fail, in seconds.
-PATIENCE = 600.0
 # How long a job waits for further calls, while they keep coming in each interval.
 GATHER_SECONDS = 0.5
 GATHER_INTERVAL = 0.003
-RETRY_SECONDS = 0.5
 # The executor logs why its oldest task waits if it has waited this long.
 LOG_WAIT_SECONDS = 10.0
 # The size of the first block of calls that `map` submits. Each further block is twice as large.
@@ -142,10 +139,11 @@ class Executor(futures.Executor):
         self._next_check = 0.0
         self._next_wait_check = 0.0
         self._logged_reason = ""
-        self._was_reached = False
         self._is_shut = False
         self._threads: list[threading.Thread] = []
         self._transfers = futures.ThreadPoolExecutor(4, "grey-transfer")
+        self._submitter = Submitter(self._builder, self._transfers)
+        self.callbacks = Callbacks()
         self._sessions = Sessions(self, self._session_key, self._session_request, self._run_alone)
         _executors.add(self)
 
@@ -257,12 +255,14 @@ class Executor(futures.Executor):
         self._sessions.retire()
         if cancelled := [call for call in waiting if cancels(call)]:
             self.cancel(cancelled)
-        if wait:
+        # A callback would wait for its own future and thread.
+        if wait and not self.callbacks.is_in_callback:
             with self._changed:
                 while self._open:
                     self._changed.wait()
             self._sessions.retire()
             self._sessions.join()
+            self.callbacks.join()
             for thread in self._threads:
                 thread.join()
             self._transfers.shutdown()
@@ -436,20 +436,31 @@ class Executor(futures.Executor):
                     self._changed.wait()
 
     def _submit(self, tasks: list[Task]) -> None:
-        key, name, labels = uuid.uuid4().hex, self.job_name(tasks[0].function), self.labels
-        try:
-            for resends_left in reversed(range(MAX_RESENDS + 1)):
-                submit = functools.partial(self.client.submit, self._requests(tasks), name=name, labels=labels, key=key)
-                try:
-                    created = self._patiently(submit)
-                    break
-                except RefusedError as error:
-                    if not (resends_left and error.problem.get("detail", "").endswith("was not sent")):
-                        raise
-                    self._builder.forget_uploads(tasks)
-        except Exception as error:  # noqa: BLE001 - the callers get all of them
-            self._fail(tasks, error)
-            return
+        """Submit tasks as one job, or as several if the tenant's quota allows no job of this size."""
+        name, size = self.job_name(tasks[0].function), len(tasks)
+        while tasks:
+            part = tasks[:size]
+            try:
+                created = self._submitter.submit(part, name, self.labels)
+            except Exception as error:  # noqa: BLE001 - the callers get all of them
+                if smaller := smaller_size(error, len(part)):
+                    size = smaller
+                    continue
+                # The refusal of a part whose calls were cancelled says nothing about the others.
+                if any(map(is_awaited, part)):
+                    self._fail(tasks, error)
+                    return
+                self._fail(part, error)
+            else:
+                self._submitted(part, created)
+            rest, tasks = tasks[size:], []
+            for task in rest:
+                if is_awaited(task):
+                    tasks.append(task)
+                else:
+                    self._left(task)
+
+    def _submitted(self, tasks: list[Task], created: JobCreated) -> None:
         first, now = number_of(created["first_task"]), time.monotonic()
         with self._changed:
             for number, task in enumerate(tasks, first):
@@ -471,17 +482,6 @@ class Executor(futures.Executor):
         """The name of jobs with calls of a function."""
         return (self._name or function.name).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
 
-    def _requests(self, tasks: list[Task]) -> list[TaskRequest]:
-        """The requests of tasks, after their content was uploaded."""
-        requests, blobs = self._patiently(lambda: self._builder.requests(tasks))
-        if blobs:
-            missing = self._patiently(lambda: self._builder.missing(blobs))
-            upload = self.client.upload
-            for _ in self._transfers.map(lambda digest: self._patiently(lambda: upload(blobs[digest])), missing):
-                pass
-            self._builder.uploaded(blobs)
-        return requests
-
     def _session_key(self, function: Function) -> str:
         """Functions share a session if they have the same options, and modules that have not changed since."""
         return function.options.key + "".join(file.digest for file in self._builder.bundle.files())
@@ -489,7 +489,7 @@ class Executor(futures.Executor):
     def _session_request(self, function: Function) -> TaskRequest:
         """The task of a session, after its content was uploaded."""
         call = Call(Future(self, function.name), function, b"", [])
-        request = self._requests([Task(function, [call])])[0]
+        request = self._submitter.requests([Task(function, [call])])[0]
         files = {file.path for file in self._builder.bundle.files()}
         request["command"] = [*request["command"][:-1], HOLD]
         # No program would connect to a further attempt.
@@ -510,20 +510,6 @@ class Executor(futures.Executor):
         """Let a task end that holds a process ready."""
         self._sessions.retire(task)
 
-    def _patiently(self, request: Callable[[], T]) -> T:
-        """Repeat a request while the cluster cannot be reached, for example because it restarts."""
-        deadline = time.monotonic() + PATIENCE
-        while True:
-            try:
-                response = request()
-            except (UnreachableError, BrokenConnectionError):
-                if not self._was_reached or time.monotonic() > deadline:
-                    raise
-                time.sleep(RETRY_SECONDS)
-            else:
-                self._was_reached = True
-                return response
-
     # Results
 
     def _watch(self) -> None:
@@ -533,8 +519,9 @@ class Executor(futures.Executor):
                 is_unknown = any(not function.packing.is_known for function in self._waiting)
             # With more tasks than one request may name, each request names others.
             wait = UNKNOWN_POLL_SECONDS if is_unknown or len(asked) == MAX_POLL_TASKS else POLL_SECONDS
+            poll = functools.partial(self.client.ended_tasks, ranges(asked), wait=wait, with_content=True)
             try:
-                response = self._patiently(lambda: self.client.ended_tasks(ranges(asked), wait=wait, with_content=True))  # noqa: B023
+                response = self._submitter.patiently(poll)
             except Exception as error:  # noqa: BLE001 - the callers get all of them
                 with self._changed:
                     tasks = [self._tasks.pop(number) for number in asked if number in self._tasks]
@@ -694,14 +681,14 @@ class Executor(futures.Executor):
             self._settle(task, entry["id"], file, small_content(inline), result["exit_code"])
         elif len(task.calls) == 1 and result["exit_code"] == 0 and file["size_bytes"] > STORED_BYTES:
             self._left(task)
-            stored = Stored(lambda: self._patiently(lambda: self.client.output(entry["id"], RESULT)))
+            stored = Stored(lambda: self._submitter.patiently(lambda: self.client.output(entry["id"], RESULT)))
             task.calls[0].future.settle_stored(stored, Place.of_file(entry["id"], file, 0))
         else:
             self._transfers.submit(self._download, task, entry["id"], file, result["exit_code"])
 
     def _download(self, task: Task, identity: str, file: FileStatus, exit_code: int) -> None:
         try:
-            content = self._patiently(lambda: self.client.output(identity, file["number"]))
+            content = self._submitter.patiently(lambda: self.client.output(identity, file["number"]))
             self._settle(task, identity, file, content, exit_code)
         except Exception as error:  # noqa: BLE001 - the callers get all of them
             self._fail([task], error)

@@ -109,7 +109,8 @@ class Future(futures.Future[T]):
         self.pickled: bytes | None = None
         self._outcome: Outcome | None = None
         self._task: str | None = None
-        self._cancel_lock = threading.Lock()
+        # The first cancel takes it for good: only one may notify the waiters, and callbacks can cancel, too.
+        self._first_cancel = threading.Lock()
 
     @property
     def task(self) -> str | None:
@@ -133,11 +134,19 @@ class Future(futures.Future[T]):
 
     def cancel_here(self) -> bool:
         """Cancel the future alone. Returns whether this call did it."""
-        with self._cancel_lock:
-            is_cancelled = not self.cancelled() and super().cancel() and not self.set_running_or_notify_cancel()
-        if is_cancelled:
-            self._executor.forget(self)
-        return is_cancelled
+        if not (self._first_cancel.acquire(blocking=False) and super().cancel()):
+            return False
+        self.set_running_or_notify_cancel()
+        self._executor.forget(self)
+        return True
+
+    def add_done_callback(self, fn: Callable[[Future[T]], object]) -> None:
+        """Call `fn` with the future when it has ended. It may cancel calls, and read logs and proofs."""
+        super().add_done_callback(lambda _: self._executor.callbacks.run(fn, self))
+
+    def add_inline_callback(self, fn: Callable[[object], object]) -> None:
+        """Add a done callback that never waits, so that it needs no change of threads."""
+        super().add_done_callback(fn)
 
     def logs(self, stream: Stream = "stdout") -> str:
         """Return the output of the call so far. It is empty until the call writes something."""
@@ -204,15 +213,14 @@ class Future(futures.Future[T]):
 
     def end(self, value: object = None, error: BaseException | None = None) -> None:
         """Set the end of the call, unless it was cancelled or has ended."""
-        with self._cancel_lock:
-            # `contextlib.suppress` would take as long as the rest of this method.
-            try:
-                if error is None:
-                    self.set_result(value)  # type: ignore[arg-type]
-                else:
-                    self.set_exception(error)
-            except futures.InvalidStateError:
-                pass
+        # `contextlib.suppress` would take as long as the rest of this method.
+        try:
+            if error is None:
+                self.set_result(value)  # type: ignore[arg-type]
+            else:
+                self.set_exception(error)
+        except futures.InvalidStateError:
+            pass
         self._executor.forget(self)
 
 

@@ -221,6 +221,8 @@ class Session:
 
     def _run(self) -> None:
         client, executor = self._owner.client, self._owner.executor
+        # `logs` and `proof` wait for the end of the task, which needs this thread.
+        executor.callbacks.defer_on_this_thread()
         try:
             request = self._owner.request(self._function)
             created = client.submit(request, name=executor.job_name(self._function), labels=executor.labels)

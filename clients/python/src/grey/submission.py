@@ -1,0 +1,116 @@
+"""Submits the tasks of an executor as jobs, through outages of the cluster and within the quota of the tenant."""
+
+from __future__ import annotations
+
+import functools
+import time
+import uuid
+from typing import TYPE_CHECKING, TypeVar
+
+from .errors import BrokenConnectionError, RefusedError, UnreachableError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from concurrent import futures
+
+    from .tasks import Task, TaskBuilder
+    from .types import JobCreated, TaskRequest
+
+T = TypeVar("T")
+
+# How long a cluster may be unreachable or unavailable before the calls fail.
+MAX_OUTAGE_SECONDS = 600.0
+RETRY_SECONDS = 0.5
+# A new leader does not know the earlier uploads of a tenant.
+MAX_RESENDS = 5
+OUTAGE_CODES = frozenset({"unavailable", "overloaded", "outcome_unknown"})
+# With a retry time, these refusals end when time passes or other tasks of the tenant start.
+QUOTA_CODES = frozenset({"queue_full", "rate_exceeded"})
+
+
+class Submitter:
+    """The submissions of one executor, and the retries of its other requests."""
+
+    def __init__(self, builder: TaskBuilder, transfers: futures.Executor) -> None:
+        self._builder = builder
+        self._client = builder.client
+        self._transfers = transfers
+        self._was_reached = False
+
+    def patiently(self, request: Callable[[], T], is_wanted: Callable[[], bool] | None = None) -> T:
+        """Repeat a request during an outage, for example while the cluster restarts or has no leader.
+
+        With `is_wanted`, a wait for the tenant's quota is no outage: it lasts as long as that function returns True.
+        """
+        deadline = time.monotonic() + MAX_OUTAGE_SECONDS
+        while True:
+            try:
+                response = request()
+            except (UnreachableError, BrokenConnectionError):
+                # Without an earlier response the address may be wrong.
+                if not self._was_reached or time.monotonic() > deadline:
+                    raise
+                time.sleep(RETRY_SECONDS)
+            except RefusedError as error:
+                self._was_reached = True
+                is_of_quota = error.code in QUOTA_CODES and error.retry_after is not None
+                if is_of_quota and is_wanted:
+                    if not wait_while(is_wanted, error.retry_after or RETRY_SECONDS):
+                        raise
+                    deadline = time.monotonic() + MAX_OUTAGE_SECONDS
+                elif (is_of_quota or error.code in OUTAGE_CODES) and (left := deadline - time.monotonic()) > 0:
+                    time.sleep(min(max(error.retry_after or 0, RETRY_SECONDS), left))
+                else:
+                    raise
+            else:
+                self._was_reached = True
+                return response
+
+    def submit(self, tasks: Sequence[Task], name: str, labels: Mapping[str, str]) -> JobCreated:
+        """Submit tasks as one job."""
+        key, resends_left = uuid.uuid4().hex, MAX_RESENDS
+        while True:
+            submit = functools.partial(self._client.submit, self.requests(tasks), name=name, labels=labels, key=key)
+            try:
+                return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
+            except RefusedError as error:
+                if not (resends_left and error.message.endswith("was not sent")):
+                    raise
+            resends_left -= 1
+            self.patiently(lambda: self._builder.forget_uploads(tasks))
+
+    def requests(self, tasks: Sequence[Task]) -> list[TaskRequest]:
+        """The requests of tasks, after their content was uploaded."""
+        requests, blobs = self.patiently(lambda: self._builder.requests(tasks))
+        if blobs:
+            missing = self.patiently(lambda: self._builder.missing(blobs))
+            upload = self._client.upload
+            for _ in self._transfers.map(lambda digest: self.patiently(lambda: upload(blobs[digest])), missing):
+                pass
+            self._builder.uploaded(blobs)
+        return requests
+
+
+def smaller_size(error: Exception, size: int) -> int:
+    """How many tasks to submit at once after a job of `size` tasks has failed; 0 if a smaller job would fail, too."""
+    if not isinstance(error, RefusedError) or size == 1:
+        return 0
+    if error.code != "burst_exceeded" and not (error.code == "queue_full" and error.retry_after is None):
+        return 0
+    # A job of the whole limit would fit only into an empty queue, and workers would be idle until its retry.
+    return max(1, min(size, error.problem.get("limit") or size) // 2)
+
+
+def is_awaited(task: Task) -> bool:
+    """Whether a call of a task has not ended."""
+    return not all(call.future.done() for call in task.calls)
+
+
+def wait_while(is_wanted: Callable[[], bool], seconds: float) -> bool:
+    """Wait for so long. Returns False as soon as `is_wanted` does."""
+    end = time.monotonic() + seconds
+    while is_wanted():
+        if (left := end - time.monotonic()) <= 0:
+            return True
+        time.sleep(min(left, RETRY_SECONDS))
+    return False

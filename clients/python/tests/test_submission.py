@@ -1,0 +1,98 @@
+"""An executor under quotas and refusals, on the tests' own cluster."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+import time
+
+import pytest
+
+import grey
+from grey import transport
+
+# A call with retries has a task of its own.
+SINGLY = grey.Options(cpu="1m", retries=1)
+
+
+@pytest.fixture
+def own():
+    """A client that a test may change."""
+    with grey.Client() as client:
+        yield client
+
+
+def refused(code, **members):
+    return grey.RefusedError({"code": code, "detail": "no", "status": 503, **members})
+
+
+def refuse(monkeypatch, client, method, errors):
+    """Let a method of the client raise these errors before it works."""
+    usual, errors = getattr(client, method), iter(errors)
+
+    def refusing(*arguments, **options):
+        if error := next(errors, None):
+            raise error
+        return usual(*arguments, **options)
+
+    monkeypatch.setattr(client, method, refusing)
+
+
+@pytest.mark.parametrize(
+    ("tenant", "quota"),
+    [("bursts", {"rate": {"burst_tasks": 5, "tasks_per_second": 20}}), ("queues", {"queued_tasks": 5})],
+)
+def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, monkeypatch, tenant, quota):
+    own.create_tenant({"name": tenant})
+    own.set_tenant_quota(tenant, quota)
+    own.tenant = tenant
+    # The executor gets each refusal, as it does after the client's own retries.
+    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0)
+    with grey.Executor(own, options=SINGLY) as executor:
+        assert list(executor.map(abs, range(12), timeout=40)) == list(range(12))
+    assert sum(job["tasks"] for job in own.jobs(tenant=tenant)) == 12
+
+
+def test_calls_fail_after_few_requests_if_no_job_is_small_enough(own, monkeypatch):
+    errors = iter([refused("queue_full", limit=1_000_000)] * 100)
+    refuse(monkeypatch, own, "submit", errors)
+    with grey.Executor(own, options=SINGLY) as executor:
+        assert {call.exception(30).code for call in executor.map_futures(abs, range(16))} == {"queue_full"}
+    assert len(list(errors)) >= 95
+
+
+@pytest.mark.parametrize("code", ["queue_full", "rate_exceeded"])
+def test_wait_for_a_quota_has_no_deadline_and_ends_with_a_cancel(own, monkeypatch, code):
+    monkeypatch.setattr("grey.submission.MAX_OUTAGE_SECONDS", 0)
+    is_waiting = threading.Event()
+
+    def errors():
+        yield from [refused(code, retry_after_ms=1)] * 3
+        is_waiting.set()
+        yield from itertools.repeat(refused(code, retry_after_ms=600_000))
+
+    refuse(monkeypatch, own, "submit", errors())
+    executor = grey.Executor(own)
+    call = executor.submit(abs, 1)
+    assert is_waiting.wait(10)
+    begun = time.monotonic()
+    executor.abort()
+    assert call.cancelled()
+    assert time.monotonic() - begun < 10
+
+
+@pytest.mark.parametrize("method", ["submit", "ended_tasks"])
+def test_calls_outlast_refusals_of_a_cluster_without_a_leader(own, monkeypatch, method):
+    monkeypatch.setattr("grey.submission.RETRY_SECONDS", 0.001)
+    codes = ("unavailable", "overloaded", "outcome_unknown")
+    refuse(monkeypatch, own, method, [refused(code, retry_after_ms=1) for code in codes])
+    with grey.Executor(own) as executor:
+        assert executor.submit(abs, -1).result(30) == 1
+
+
+def test_calls_fail_after_the_longest_outage(own, monkeypatch):
+    monkeypatch.setattr("grey.submission.RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("grey.submission.MAX_OUTAGE_SECONDS", 0.05)
+    refuse(monkeypatch, own, "submit", itertools.repeat(refused("unavailable", retry_after_ms=1)))
+    with grey.Executor(own) as executor:
+        assert executor.submit(abs, -1).exception(30).code == "unavailable"
