@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import dataclasses
 import enum
+import functools
 import importlib
+import importlib.metadata
+import math
 import sys
 from random import randint, random
 from typing import NamedTuple
+
+import pytest
 
 import grey
 
@@ -109,3 +115,56 @@ def test_edited_module_runs_only_after_its_reload(client, tmp_path, monkeypatch)
             assert executor.submit(model.version).result(60) == 222
     finally:
         del sys.modules["edited_model"]
+
+
+def test_exception_keeps_its_message_whatever_its_constructor_takes(executor):
+    class MissingError(Exception):
+        def __init__(self, name):
+            super().__init__(f"no {name}")
+
+    class StatusError(OSError):
+        def __init__(self, *, status):
+            super().__init__(5, f"status {status}")
+
+    class PathError(OSError):
+        def __init__(self, *names):
+            super().__init__(2, "not there", names[0])
+
+    def fail(make):
+        raise make()
+
+    for make in (lambda: MissingError("x"), lambda: StatusError(status=3), lambda: PathError("a")):
+        for found in (executor.submit(fail, make).exception(60), executor.submit(make).result(60)):
+            assert (type(found), found.args, str(found)) == (type(make()), make().args, str(make()))
+
+
+def test_only_a_failed_import_is_explained_as_a_missing_module(executor):
+    def fail():
+        raise ModuleNotFoundError("install the extra `plots`")
+
+    assert str(executor.submit(fail).exception(60)) == "install the extra `plots`"
+    with pytest.raises(importlib.metadata.PackageNotFoundError):
+        executor.submit(importlib.metadata.version, "no-such-package").result(60)
+    with pytest.raises(ModuleNotFoundError, match="the worker has no module `no_such_module`"):
+        executor.submit(importlib.import_module, "no_such_module").result(60)
+
+
+def test_fields_of_a_dataclass_have_no_default_that_they_lack_here(executor):
+    @dataclasses.dataclass
+    class Settings:
+        name: str
+        tags: list = dataclasses.field(default_factory=list)
+
+    def derive():
+        @dataclasses.dataclass
+        class More(Settings):
+            pass
+
+        return dataclasses.fields(Settings)[0].default is dataclasses.MISSING, More("a").tags
+
+    assert executor.submit(derive).result(60) == (True, [])
+
+
+def test_cache_around_an_imported_function_travels(executor):
+    for cached in (functools.cache(math.factorial), functools.cache(functools.partial(pow, exp=1))):
+        assert executor.submit(cached, 2).result(60) == 2

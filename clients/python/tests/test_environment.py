@@ -207,3 +207,20 @@ def test_advice_names_a_python_that_lies_in_a_system_directory(client):
     brought = tasks.Surroundings(tasks.VERSION, {}, {}, {})
     builder = tasks.TaskBuilder(client, None, bundle.Bundle(), _environment=brought)
     assert "yours is not sent" in builder.advice(grey.Options(environment="local"), tasks.VERSION)
+
+
+def test_project_directory_may_have_directories_of_other_users(tmp_path):
+    (tmp_path / "model.py").touch()
+    (tmp_path / "database").mkdir(mode=0)
+    tmp_path.chmod(0o755)
+    program = """
+import os, pathlib
+from grey.environment import importable
+os.chdir(os.environ["PROJECT"])
+if os.getuid() == 0:
+    os.setuid(65534)
+print(*dict(importable(pathlib.Path())))
+"""
+    variables = os.environ | {"PROJECT": str(tmp_path)}
+    ran = subprocess.run([sys.executable, "-c", program], env=variables, capture_output=True, text=True, check=False)
+    assert ran.stdout == "model.py\n", ran.stderr

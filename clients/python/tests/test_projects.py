@@ -165,3 +165,34 @@ async def main():
             print("cancelled")
 asyncio.run(main())
 """) == ["cancelled"]
+
+
+def test_function_sees_changes_after_its_first_call(run_program):
+    assert run_program("""
+import types, xml
+rates = {"rate": 1}
+lookup = rates.get
+settings = types.ModuleType("settings")
+settings.rate = 1
+def by_method(): return lookup("rate")
+def by_module(): return settings.rate
+def by_attribute(): return getattr(by_attribute, "rate", 1)
+def by_default(rate=1): return rate
+def by_keyword(*, rate=1): return rate
+def by_helper(): return by_default()
+def by_submodule(): return xml.dom.Node.ATTRIBUTE_NODE
+functions = by_method, by_module, by_attribute, by_default, by_keyword, by_helper
+print(*(executor.submit(one).result() for one in functions * 2))
+rates["rate"] = settings.rate = by_attribute.rate = by_keyword.__kwdefaults__["rate"] = 2
+by_default.__defaults__ = (2,)
+print(*(executor.submit(one).result() for one in functions))
+print(type(executor.submit(by_submodule).exception()).__name__)
+import xml.dom
+print(executor.submit(by_submodule).result())
+""") == [" ".join("1" * 12), " ".join("2" * 6), "AttributeError", "2"]
+
+
+def test_package_travels_with_the_lock_file_of_an_editor(run_program, tmp_path):
+    (tmp_path / "own/.#late.py").symlink_to("user@host.1234")
+    (tmp_path / "own/moved.py").symlink_to("nowhere.py")
+    assert run_program("print(executor.submit(own.double, 1).result())") == ["2"]

@@ -253,6 +253,7 @@ class AsyncClient:
         """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
+        Without `after` they begin now, so a job that has ended has none, also no `job_ended`. See `wait_job`.
         """
         return self._iterate(self.client.events, job, after=after)
 

@@ -215,6 +215,11 @@ def installation() -> tuple[str, ...]:
     return tuple(os.path.join(directory, "") for directory in found)  # noqa: PTH118 - a path loses its last separator
 
 
+def python_files(package: Path) -> list[Path]:
+    """The sources of a package. The lock files of Emacs have such names, and are links to nothing."""
+    return sorted(file for file in package.rglob("*.py") if file.is_file())
+
+
 def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
     """Outermost packages with files that the archive lacks, such as data, and the hashes of their sources."""
     packages = {name: path.parent for name, path in modules.items() if path.name == "__init__.py"}
@@ -223,7 +228,7 @@ def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
         if name.rpartition(".")[0] in packages:
             continue
         if any(file.suffix not in CODE_SUFFIXES and file.is_file() for file in directory.rglob("*")):
-            sources = sorted(directory.rglob("*.py"))
+            sources = python_files(directory)
             found[name] = {file.relative_to(directory).as_posix(): source_hash(source_of(file)) for file in sources}
     return found
 
@@ -264,7 +269,7 @@ def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
         if path.name != "__init__.py":
             files[f"{place}.py"] = path
             continue
-        for file in path.parent.rglob("*.py"):
+        for file in python_files(path.parent):
             files[f"{place}/{file.relative_to(path.parent).as_posix()}"] = file
     return files
 

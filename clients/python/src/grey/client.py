@@ -300,6 +300,7 @@ class Client(Operations):
         """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
+        Without `after` they begin now, so a job that has ended has none, also no `job_ended`. See `wait_job`.
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
         failing_since: float | None = None

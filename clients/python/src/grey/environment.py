@@ -131,12 +131,19 @@ def importable(directory: Path, depth: int = 3) -> Iterator[tuple[str, Path]]:
         if path.is_file():
             if name.endswith(SUFFIXES):
                 yield name, path
-        elif not name.isidentifier() or name in ("__pycache__", "node_modules") or (path / "pyvenv.cfg").exists():
+        elif not is_searched(path):
             continue
         elif any(path.glob("__init__.*")):
             yield from ((f"{name}/{below}", file) for below, file in files_below(path, is_installed_file))
         elif depth and path.is_dir():
             yield from ((f"{name}/{below}", file) for below, file in importable(path, depth - 1))
+
+
+def is_searched(directory: Path) -> bool:
+    """Whether a directory of a project can have its modules. Some belong to other users, such as that of a database."""
+    if not directory.name.isidentifier() or directory.name in ("__pycache__", "node_modules"):
+        return False
+    return os.access(directory, os.R_OK | os.X_OK) and not (directory / "pyvenv.cfg").exists()
 
 
 def editable() -> Iterator[tuple[str, Path]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import enum
 import functools
 import io
@@ -17,7 +18,7 @@ import cloudpickle
 
 from .client import digest_of
 from .errors import PickleError
-from .worker import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, ResultLoader
+from .worker import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced, ResultLoader
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
@@ -48,21 +49,21 @@ def load_result(pickled: bytes | memoryview) -> Any:
 def travels_by_value(function: Any) -> bool:
     """Whether the tasks of calls cannot import a function."""
     by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
-    return function.__module__ in by_value or "<locals>" in function.__qualname__
+    # The name of a wrapper, such as `functools.cache(math.factorial)`, leads to the function inside.
+    found = sys.modules.get(function.__module__)
+    for name in getattr(function, "__qualname__", "").split("."):
+        found = getattr(found, name, None)
+    return function.__module__ in by_value or found is not function
+
+
+def random_module(method: object) -> ModuleType | None:
+    """The module that has this method of its global generator as a function."""
+    name = getattr(method, "__name__", "")
+    return next((one for one in map(sys.modules.get, RANDOM_MODULES) if getattr(one, name, None) is method), None)
 
 
 class FutureInFunctionError(TypeError):
     """Only the futures among the arguments stand for their results."""
-
-
-class Reduced:
-    """Is pickled as something else."""
-
-    def __init__(self, reduced: tuple[Any, ...]) -> None:
-        self.reduced = reduced
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return self.reduced
 
 
 def with_whole_members(kind: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -90,11 +91,11 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
 
     def reducer_override(self, value: object) -> Any:
         """Pickle a value in another way than by default."""
-        if isinstance(value, (BuiltinFunctionType, MethodType)):
-            name = getattr(value, "__name__", "")
-            for module in map(sys.modules.get, RANDOM_MODULES):
-                if getattr(module, name, None) is value:
-                    return getattr, (module, name)
+        if isinstance(value, (BuiltinFunctionType, MethodType)) and (module := random_module(value)):
+            return getattr, (module, value.__name__)
+        if value is dataclasses.MISSING:
+            # A copy would be the default of each field without one.
+            return getattr, (dataclasses, "MISSING")
         if isinstance(value, futures.Future):
             raise FutureInFunctionError("it contains a future")
         if isinstance(value, CACHED) and travels_by_value(value):
@@ -148,28 +149,47 @@ class Pickler(FunctionPickler):
 ABSENT = object()
 
 
+class Uses(NamedTuple):
+    """What a function uses, as it was."""
+
+    variables: list[tuple[dict[str, Any], str, object]]
+    """The variables of a module or the defaults of keywords, a name, and its value."""
+    functions: list[tuple[weakref.ref[FunctionType], tuple[object, ...]]]
+    """The function and those that it calls, each with its `parts_of`."""
+    modules: int
+    """The number of imported modules. A pickle names the submodules that its function may use."""
+
+    def is_current(self) -> bool:
+        """Whether the function would be pickled in the same way now."""
+        for reference, parts in self.functions:
+            function = reference()
+            if function is None or function.__dict__ or any(map(operator.is_not, parts_of(function), parts)):
+                return False
+        is_same = all(module.get(name, ABSENT) is value for module, name, value in self.variables)
+        return is_same and len(sys.modules) == self.modules
+
+
+def parts_of(function: FunctionType) -> tuple[object, ...]:
+    """The parts of a function that a program can replace."""
+    return function.__code__, function.__defaults__, function.__kwdefaults__
+
+
 class PickledFunction(NamedTuple):
     """A pickled function with its digest."""
 
     content: bytes
     digest: str
-    variables: tuple[tuple[dict[str, Any], str, object], ...]
-    """What the function uses, as it was: the variables of a module, a name, and its value."""
-
-    def is_current(self) -> bool:
-        """Whether the function would be pickled in the same way now."""
-        return all(module.get(name, ABSENT) is value for module, name, value in self.variables)
 
 
 # Programs submit the same function many times, and pickling it takes longer than everything else.
-_pickled: weakref.WeakKeyDictionary[object, PickledFunction] = weakref.WeakKeyDictionary()
+_pickled: weakref.WeakKeyDictionary[object, tuple[PickledFunction, Uses]] = weakref.WeakKeyDictionary()
 
 
 def dump_function(function: object, name: str) -> PickledFunction:
     """Pickle a function, unless it was pickled before and uses only what cannot change."""
     is_kept = isinstance(function, FunctionType) and not cloudpickle.list_registry_pickle_by_value()
-    if is_kept and (known := _pickled.get(function)) and known.is_current():
-        return known
+    if is_kept and (known := _pickled.get(function)) and known[1].is_current():
+        return known[0]
     file = io.BytesIO()
     try:
         FunctionPickler(file, PROTOCOL).dump(function)
@@ -179,15 +199,23 @@ def dump_function(function: object, name: str) -> PickledFunction:
         advice = hint(function, name) or (FUTURE_HINT if isinstance(error, FutureInFunctionError) else None)
         raise PickleError(f"the function `{name}` cannot be pickled: {error}", advice) from error
     content = file.getvalue()
-    used = used_variables(function) if isinstance(function, FunctionType) and is_kept else None
-    pickled = PickledFunction(content, digest_of(content), tuple(used or ()))
-    if used is not None:
-        _pickled[function] = pickled
+    pickled = PickledFunction(content, digest_of(content))
+    if isinstance(function, FunctionType) and is_kept and (uses := uses_of(function)):
+        _pickled[function] = pickled, uses
     return pickled
 
 
-def used_variables(function: FunctionType) -> list[tuple[dict[str, Any], str, object]] | None:
-    """The variables of modules that a function uses; None if the value of one can change in place."""
+def has_fixed_pickle(value: object) -> bool:
+    """Whether a value is always pickled in the same way. A method such as `table.get` travels with its object."""
+    if isinstance(value, BuiltinFunctionType):
+        return isinstance(value.__self__, (ModuleType, type(None))) or random_module(value) is not None
+    if isinstance(value, ModuleType):
+        return value.__name__ in sys.modules
+    return type(value) in PLAIN
+
+
+def uses_of(function: FunctionType) -> Uses | None:
+    """What a function uses; None if a value can change in place."""
     found: list[tuple[dict[str, Any], str, object]] = []
     functions, seen = [function], {function}
     while functions:
@@ -195,6 +223,8 @@ def used_variables(function: FunctionType) -> list[tuple[dict[str, Any], str, ob
         defaults = (*(one.__defaults__ or ()), *(one.__kwdefaults__ or {}).values())
         if one.__closure__ or one.__dict__ or not all(type(value) in PLAIN for value in defaults):
             return None
+        if keywords := one.__kwdefaults__:
+            found += [(keywords, name, value) for name, value in keywords.items()]
         names, codes = set[str](), [one.__code__]
         while codes:
             code = codes.pop()
@@ -207,11 +237,11 @@ def used_variables(function: FunctionType) -> list[tuple[dict[str, Any], str, ob
                 if value not in seen:
                     seen.add(value)
                     functions.append(value)
-            elif type(value) not in PLAIN and not isinstance(value, (ModuleType, BuiltinFunctionType)):
+            elif not has_fixed_pickle(value):
                 return None
             if value is not function:
                 found.append((one.__globals__, name, value))
-    return found
+    return Uses(found, [(weakref.ref(one), parts_of(one)) for one in seen], len(sys.modules))
 
 
 def dump_arguments(

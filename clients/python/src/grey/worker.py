@@ -336,9 +336,10 @@ def explained(error: BaseException) -> BaseException:
     if isinstance(error, _pickle.PicklingError) and "__main__" in str(error):
         message = f"{error}: other processes cannot import a definition of your script; move it into a module"
         return _pickle.PicklingError(message).with_traceback(error.__traceback__)
-    if not isinstance(error, ModuleNotFoundError):
+    # Libraries raise this type, too, with advice of their own.
+    if type(error) is not ModuleNotFoundError or not error.name or not str(error).startswith("No module named"):
         return error
-    name = (error.name or "").partition(".")[0]
+    name = error.name.partition(".")[0]
     message = (
         f'the worker has no module `{error.name}`. Send your packages: grey.Options(environment="local"), '
         "or install them in your image; "
@@ -453,28 +454,43 @@ def load_arguments(call: bytes, head: Calls) -> Any:
     return _pickle.loads(call)
 
 
-class WithoutConstructor:
-    """Is loaded as an exception with the same type, arguments and attributes."""
+class Reduced:
+    """Is pickled as something else."""
 
-    def __init__(self, error: BaseException) -> None:
-        self.error = error
+    def __init__(self, reduced: tuple[Any, ...]) -> None:
+        self.reduced = reduced
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Call only `__new__` of the type."""
-        from operator import methodcaller  # noqa: PLC0415
+        return self.reduced
 
-        kind = type(self.error)
-        return methodcaller("__new__", kind, *self.error.args), (kind,), vars(self.error)
+
+def state_of(error: BaseException) -> dict[str, Any]:
+    """The attributes that make the message of an exception."""
+    names = ("errno", "strerror", "filename", "filename2") if isinstance(error, OSError) else ()
+    return {name: value for name in ("args", *names) if (value := getattr(error, name, None)) is not None}
+
+
+def identities(error: BaseException) -> list[int]:
+    """Stands for the message of an exception. `==` cannot compare arguments such as arrays."""
+    state = state_of(error)
+    return [*map(id, state.pop("args")), *map(id, state.values())]
 
 
 def loadable(error: BaseException) -> object:
-    """An exception in a form that can be loaded. `pickle` calls its constructor with the message alone."""
+    """An exception in a form that is loaded as it is. `pickle` calls its constructor with the message alone."""
+    kind, state = type(error), state_of(error)
     try:
         reduced: Any = error.__reduce__()
-        reduced[0](*reduced[1])
+        rebuilt = reduced[0](*reduced[1])
     except Exception:  # noqa: BLE001 - constructors raise anything
-        return WithoutConstructor(error)
-    return error
+        from operator import methodcaller  # noqa: PLC0415
+
+        return Reduced((methodcaller("__new__", kind, *error.args), (kind,), vars(error) | state))
+    has_own_way = any(type(method) is type(loadable) for method in (kind.__reduce__, kind.__reduce_ex__))
+    if has_own_way or type(rebuilt) is not kind or identities(rebuilt) == identities(error):
+        return error
+    # The constructor has made another message of the message.
+    return Reduced((*reduced[:2], dict(*reduced[2:3]) | state))
 
 
 def exit_of_child(value: object, text: str) -> NoReturn:
@@ -498,10 +514,8 @@ def run(function: Callable[..., Any], call: bytes, head: Calls, result: IO[bytes
         text = shown(value)
     if os.getpid() != process:
         exit_of_child(value, text)
-    if isinstance(value, BaseException) and text:
-        value = loadable(value)
     try:
-        return dump(value, result, place), text
+        return dump(loadable(value) if isinstance(value, BaseException) else value, result, place), text
     except Exception as error:  # noqa: BLE001 - objects raise anything when they are pickled
         result.seek(place)
         result.truncate()
