@@ -31,6 +31,8 @@ type Options struct {
 	// RootCertificates are the cluster's ca.pem. Addresses with https need them: the machine's certificate store does
 	// not count. If the servers show a certificate of their operator's, use the root of that one.
 	RootCertificates []byte
+	// Tenant is the tenant of jobs that name none.
+	Tenant string
 	// Retries is the retry policy; nil means [DefaultRetries].
 	Retries *RetryPolicy
 }
@@ -43,6 +45,7 @@ type Client struct {
 	// inTouch is set once a server has responded. Only then is an unreachable cluster worth a retry.
 	inTouch  atomic.Bool
 	token    string
+	tenant   string
 	http     []*http.Client
 	retries  *retries
 	watchdog *watchdog
@@ -79,7 +82,7 @@ func New(options Options) (*Client, error) {
 	if options.Retries != nil {
 		policy = *options.Retries
 	}
-	client := &Client{addresses: addresses, token: token, retries: newRetries(policy)}
+	client := &Client{addresses: addresses, token: token, tenant: options.Tenant, retries: newRetries(policy)}
 	client.watchdog = &watchdog{
 		addresses: addresses,
 		trust:     trust,
@@ -121,16 +124,17 @@ func transport(to address, trust *tls.Config) *http.Transport {
 
 // FromEnvironment creates a client for the cluster that GREY_ADDR, GREY_TOKEN and GREY_CA name. GREY_CA is a file.
 // Without GREY_ADDR it is the local cluster of [LocalDirectory], which must be running: `grey dev` starts it.
+// GREY_TENANT is the tenant of jobs that name none.
 func FromEnvironment() (*Client, error) {
-	addresses := os.Getenv("GREY_ADDR")
+	addresses, tenant := os.Getenv("GREY_ADDR"), os.Getenv("GREY_TENANT")
 	if addresses == "" {
 		directory, err := LocalDirectory()
 		if err != nil {
 			return nil, err
 		}
-		return New(Options{Address: "unix:" + filepath.Join(directory, "grey.sock")})
+		return New(Options{Address: "unix:" + filepath.Join(directory, "grey.sock"), Tenant: tenant})
 	}
-	options := Options{Address: addresses, Token: os.Getenv("GREY_TOKEN")}
+	options := Options{Address: addresses, Token: os.Getenv("GREY_TOKEN"), Tenant: tenant}
 	if file := os.Getenv("GREY_CA"); file != "" {
 		roots, err := os.ReadFile(file)
 		if err != nil {

@@ -305,3 +305,26 @@ func TestTaskHasItsVerification(t *testing.T) {
 		t.Error(task, err)
 	}
 }
+
+func TestJobsWithoutTenantGetThatOfTheEnvironment(t *testing.T) {
+	server, _ := serve(t, answering(`{}`), answering(`{}`))
+	t.Setenv("GREY_ADDR", server.URL)
+	t.Setenv("GREY_CA", "")
+	t.Setenv("GREY_TENANT", "lab")
+	client, err := FromEnvironment()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	for _, tenant := range []string{"", "own"} {
+		if _, err := client.SubmitJob(within(t), JobRequest{Tenant: tenant}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	requests := server.seen(t, 2)
+	for number, expected := range []string{`"tenant":"lab"`, `"tenant":"own"`} {
+		if body := requests[number].body; !strings.Contains(body, expected) {
+			t.Errorf("%s lacks %s", body, expected)
+		}
+	}
+}

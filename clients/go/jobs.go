@@ -12,6 +12,9 @@ const pollTime = 30 * time.Second
 
 // SubmitJob submits a job. It returns when a majority of the servers has stored it.
 func (c *Client) SubmitJob(ctx context.Context, job JobRequest) (*JobCreated, error) {
+	if job.Tenant == "" {
+		job.Tenant = c.tenant
+	}
 	sent, err := post("/v1/jobs", nil, job)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ type JobRequest struct {
 
 	Tasks []TaskRequest `json:"tasks"`
 	Name  string        `json:"name,omitempty"`
-	// Tenant is for operators. Other tokens submit to their own tenant.
+	// Tenant is for operators. Other tokens submit to their own tenant. Empty means [Options.Tenant].
 	Tenant string            `json:"tenant,omitempty"`
 	Labels map[string]string `json:"labels,omitempty"`
 	// Parallel is the maximum number of tasks that run at once; 0 means no limit.

@@ -36,15 +36,15 @@ func compare(check, name string, signed Content, given io.Reader) error {
 // VerifyExecKey compares the execution key, which covers the command, the environment and the inputs. Proofs of version
 // 2 need the secret salt of the attempt; those of version 1 have none.
 func (e *Execution) VerifyExecKey(key, salt []byte) error {
-	expected := digest{}
-	if e.Version == 1 {
-		if len(key) == len(expected) && len(salt) == 0 {
-			expected = digest(key)
-		}
-	} else {
-		expected = sha(salt, key)
+	// Else a longer salt could contain the key, or a part of it.
+	if len(key) != len(e.execKey) {
+		return refuse("execution", "the execution key has %d bytes instead of %d", len(key), len(e.execKey))
 	}
-	if expected != e.execKey {
+	holds := sha(salt, key) == e.execKey
+	if e.Version == 1 {
+		holds = len(salt) == 0 && digest(key) == e.execKey
+	}
+	if !holds {
 		return refuse("execution", "the statement is about another command, environment or input")
 	}
 	return nil

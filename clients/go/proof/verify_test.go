@@ -185,6 +185,14 @@ func TestExecutionVerifiesStdoutFilesAndExecKey(t *testing.T) {
 	}
 }
 
+func TestVerifyExecKeyRefusesKeyOfAnotherLength(t *testing.T) {
+	key, salt := []byte(strings.Repeat("k", 32)), []byte(strings.Repeat("s", 16))
+	sealed := Execution{Version: 2, execKey: sha(salt, key)}
+	if err := sealed.VerifyExecKey(nil, append(salt, key...)); checkOf(err) != "execution" {
+		t.Error(err)
+	}
+}
+
 func TestParseRootRefusesInvalidFiles(t *testing.T) {
 	file, err := os.ReadFile(filepath.Join(published, "one", "root.json"))
 	if err != nil {
