@@ -76,6 +76,8 @@ mod support;
 mod task_files;
 #[path = "process/task_options.rs"]
 mod task_options;
+#[path = "process/task_streams.rs"]
+mod task_streams;
 #[path = "process/tenants.rs"]
 mod tenants;
 #[path = "process/terminal.rs"]

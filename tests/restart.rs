@@ -353,6 +353,29 @@ fn waiting_task_keeps_its_retries_when_its_worker_restarts() {
 }
 
 #[test]
+fn assigned_task_with_inputs_says_that_its_worker_prepares_them() {
+    let cluster = with_worker();
+    let job = "version = 1\n[[task]]\ncommand = ['true']\ninputs = ['job.toml']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    let says_so = |number: usize| {
+        wait_until("the worker is there", || cluster.workers() == 1);
+        cluster.grey(&["node", "release", "w1"]);
+        support::kill(cluster.process_id("w1"), "STOP");
+        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+        let mut reason = Value::Null;
+        wait_until("the task is assigned, or its worker is lost", || {
+            let task = only_task(&cluster, &format!("j{number}"));
+            reason = task["reason"].clone();
+            task["state"] == "assigned" || cluster.workers() == 0
+        });
+        support::kill(cluster.process_id("w1"), "CONT");
+        reason == "worker w1 (w1) prepares its inputs"
+    };
+    // On a busy machine, the silence of the worker can be noticed first.
+    assert!((1..=3).any(says_so));
+}
+
+#[test]
 fn task_that_fails_with_its_worker_says_so() {
     let cluster = with_worker();
     // The first attempt of j2 fails by itself.

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::error::CliError;
+use super::object_storage::must_be_local;
 
 /// Whether a rename may replace the path. Pipes and devices keep their place. So do the links to open files, such as
 /// `/dev/stdout`, even if they lead to a regular file.
@@ -14,52 +15,84 @@ pub fn is_replaceable(path: &Path) -> bool {
     !is_open_file && path.metadata().ok().is_none_or(|found| found.is_file())
 }
 
-/// Writes a file atomically, or into a pipe or device.
+/// Writes a file that the user has named atomically, or into a pipe or device.
 pub fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    replace(path, bytes, File::sync_all)
+    let mut file = AtomicFile::named(path)?;
+    file.write(bytes)?;
+    file.finish()
 }
 
 /// Like [`write_whole`], for one of many files: a disk takes some milliseconds to make each durable.
 pub fn write_one_of_many(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    replace(path, bytes, |_| Ok(()))
+    let mut file = AtomicFile::open(path, path.to_owned())?;
+    file.write(bytes)?;
+    file.rename()
 }
 
-/// Like [`write_whole`], for content that `write` puts into the file of the path that it gets.
-pub async fn write_in_parts<T>(
-    path: &Path,
-    write: impl AsyncFnOnce(&Path) -> Result<T, CliError>,
-) -> Result<T, CliError> {
-    if !is_replaceable(path) {
-        return write(path).await;
+/// A file that is being written. Without [`AtomicFile::finish`], an earlier file of its name stays.
+pub struct AtomicFile {
+    file: File,
+    /// The path in messages.
+    shown: PathBuf,
+    /// The temporary path and the final one; `None` for a pipe or a device.
+    names: Option<(PathBuf, PathBuf)>,
+}
+
+impl AtomicFile {
+    /// Begins a file that the user has named. A link keeps leading to it.
+    pub fn named(path: &Path) -> Result<AtomicFile, CliError> {
+        must_be_local(path)?;
+        AtomicFile::open(path, path.canonicalize().unwrap_or_else(|_| path.to_owned()))
     }
-    let temporary = temporary_beside(path);
-    let written = write(&temporary).await.and_then(|outcome| {
-        let synced = File::options().write(true).open(&temporary).and_then(|file| file.sync_all());
-        let renamed = synced.and_then(|()| std::fs::rename(&temporary, path));
-        renamed.map(|()| outcome).map_err(|error| CliError::io("write", path.display(), &error))
-    });
-    written.inspect_err(|_| drop(std::fs::remove_file(&temporary)))
-}
 
-fn temporary_beside(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_os_string();
-    name.push(format!(".{}.new", std::process::id()));
-    path.with_file_name(name)
-}
-
-fn replace(path: &Path, bytes: &[u8], end: fn(&File) -> std::io::Result<()>) -> Result<(), CliError> {
-    if !is_replaceable(path) {
-        let written = File::options().append(true).open(path).and_then(|mut file| file.write_all(bytes));
-        return written.map_err(|error| CliError::io("write", path.display(), &error));
+    fn open(shown: &Path, target: PathBuf) -> Result<AtomicFile, CliError> {
+        let failed = |error| CliError::io("write", shown.display(), &error);
+        if !is_replaceable(shown) {
+            let file = File::options().append(true).open(shown).map_err(failed)?;
+            return Ok(AtomicFile { file, shown: shown.to_owned(), names: None });
+        }
+        let mut name = target.file_name().unwrap_or_default().to_os_string();
+        name.push(format!(".{}.new", std::process::id()));
+        let temporary = target.with_file_name(name);
+        let file = File::create(&temporary).map_err(failed)?;
+        if let Ok(earlier) = target.metadata() {
+            // Some file systems have no permissions.
+            drop(file.set_permissions(earlier.permissions()));
+        }
+        Ok(AtomicFile { file, shown: shown.to_owned(), names: Some((temporary, target)) })
     }
-    let temporary = temporary_beside(path);
-    let written = File::create(&temporary)
-        .and_then(|mut file| file.write_all(bytes).and_then(|()| end(&file)))
-        .and_then(|()| std::fs::rename(&temporary, path));
-    written.map_err(|error| {
-        drop(std::fs::remove_file(&temporary));
-        CliError::io("write", path.display(), &error)
-    })
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        self.file.write_all(bytes).map_err(|error| self.failed(&error))
+    }
+
+    /// Makes the file durable, and gives it its name.
+    pub fn finish(self) -> Result<(), CliError> {
+        if self.names.is_some() {
+            self.file.sync_all().map_err(|error| self.failed(&error))?;
+        }
+        self.rename()
+    }
+
+    fn rename(mut self) -> Result<(), CliError> {
+        if let Some((temporary, target)) = &self.names {
+            std::fs::rename(temporary, target).map_err(|error| self.failed(&error))?;
+        }
+        self.names = None;
+        Ok(())
+    }
+
+    fn failed(&self, error: &std::io::Error) -> CliError {
+        CliError::io("write", self.shown.display(), error)
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        if let Some((temporary, _)) = &self.names {
+            drop(std::fs::remove_file(temporary));
+        }
+    }
 }
 
 #[cfg(all(test, unix))]
@@ -78,5 +111,28 @@ mod tests {
         std::io::Read::read_exact(&mut reader, &mut read).unwrap();
         assert_eq!(&read, b"proof");
         assert!(!is_replaceable(Path::new("/dev/stdout")) && is_replaceable(&directory.path().join("new")));
+    }
+
+    #[test]
+    fn replaced_file_keeps_its_permissions_and_its_link() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let (real, link) = (directory.path().join("real"), directory.path().join("link"));
+        std::fs::write(&real, "earlier").unwrap();
+        std::fs::set_permissions(&real, std::fs::Permissions::from_mode(0o600)).unwrap();
+        std::os::unix::fs::symlink("real", &link).unwrap();
+        AtomicFile::named(&link).unwrap().write(b"unfinished").unwrap();
+        assert_eq!(std::fs::read(&real).unwrap(), b"earlier");
+        write_whole(&link, b"later").unwrap();
+        assert_eq!(std::fs::read(&real).unwrap(), b"later");
+        assert_eq!(real.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(link.is_symlink() && directory.path().read_dir().unwrap().count() == 2);
+    }
+
+    #[test]
+    fn error_names_the_file_and_not_its_temporary_name() {
+        let message = write_whole(Path::new("absent/export"), b"").unwrap_err().message;
+        assert!(message.starts_with("cannot write absent/export: "), "{message}");
+        assert!(write_whole(Path::new("s3://b/export"), b"").unwrap_err().message.contains("is an object"));
     }
 }

@@ -1,13 +1,13 @@
 //! `grey audit`: lists, exports and verifies audit records.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
 use grey_proof::{AuditLine, AuditVerifier, utc_ms};
 
-use super::atomic_file::write_in_parts;
+use super::atomic_file::AtomicFile;
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
 use super::listing::{Page, print};
 use super::output::{Output, harmless};
@@ -99,14 +99,17 @@ pub struct VerifyArguments {
     quorum: Option<u32>,
 }
 
-/// Milliseconds since 1970 of `2026-12-01`, `2026-12-01T09:30`, `2026-12-01 09:30:00Z` or `24h` ago.
+/// Milliseconds since 1970 of `2026-12-01`, `2026-12-01T09:30`, a time of RFC 3339 or `24h` ago.
 pub(super) fn time_ms(text: &str) -> Result<u64, String> {
     time_ms_at(text, wall_ms())
 }
 
 fn time_ms_at(text: &str, now_ms: u64) -> Result<u64, String> {
     let full = "0000-00-00T00:00:00.000Z";
-    let given = text.trim().trim_end_matches(['Z', 'z']).replace([' ', 't'], "T");
+    if let Ok(time) = text.trim().parse::<jiff::Timestamp>() {
+        return Ok(u64::try_from(time.as_millisecond()).unwrap_or(0));
+    }
+    let given = text.trim().trim_end_matches(" UTC").trim_end_matches(['Z', 'z']).replace([' ', 't'], "T");
     let is_long_enough = given.len() == 10 || given.len() >= 16;
     let completed = full.get(given.len()..).filter(|_| is_long_enough).map(|rest| format!("{given}{rest}"));
     if let Some(time_ms) = completed.as_deref().and_then(utc_ms) {
@@ -188,32 +191,21 @@ fn last_number(part: &[u8]) -> Result<Option<u64>, CliError> {
     Ok(Some(line.record.number))
 }
 
-/// Exports into a file, which takes its name when it is complete: a failed export must not replace an earlier one, whose
-/// records may have expired.
-async fn export_to(client: &Client, from: u64, path: &Path, output: &Output) -> Result<u64, CliError> {
-    write_in_parts(path, async |part| export(client, from, Some(part), output).await).await
-}
-
+/// Exports to standard output, or into a file that takes its name when it is complete: a failed export must not replace
+/// an earlier one, whose records may have expired.
 async fn export(
     client: &Client,
     mut from: u64,
     path: Option<&Path>,
     output: &Output,
 ) -> Result<u64, CliError> {
-    let failed = |path: &Path| {
-        let path = path.display().to_string();
-        move |error: std::io::Error| CliError::io("write", path.clone(), &error)
-    };
-    let mut file = match path {
-        None => None,
-        Some(path) => Some((BufWriter::new(File::create(path).map_err(failed(path))?), path)),
-    };
+    let mut file = path.map(AtomicFile::named).transpose()?;
     let mut records = 0;
     loop {
         let part = client.get_bytes(&format!("/v1/audit/export?from={from}&limit={EXPORT_PART}")).await?;
         let Some(last) = last_number(&part)? else { break };
         match &mut file {
-            Some((file, path)) => file.write_all(&part).map_err(failed(path))?,
+            Some(file) => file.write(&part)?,
             None => output.bytes(&part)?,
         }
         // The first line is the checkpoint.
@@ -221,9 +213,7 @@ async fn export(
         from = last.saturating_add(1);
         output.progress(&format!("exported {records} audit record(s)"));
     }
-    if let Some((mut file, path)) = file {
-        file.flush().map_err(failed(path))?;
-    }
+    file.map(AtomicFile::finish).transpose()?;
     Ok(records)
 }
 
@@ -300,7 +290,7 @@ pub fn audit(
             match arguments.out.as_deref().filter(|path| *path != Path::new("-")) {
                 None => drop(export(&client, arguments.from, None, output).await?),
                 Some(path) => {
-                    let records = export_to(&client, arguments.from, path, output).await?;
+                    let records = export(&client, arguments.from, Some(path), output).await?;
                     output.note(&format!("{} has {records} audit record(s)", path.display()));
                 }
             }
@@ -319,6 +309,8 @@ mod tests {
         assert_eq!(time_ms("2025-12-01"), Ok(day_ms));
         for text in
             ["2025-12-01T09:30", "2025-12-01 09:30", "2025-12-01T09:30:00Z", "2025-12-01T09:30:00.000Z"]
+                .into_iter()
+                .chain(["2025-12-01T10:30:00+01:00", "2025-12-01T09:30:00.000456Z", "2025-12-01 09:30 UTC"])
         {
             assert_eq!(time_ms(text), Ok(day_ms + 34_200_000), "{text}");
         }

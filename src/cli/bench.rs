@@ -366,13 +366,18 @@ async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliEr
         let begun = Instant::now();
         let created: JobCreated = client.post("/v1/jobs", &request, key.as_deref()).await?;
         bench.open.add(&created);
-        let status = bench.open.ended(&client, &created.job).await?;
-        if status.counts.completed != 1 {
-            return Err(CliError::failed(format!("job {} did not complete", created.job)));
-        }
+        must_be_completed(&bench.open.ended(&client, &created.job).await?)?;
         taken.push(micros(begun));
     }
     Ok(latency(taken))
+}
+
+/// Refuses a measurement with failed or cancelled tasks, which take another time.
+fn must_be_completed(job: &grey_api::JobStatus) -> Result<(), CliError> {
+    if job.counts.completed == u64::from(job.tasks) {
+        return Ok(());
+    }
+    Err(CliError::failed(format!("job {} did not complete", job.id)))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -428,7 +433,7 @@ async fn throughput(
             }
             // Others may use the same cluster, so wait only for these jobs. Most have ended before the last one.
             for job in jobs.iter().rev() {
-                open.ended(&client, job).await?;
+                must_be_completed(&open.ended(&client, job).await?)?;
             }
             Ok::<_, CliError>(())
         };

@@ -348,3 +348,15 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
         Ok(0)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upgrade_of_an_earlier_local_cluster_advises_a_restart() {
+        let local: NodeList = serde_json::from_str(r#"{"nodes": []}"#).unwrap();
+        assert_eq!(no_newer_level(NEWEST_FEATURE_LEVEL - 1, &local), EARLIER_LOCAL);
+        assert_eq!(no_newer_level(NEWEST_FEATURE_LEVEL, &local), "this version has no newer feature level");
+    }
+}

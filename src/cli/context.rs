@@ -128,6 +128,8 @@ fn described(context: &Shown<'_>) -> String {
 
 /// Runs a subcommand of `grey context`.
 pub fn context(command: &ContextCommand, output: &Output) -> Result<u8, CliError> {
+    let only_reads = matches!(command, ContextCommand::Show { .. } | ContextCommand::List);
+    let _lock = (!only_reads).then(Contexts::lock).transpose()?;
     let mut contexts = Contexts::read()?;
     match command {
         ContextCommand::Show { name } => {

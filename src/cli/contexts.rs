@@ -161,6 +161,19 @@ impl Contexts {
         })
     }
 
+    /// Keeps other commands from changing the contexts while the returned file is open. Take it before the read.
+    pub fn lock() -> Result<std::fs::File, CliError> {
+        let path = file()?.with_extension("lock");
+        let lock = || {
+            path.parent().map(create_private_directory).transpose()?;
+            let file = private(std::fs::OpenOptions::new().create(true).append(true)).open(&path)?;
+            // Some file systems have no locks.
+            drop(file.lock());
+            Ok(file)
+        };
+        lock().map_err(|error| CliError::io("write", path.display(), &error))
+    }
+
     /// Replaces the user's file atomically.
     pub fn write(&self) -> Result<(), CliError> {
         self.write_to(&file()?)

@@ -1,6 +1,8 @@
 //! `grey doctor`: shows which limits and sandboxes this machine enforces, and why others are missing.
 
-use grey_api::ClusterStatus;
+use std::time::Duration;
+
+use grey_api::{ClientError, ClusterStatus};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::backup;
@@ -10,10 +12,12 @@ use super::hosting::{OFF, look_at_directory, look_at_sandbox};
 use super::output::{Output, harmless};
 use super::servers;
 use super::session::{Target, runtime};
-use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated};
+use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated, within};
 
 /// The most names of workers in a finding.
 const NAMES_SHOWN: usize = 5;
+/// A cluster that gives no status within this time hangs. It is longer than the retries of a request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Result of one check.
 #[derive(serde::Serialize)]
@@ -86,7 +90,8 @@ fn workers(status: &ClusterStatus) -> Finding {
 
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
     let client = target.client(output).with_retries(Some(RETRIES));
-    let status = runtime()?.block_on(client.get::<ClusterStatus>("/v1/cluster"));
+    let status =
+        runtime()?.block_on(within(&client, ANSWER_TIMEOUT, client.get::<ClusterStatus>("/v1/cluster")));
     if let Ok(status) = &status {
         if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
             findings.push(finding("version", true, EARLIER_LOCAL));
@@ -126,8 +131,8 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
                 Some(why) => finding("cluster", false, format!("{says} and accepts no new work: {why}")),
             }
         }
-        (Err(_), Target::Local(_)) => finding("cluster", true, OFF),
-        (Err(error), Target::Remote(_)) => finding("cluster", false, error.to_string()),
+        (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
+        (Err(error), _) => finding("cluster", false, error.to_string()),
     });
     Ok(())
 }

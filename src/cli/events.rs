@@ -95,7 +95,9 @@ fn show(data: &str, output: &Output) -> Result<(), CliError> {
     match other["missed"].as_u64() {
         Some(missed) => output.note(&format!("{missed} event(s) are missing, because they came too fast")),
         None if other.get("missed").is_some() => {
-            output.note("the server has removed some events since the interruption");
+            output.note(
+                "events since the interruption may be missing: the server has restarted or removed them",
+            );
         }
         None => output.note(&harmless(data)),
     }

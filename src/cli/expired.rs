@@ -23,7 +23,33 @@ impl Expired {
         }
     }
 
+    /// Whether the content was deleted. A deletion covers a whole job, so the servers would refuse each further part.
+    pub fn is_deleted(&self) -> bool {
+        self.0.get().is_some_and(|error| error.message.ends_with("is deleted"))
+    }
+
     pub fn finish(self) -> Result<(), CliError> {
         self.0.into_inner().map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use grey_api::{ClientError, Problem};
+
+    use super::*;
+
+    #[test]
+    fn only_a_deletion_ends_the_requests_for_content() {
+        for (detail, expected) in [
+            ("the log is not stored: the content of job j1 is deleted", true),
+            ("the log is not stored: its retention time is over", false),
+        ] {
+            let refused = ClientError::Refused(Box::new(Problem::new(ErrorCode::NotRetained, detail)));
+            let expired = Expired::default();
+            expired.tolerate(Err(refused.into())).unwrap();
+            assert_eq!(expired.is_deleted(), expected, "{detail}");
+            assert!(expired.finish().is_err());
+        }
     }
 }

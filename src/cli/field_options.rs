@@ -35,7 +35,7 @@ fn is_of_earlier_version(message: &str) -> bool {
     let is_sandbox = message.ends_with("is none of none, process-group, pid-namespace");
     is_field
         || is_sandbox
-        || message == "there is no such endpoint"
+        || ["there is no such endpoint", "this endpoint does not support this method"].contains(&message)
         || message.contains("` is not a parameter of ")
 }
 
@@ -62,6 +62,7 @@ mod tests {
         for (message, expected) in [
             ("the job cannot be read: unknown field `stop_grace_ms`, expected one of `name`", true),
             ("there is no such endpoint", true),
+            ("this endpoint does not support this method", true),
             ("`full` is none of none, process-group, pid-namespace", true),
             ("`ful` is none of none, process-group, pid-namespace, limits, full", false),
             ("line 1 cannot be read: unknown field `comand`", false),

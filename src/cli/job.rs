@@ -348,12 +348,17 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 };
                 // The default action of the signal would leave a part of a file.
                 let mut interrupts = interrupts()?;
+                let expired = Expired::default();
                 tokio::select! {
-                    read = reading => read?,
+                    read = reading => expired.tolerate(read)?,
                     _ = interrupts.recv() => return Ok(INTERRUPTED),
                 }
-                output.results(&tasks, || tasks_table(&tasks, output))?;
-                Ok(0)
+                let finished = expired.finish();
+                // Without tasks, the record of the job itself has expired.
+                if finished.is_ok() || !tasks.is_empty() {
+                    output.results(&tasks, || tasks_table(&tasks, output))?;
+                }
+                finished.map(|()| 0)
             }
             JobCommand::Proof { job, out } => proofs(&client, segment(job)?, out, output).await,
             JobCommand::Wait { job } => {
@@ -446,7 +451,7 @@ async fn proofs(
 }
 
 /// Prints the causes of failed tasks, the most frequent first.
-async fn causes(client: &Client, job: &str, output: &Output) -> Result<(), CliError> {
+async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
     let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let (mut from, mut read) = (String::new(), 0);
     while read < MAX_FAILURES {
@@ -464,8 +469,13 @@ async fn causes(client: &Client, job: &str, output: &Output) -> Result<(), CliEr
     }
     let mut causes: Vec<(String, (u64, String))> = causes.into_iter().collect();
     causes.sort_by_key(|(_, (count, _))| core::cmp::Reverse(*count));
+    let mut others = failed;
     for (cause, (count, first)) in causes.iter().take(CAUSES_SHOWN) {
         output.note(&format!("{count} failed: {cause}, first {first}"));
+        others = others.saturating_sub(*count);
+    }
+    if others > 0 {
+        output.note(&format!("{others} more failed; `grey job result {job} --state failed` lists all"));
     }
     Ok(())
 }
@@ -491,6 +501,26 @@ pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<S
 /// Waits until a job has ended, with its progress on a terminal. Returns the exit status, or `None` after an interrupt,
 /// which leaves the job alone.
 pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, CliError> {
+    let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
+    wait_and_show(client, job, output, |status| output.result(status, || table(status))).await
+}
+
+/// Like [`wait`], for one of the jobs of a stream.
+pub async fn wait_for_one_of_many(
+    client: &Client,
+    job: &str,
+    output: &Output,
+) -> Result<Option<u8>, CliError> {
+    let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
+    wait_and_show(client, job, output, |status| output.item(status, || table(status))).await
+}
+
+async fn wait_and_show(
+    client: &Client,
+    job: &str,
+    output: &Output,
+    show: impl FnOnce(&JobStatus) -> Result<(), CliError>,
+) -> Result<Option<u8>, CliError> {
     let mut interrupts = interrupts()?;
     // On a terminal, poll every 500 ms to update the progress.
     let (first_ms, wait_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
@@ -550,9 +580,9 @@ pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<
         }
     };
     output.progress("");
-    output.result(&status, || jobs_table(core::slice::from_ref(&status), output))?;
+    show(&status)?;
     if status.counts.failed > 0 {
-        causes(client, job, output).await?;
+        causes(client, job, status.counts.failed, output).await?;
     } else if status.counts.cancelled > 0 {
         let path = format!("/v1/jobs/{job}/tasks?limit=1&state=cancelled");
         let first = client.get::<TaskList>(&path).await?.tasks.into_iter().next();

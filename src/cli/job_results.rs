@@ -99,7 +99,7 @@ async fn save(
     expired: &Expired,
 ) -> Result<bool, CliError> {
     let place = to.below(&task.id);
-    let Some(result) = &task.result else { return save_cancelled(client, task, &place).await };
+    let Some(result) = &task.result else { return save_cancelled(client, task, &place, expired).await };
     place.create(Path::new(""))?;
     if let Destination::Directory(directory) = &place {
         remove_earlier_outputs(directory, result)?;
@@ -109,12 +109,15 @@ async fn save(
             place.write(stream, Default::default()).await?;
             continue;
         }
+        if expired.is_deleted() {
+            continue;
+        }
         let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
         expired.tolerate(
             place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await,
         )?;
     }
-    if !result.files.is_empty() {
+    if !result.files.is_empty() && !expired.is_deleted() {
         expired.tolerate(save_outputs(client, result, &place.below("out")).await)?;
     }
     let text = serde_json::to_vec_pretty(result).unwrap_or_default();
@@ -149,8 +152,13 @@ fn remove_earlier_outputs(directory: &Path, result: &TaskResult) -> Result<(), C
 }
 
 /// Saves the streams of a task that was cancelled while it ran. Returns whether it has any.
-async fn save_cancelled(client: &Client, task: &TaskStatus, place: &Destination) -> Result<bool, CliError> {
-    if task.state != "cancelled" || task.attempt == 0 {
+async fn save_cancelled(
+    client: &Client,
+    task: &TaskStatus,
+    place: &Destination,
+    expired: &Expired,
+) -> Result<bool, CliError> {
+    if task.state != "cancelled" || task.attempt == 0 || expired.is_deleted() {
         return Ok(false);
     }
     for stream in ["stdout", "stderr"] {
@@ -158,10 +166,11 @@ async fn save_cancelled(client: &Client, task: &TaskStatus, place: &Destination)
             Ok(body) => place.receive(Path::new(stream), 0, false, body).await?,
             Err(error) => {
                 let code = error.problem().map(|problem| problem.code);
-                // The attempt did not start, its worker is lost, or its output has expired.
-                let is_absent =
-                    matches!(code, Some(ErrorCode::NotFound | ErrorCode::NotEnded | ErrorCode::NotRetained));
-                return if is_absent { Ok(false) } else { Err(error.into()) };
+                // The attempt did not start, or its worker is lost.
+                if matches!(code, Some(ErrorCode::NotFound | ErrorCode::NotEnded)) {
+                    return Ok(false);
+                }
+                expired.tolerate(Err(error.into()))?;
             }
         }
     }

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::CliError;
 use super::job::{jobs_header, jobs_rows, note_stopping};
-use super::output::{Output, table};
+use super::output::{Output, table_part};
 use super::task::{tasks_header, tasks_rows};
 
 /// The most items of a page.
@@ -68,7 +68,7 @@ pub async fn print<P: Page>(
 ) -> Result<Option<String>, CliError> {
     let separator = if path.contains('?') { '&' } else { '?' };
     let (mut whole, mut printed, mut from): (Option<P>, u64, Option<String>) = (None, 0, None);
-    let mut has_header = false;
+    let (mut has_header, mut widths) = (false, Vec::new());
     loop {
         let left = if limit == 0 { MAX_PAGE } else { limit - printed };
         let next = from.as_ref().map(|next| format!("&{}={next}", P::NEXT)).unwrap_or_default();
@@ -93,7 +93,8 @@ pub async fn print<P: Page>(
             let is_last = ends(limit, printed, &from);
             if !items.is_empty() || (is_last && !has_header) {
                 let header = if has_header { Vec::new() } else { P::header(output.is_wide()) };
-                output.results(items, || table(&header, &P::rows(items, output.is_wide())))?;
+                output
+                    .results(items, || table_part(&mut widths, &header, &P::rows(items, output.is_wide())))?;
                 P::note(items, output);
                 has_header = true;
             }

@@ -311,6 +311,7 @@ pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result
         client.post("/v1/login/oidc", &request, None).await.map_err(CliError::from)
     })?;
     // Another command can have changed the contexts while a person logged in.
+    let _lock = Contexts::lock()?;
     let mut contexts = Contexts::read()?;
     let provider = arguments.provider.clone().or(context.provider);
     let context = Context { token: Some(created.token), token_file: None, provider, ..context };

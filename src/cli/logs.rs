@@ -115,13 +115,11 @@ pub async fn print_one_of_many(
             Stream::Stderr => result.stderr.size_bytes,
         });
         // Without a result, a task that has run can still have output.
-        if size_bytes == Some(0) || task.attempt == 0 {
+        if size_bytes == Some(0) || task.attempt == 0 || expired.is_deleted() {
             continue;
         }
         match print_stream(client, &task.id, *route, None, output).await {
             Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
-            // A deletion covers all tasks of the job, so further requests would all be refused.
-            Err(error) if error.message.ends_with("is deleted") => return Err(error),
             printed => expired.tolerate(printed)?,
         }
     }
@@ -235,27 +233,37 @@ async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Outpu
 
 /// Prints streams of a task while they are written. Returns the exit status: 130 after an interrupt.
 pub async fn follow(client: &Client, task: &str, routes: &[Route], output: &Output) -> Result<u8, CliError> {
+    until_stopped(follow_streams(client, task, routes, output), output).await
+}
+
+/// Prints until the end, an interrupt or a closed pipe. Returns the exit status.
+async fn until_stopped(
+    printing: impl Future<Output = Result<(), CliError>>,
+    output: &Output,
+) -> Result<u8, CliError> {
     let mut interrupts = interrupts()?;
-    let following = async {
-        match routes {
-            [first, second] => {
-                let (first, second) = ((task, *first, true), (task, *second, false));
-                tokio::try_join!(follow_one(client, first, output), follow_one(client, second, output))
-                    .map(drop)
-            }
-            routes => {
-                for route in routes {
-                    follow_one(client, (task, *route, true), output).await?;
-                }
-                Ok(())
-            }
-        }
-    };
     tokio::select! {
-        ended = following => ended.map(|()| 0),
+        ended = printing => ended.map(|()| 0),
         () = output.until_closed() => Ok(0),
         _ = interrupts.recv() => Ok(INTERRUPTED),
     }
+}
+
+async fn follow_streams(
+    client: &Client,
+    task: &str,
+    routes: &[Route],
+    output: &Output,
+) -> Result<(), CliError> {
+    if let [first, second] = routes {
+        let (first, second) = ((task, *first, true), (task, *second, false));
+        return tokio::try_join!(follow_one(client, first, output), follow_one(client, second, output))
+            .map(drop);
+    }
+    for route in routes {
+        follow_one(client, (task, *route, true), output).await?;
+    }
+    Ok(())
 }
 
 /// Whether all output of a task is stored.
@@ -278,6 +286,10 @@ pub async fn follow_job(
     routes: &[Route],
     output: &Output,
 ) -> Result<u8, CliError> {
+    until_stopped(follow_tasks(client, job, routes, output), output).await
+}
+
+async fn follow_tasks(client: &Client, job: &str, routes: &[Route], output: &Output) -> Result<(), CliError> {
     let (mut from, expired) = (String::new(), Expired::default());
     loop {
         let listed = Instant::now();
@@ -288,10 +300,7 @@ pub async fn follow_job(
                 print_one_of_many(client, &task, routes, &expired, output).await?;
                 continue;
             }
-            let status = follow(client, &task.id, routes, output).await?;
-            if status != 0 || output.is_closed() {
-                return Ok(status);
-            }
+            follow_streams(client, &task.id, routes, output).await?;
             // Many of the next tasks may have ended meanwhile. Only tasks with output need requests of their own then.
             if listed.elapsed() >= LIST_LIFETIME
                 && let Some(following) = tasks.next()
@@ -302,7 +311,7 @@ pub async fn follow_job(
         }
         match next {
             Some(next) => from = format!("&from={next}"),
-            None => return expired.finish().map(|()| 0),
+            None => return expired.finish(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, NodeAppraisalStatus, NodeList, NodeStatus};
+use grey_api::{Client, ClientError, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus};
 use grey_proof::utc;
 
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
@@ -261,6 +261,25 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
     Ok(ANSWER_IS_NO)
 }
 
+/// Removes a node. For a server, it waits until the others have copied its blobs.
+async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStatus, ClientError> {
+    let (path, mut said) = (format!("{path}/remove"), String::new());
+    loop {
+        match client.post(&path, &serde_json::json!({}), None).await {
+            Err(ClientError::Refused(problem))
+                if problem.code == ErrorCode::Conflict && problem.retry_after_ms.is_some() =>
+            {
+                if problem.detail != said {
+                    output.note(&format!("{}; waiting until Ctrl-C", harmless(&problem.detail)));
+                }
+                tokio::time::sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or(0))).await;
+                said = problem.detail;
+            }
+            answer => return answer,
+        }
+    }
+}
+
 /// Runs a subcommand of `grey node`.
 pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     let path = |node: &str| path_of("nodes", node, "a node's name or identity");
@@ -293,9 +312,7 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             NodeCommand::Block { node } => {
                 client.post(&format!("{}/block", path(node)?), &nothing, None).await?
             }
-            NodeCommand::Remove { node } => {
-                client.post(&format!("{}/remove", path(node)?), &nothing, None).await?
-            }
+            NodeCommand::Remove { node } => remove(&client, &path(node)?, output).await?,
             NodeCommand::Promote { node } => {
                 client.post(&format!("{}/promote", path(node)?), &nothing, None).await?
             }

@@ -395,8 +395,13 @@ fn is_remarkable(delay: &SlowResponse) -> bool {
 
 /// Rows as columns of equal width below a header; without one when it is empty.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).chain([header.len()]).max().unwrap_or(0);
-    let mut widths = vec![0; columns];
+    table_part(&mut Vec::new(), header, rows)
+}
+
+/// A part of a table that is printed in parts. `widths` has the columns of the earlier parts, and only grows.
+pub fn table_part(widths: &mut Vec<usize>, header: &[&str], rows: &[Vec<String>]) -> String {
+    let columns = rows.iter().map(Vec::len).chain([header.len(), widths.len()]).max().unwrap_or(0);
+    widths.resize(columns, 0);
     let head: Vec<String> = header.iter().map(|cell| (*cell).to_owned()).collect();
     let lines = || (!head.is_empty()).then_some(&head).into_iter().chain(rows);
     for row in lines() {
@@ -406,7 +411,7 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     }
     let mut text = String::new();
     for row in lines() {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = row.iter().zip(&*widths).map(|(cell, width)| format!("{cell:width$}"));
         let line: Vec<String> = cells.collect();
         text.push_str(line.join("  ").trim_end());
         text.push('\n');
@@ -422,6 +427,13 @@ pub fn harmless(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_part_of_a_table_keeps_the_columns_of_its_header() {
+        let (mut widths, rows) = (Vec::new(), [vec!["t1".to_owned(), "x".to_owned()]]);
+        assert_eq!(table_part(&mut widths, &["TASK", "JOB"], &rows), "TASK  JOB\nt1    x\n");
+        assert_eq!(table_part(&mut widths, &[], &rows), "t1    x\n");
+    }
 
     #[test]
     fn slow_response_message_names_server_and_last_error() {

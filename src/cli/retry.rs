@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use grey_api::{Address, Client, ClientError, ErrorCode};
+use serde::de::DeserializeOwned;
 
 use super::error::CliError;
 use super::output::{Output, harmless};
@@ -26,6 +27,21 @@ pub fn has_ended(client: &Client) -> bool {
             socket.parent().is_some_and(|directory| directory.join("lock").exists() && !is_locked(directory))
         }
         Address::Http { .. } | Address::Https { .. } => false,
+    }
+}
+
+/// Gets a document from a cluster that has answered before, and outlasts a restart of its servers.
+pub async fn get_patiently<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    output: &Output,
+) -> Result<T, CliError> {
+    let mut tries = 0;
+    loop {
+        match client.get(path).await {
+            Ok(document) => return Ok(document),
+            Err(error) => again(client, &mut tries, error, output).await?,
+        }
     }
 }
 

@@ -54,3 +54,24 @@ fn read_all(path: &Path, opened: std::io::Result<impl Read>, limit_bytes: u64) -
     }
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_of_a_text_counts_its_bytes_in_utf8() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |letters: usize| {
+            let text = format!("\u{feff}{}", "a".repeat(letters));
+            std::fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>())
+                .unwrap();
+            read_text(file.path(), 100)
+        };
+        assert_eq!(read(100).unwrap(), [b'a'; 100]);
+        assert!(read(101).unwrap_err().message.ends_with("is larger than 100 bytes"));
+        // Decoding all of a sparse file of 1 TiB would exhaust the memory.
+        file.as_file().set_len(1 << 40).unwrap();
+        assert!(read_text(file.path(), 100).unwrap_err().message.ends_with("is larger than 100 bytes"));
+    }
+}

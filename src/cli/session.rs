@@ -57,15 +57,19 @@ pub enum Target {
 impl Target {
     /// The cluster that options, environment and contexts name.
     pub fn of(global: &Global) -> Result<Target, CliError> {
-        match Target::elsewhere(global)? {
+        match Target::remote(said(global)?.choice(|| Ok(Contexts::read()?.current))?)? {
             Some(remote) => Ok(Target::Remote(Box::new(remote))),
             None => Ok(Target::Local(data_dir(&said(global)?)?)),
         }
     }
 
-    /// The remote cluster that options, environment and contexts name, if any.
+    /// The remote cluster that options or the environment name, if any. The default context does not count.
     pub fn elsewhere(global: &Global) -> Result<Option<Remote>, CliError> {
-        match said(global)?.choice(|| Ok(Contexts::read()?.current))? {
+        Target::remote(said(global)?.choice(|| Ok(None))?)
+    }
+
+    fn remote(choice: Choice) -> Result<Option<Remote>, CliError> {
+        match choice {
             Choice::Addresses(text) => Remote::at(&text).map(Some),
             Choice::Context { name, by_flag } => {
                 let contexts = Contexts::read()?;

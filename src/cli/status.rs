@@ -125,7 +125,8 @@ async fn of_server(client: &Client) -> Result<ClusterStatus, ClientError> {
     within(client, SERVER_TIMEOUT, client.get("/v1/cluster?stale=true")).await
 }
 
-async fn within<T>(
+/// Ends the wait for an answer after `longest`.
+pub async fn within<T>(
     client: &Client,
     longest: Duration,
     answer: impl Future<Output = Result<T, ClientError>>,
@@ -320,4 +321,18 @@ fn text(shown: &Shown) -> String {
     text.push('\n');
     text.push_str(&table(&["WORKER", "HOST", "STATE", "SANDBOX", "RUNNING", "CPU", "MEMORY"], &rows));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_state_names_a_probation() {
+        let worker = serde_json::json!({
+            "id": "w1", "node": "", "name": "a", "sandbox": "none", "presence": "present", "tier": "software",
+            "held": 0, "slots": 2, "cpu_millicores": 1, "memory_bytes": 1, "on_probation": true,
+        });
+        assert_eq!(worker_state(&serde_json::from_value(worker).unwrap()), "present, on probation");
+    }
 }

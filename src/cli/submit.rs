@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::destination::{Destination, with_way_to_results};
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
-use super::job::{note_duplicate, wait};
+use super::job::{note_duplicate, wait, wait_for_one_of_many};
 use super::job_results::save_results;
 use super::junit;
 use super::output::Output;
@@ -296,7 +296,9 @@ fn stream(
         }
         let mut worst = 0;
         for job in &jobs {
-            let Some(status) = wait(&client, job, output).await? else { return Ok(INTERRUPTED) };
+            let Some(status) = wait_for_one_of_many(&client, job, output).await? else {
+                return Ok(INTERRUPTED);
+            };
             worst = worst.max(status);
             if save(&client, job, None, results.as_ref(), output).await?.is_none() {
                 return Ok(INTERRUPTED);

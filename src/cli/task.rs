@@ -17,6 +17,7 @@ use super::listing;
 use super::logs::{self, Route};
 use super::object_storage::must_be_local;
 use super::output::{About, Output, harmless, table};
+use super::retry::get_patiently;
 use super::run::{connect, failure, summarise};
 use super::session::{Target, runtime};
 use super::system::{interrupts, path_of};
@@ -414,20 +415,17 @@ pub async fn cancel(client: &Client, path: &str, id: &str, output: &Output) -> R
 }
 
 async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
+    // Retries of the first request would hide a wrong address.
+    let mut status: TaskStatus = client.get(&format!("/v1/tasks/{task}")).await?;
     let mut interrupts = interrupts()?;
     let path = format!("/v1/tasks/{task}?wait_ms=30000");
-    let status: TaskStatus = loop {
+    while !status.ended() {
         tokio::select! {
-            status = client.get::<TaskStatus>(&path) => {
-                let status = status?;
-                if status.ended() {
-                    break status;
-                }
-            }
+            found = get_patiently(client, &path, output) => status = found?,
             // An interrupt ends only the waiting, not the task.
             _ = interrupts.recv() => return Ok(INTERRUPTED),
         }
-    };
+    }
     output.result(&status, || format!("{} {}\n", status.id, status.state))?;
     if let Some(result) = &status.result {
         summarise(result, output);

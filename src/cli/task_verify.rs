@@ -6,6 +6,7 @@ use grey_api::{Client, TaskVerification, VerifyRequest};
 
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use super::output::{Output, harmless, table};
+use super::retry::get_patiently;
 use super::system::interrupts;
 use super::task::segment;
 
@@ -111,7 +112,7 @@ async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<
     loop {
         output.progress(&format!("{task}: waiting for its re-execution"));
         tokio::select! {
-            found = client.get::<TaskVerification>(&path) => {
+            found = get_patiently::<TaskVerification>(client, &path, output) => {
                 let found = found?;
                 if found.verdict.is_some() {
                     output.progress("");

@@ -1,13 +1,11 @@
 //! `grey tenant usage` and `grey tenant fairness`: reports on what tenants used, were owed and got.
 
-use std::fs::File;
-use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, percent_encoded};
 use grey_proof::{Proof, utc, utc_ms};
 
-use super::atomic_file::write_in_parts;
+use super::atomic_file::AtomicFile;
 use super::audit::time_ms;
 use super::error::CliError;
 use super::output::{Output, harmless, table};
@@ -220,22 +218,19 @@ fn minute(time_ms: u64) -> String {
 
 /// Writes the proofs behind a report to a file, one per line.
 async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) -> Result<(), CliError> {
-    let proofs =
-        write_in_parts(file, async |part| write_proofs(client, path, (file, part), output).await).await?;
+    let proofs = write_proofs(client, path, AtomicFile::named(file)?, output).await?;
     let sums = if proofs > 1 { "sums them up" } else { "checks it" };
     output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
     Ok(())
 }
 
-/// Writes the proofs into `part`, which becomes `file`. Returns their number.
+/// Returns the number of proofs.
 async fn write_proofs(
     client: &Client,
     path: &str,
-    (file, part): (&Path, &Path),
+    mut file: AtomicFile,
     output: &Output,
 ) -> Result<u64, CliError> {
-    let failed = |error: std::io::Error| CliError::io("write", file.display(), &error);
-    let mut writer = BufWriter::new(File::create(part).map_err(failed)?);
     let (mut after, mut proofs) = (String::new(), 0_u64);
     loop {
         let page = client.get_bytes(&format!("{path}{after}")).await?;
@@ -248,10 +243,10 @@ async fn write_proofs(
         let (report, leaf) = last.place();
         after = format!("&after={report}.{leaf}");
         proofs += lines.split(|byte| *byte == b'\n').count() as u64;
-        writer.write_all(&page).map_err(failed)?;
+        file.write(&page)?;
         output.progress(&format!("{proofs} proof(s)"));
     }
-    writer.flush().map_err(failed)?;
+    file.finish()?;
     Ok(proofs)
 }
 
@@ -261,7 +256,7 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
     output.note(&format!("from {} to {} UTC", minute(report.from_ms), minute(report.until_ms)));
     if let Some(before_ms) = report.incomplete_before_ms {
         let before = minute(before_ms);
-        output.note(&format!(
+        output.line_on_stderr(&format!(
             "usage before {before} UTC may be missing: its records were removed (--retain-history)"
         ));
     }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_api::{
-    JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList, TokenRequest,
-    TokenStatus,
+    Client, ErrorCode, JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList,
+    TokenRequest, TokenStatus,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -142,6 +142,22 @@ fn listed(tokens: &[TokenStatus], wide: bool) -> String {
     table(&["TOKEN", "NAME", "ROLE", "TENANT", "EXPIRES", "MADE BY"], &rows)
 }
 
+/// Names the identities of the tokens with this name, if no token has it as its identity.
+async fn with_identities(client: &Client, name: &str, mut error: CliError) -> CliError {
+    if error.code != Some(ErrorCode::NotFound.name()) {
+        return error;
+    }
+    let tokens = client.get::<TokenList>("/v1/tokens").await.map(|list| list.tokens).unwrap_or_default();
+    let ids: Vec<String> =
+        tokens.iter().filter(|token| token.name == name).map(|token| shown_id(&token.id, false)).collect();
+    if ids.is_empty() {
+        return error;
+    }
+    error.message =
+        format!("`{}` is the name of a token, not its identity; nothing was revoked", harmless(name));
+    error.hint(format!("`grey token revoke` takes the identity: {}", ids.join(", ")))
+}
+
 /// Runs a subcommand of `grey token`.
 pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     runtime()?.block_on(async {
@@ -186,7 +202,10 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
             }
             TokenCommand::Revoke { id, join: false } => {
                 let path = path_of("tokens", id, "the identity of a token; `grey token list` shows them")?;
-                let revoked: TokenStatus = client.delete(&path).await?;
+                let revoked: TokenStatus = match client.delete(&path).await {
+                    Ok(revoked) => revoked,
+                    Err(error) => return Err(with_identities(&client, id, error.into()).await),
+                };
                 output.result(&revoked, || format!("{}\n", revoked.id))?;
                 output.note(&format!("revoked token `{}`", harmless(&revoked.name)));
             }

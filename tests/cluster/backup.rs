@@ -264,3 +264,23 @@ fn kill_during_backup_leaves_no_incomplete_file_named_as_backup() {
     });
     assert!(cluster.said("s1").contains("removing an incomplete backup"), "{}", cluster.said("s1"));
 }
+
+#[test]
+fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
+    // Given: a state that does not fit into the buffers of a connection, and a job with an input.
+    let cluster = TestCluster::founded(1);
+    cluster.fill_state(24);
+    let job = "version = 1\n[[task]]\ncommand = ['true']\ninputs = ['job.toml']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    let job = cluster.json(&["submit", "job.toml"]).unwrap()["job"].as_str().unwrap().to_owned();
+    let (client, runtime, mut backup) = (cluster.client(1), crate::support::runtime(), Vec::new());
+    let mut body = runtime.block_on(client.download("/v1/cluster/snapshot")).unwrap();
+    // When: the job ends before the client reads the backup.
+    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    while let Some(piece) = runtime.block_on(body.next()).unwrap() {
+        backup.extend(piece);
+    }
+    std::fs::write(cluster.path("backup"), backup).unwrap();
+    let checked = cluster.json(&["cluster", "snapshot", "--check", "backup"]).unwrap();
+    assert_eq!(checked["contents"], 1, "{checked}");
+}

@@ -94,5 +94,22 @@ fn new_server_says_that_records_have_expired() {
     });
     // Then: it knows that records are missing.
     wait_until("it says so", || errors(&["job", "status", "j1"]).contains("no longer kept"));
-    assert!(errors(&["tenant", "usage", "--from", "1h"]).contains("may be missing"));
+    assert!(errors(&["tenant", "usage", "--from", "1h", "-q"]).contains("may be missing"));
+}
+
+#[test]
+fn upload_with_the_content_of_a_deleted_job_stays() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let printed = cluster.grey(&["run", "--", "seq", "5000"]).text;
+    assert_eq!(cluster.grey(&["run", "--", "seq", "6000"]).status, 0);
+    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    wait_until("its content is removed", || cluster.blobs("s1") == 1);
+    let client = cluster.client(1);
+    let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
+    let _: grey_api::BlobCreated = crate::support::runtime().block_on(upload).unwrap();
+    // When: another deletion causes a scan before a record names the upload.
+    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
+    assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+    wait_until("a scan has found only the upload", || looked() == Some(23_893));
 }

@@ -63,3 +63,32 @@ fn exec_exits_with_125_when_its_server_is_killed() {
     let ran = finish(exec);
     assert_eq!(ran.status, 125, "{}", ran.errors);
 }
+
+#[test]
+fn program_whose_user_leaves_does_not_read_the_end_of_its_input() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let task = begun(&cluster);
+    let script = "echo $$; cat >/dev/null && touch complete";
+    let mut exec = cluster.command(&["task", "exec", "-i", &task, "--", "sh", "-c", script]);
+    let mut exec = exec.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let shell = BufReader::new(exec.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    exec.kill().unwrap();
+    exec.wait().unwrap();
+    let inside = |script: &str| cluster.grey(&["task", "exec", &task, "--", "sh", "-c", script]).status;
+    wait_until("the program has ended", || inside(&format!("kill -0 {shell}")) == 1);
+    assert_eq!(inside("test -e complete"), 1);
+}
+
+#[test]
+fn exec_names_its_worker_when_that_ends() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let task = begun(&cluster);
+    let mut exec = cluster.command(&["task", "exec", &task, "--", "sh", "-c", "echo begun; sleep 300"]);
+    let mut exec = exec.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    assert_eq!(BufReader::new(exec.stdout.take().unwrap()).lines().next().unwrap().unwrap(), "begun");
+    cluster.kill_9("w1");
+    let ran = finish(exec);
+    assert!(ran.status == 125 && ran.errors.contains("the connection to its worker broke"), "{ran:?}");
+}

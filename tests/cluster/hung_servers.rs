@@ -3,8 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 
+use bytes::Bytes;
+use grey_api::ErrorCode;
+
 use crate::leader;
-use crate::support::{finish, kill, wait_until};
+use crate::support::{code, finish, kill, wait_until};
 use crate::test_cluster::TestCluster;
 
 #[test]
@@ -94,11 +97,12 @@ fn uploads_downloads_and_cancels_are_repeated_when_the_leader_hangs() {
     assert_eq!(cluster.grey(&["run", "--", "seq", "50000"]).status, 0);
     assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
     kill(cluster.process_id("s3"), "STOP");
-    let commands: [&[&str]; 4] = [
+    let commands: [&[&str]; 5] = [
         &["run", "--cpu", "0.01", "--in", "input", "--", "cat", "input", "input"],
         &["job", "logs", "j1"],
         &["job", "result", "j1", "--results", "results"],
         &["job", "cancel", "j2"],
+        &["cluster", "snapshot", "backup"],
     ];
     let ran = std::thread::scope(|scope| {
         let cluster = &cluster;
@@ -110,4 +114,32 @@ fn uploads_downloads_and_cancels_are_repeated_when_the_leader_hangs() {
     }
     assert_eq!((ran[0].text.len(), ran[1].text.lines().count()), (600_000, 50_000));
     assert!(std::fs::read_to_string(cluster.path("results/t1/stdout")).unwrap().ends_with("\n50000\n"));
+}
+
+#[test]
+fn upload_through_a_follower_ends_when_the_leader_hangs() {
+    let cluster = TestCluster::of_three();
+    let leads = leader(&cluster).unwrap();
+    let client = cluster.client(if leads == "s1" { 2 } else { 1 }).with_retries(None);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (sender, pieces) = tokio::sync::mpsc::channel(1);
+    let upload = runtime.spawn(async move {
+        client.post_pieces("/v1/blobs", "application/octet-stream", pieces, None).await.map(drop)
+    });
+    // The body keeps moving into the buffers of the connection, so only a probe shows that the leader hangs.
+    let send = || drop(sender.try_send(Ok(Bytes::from("x"))));
+    send();
+    let incoming = cluster.path(&leads).join("blobs/incoming");
+    wait_until("it has begun to come", || std::fs::read_dir(&incoming).unwrap().count() == 1);
+    kill(cluster.process_id(&leads), "STOP");
+    wait_until("the upload has ended", || {
+        send();
+        upload.is_finished()
+    });
+    kill(cluster.process_id(&leads), "CONT");
+    match runtime.block_on(upload).unwrap().unwrap_err() {
+        // The follower closes the connection with its answer, and a write can notice that first.
+        grey_api::ClientError::Broken { .. } => {}
+        refused => assert_eq!(code(&refused), ErrorCode::Unavailable),
+    }
 }

@@ -261,6 +261,46 @@ fn events_have_new_jobs_after(change: impl FnOnce(&TestCluster)) {
 }
 
 #[test]
+fn events_note_a_gap_before_their_first_event() {
+    let cluster = TestCluster::founded(1);
+    let errors = cluster.path("errors");
+    let mut command = cluster.command(&["events"]);
+    let mut listening = command.stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
+    let says = |text| std::fs::read_to_string(&errors).unwrap().contains(text);
+    wait_until("it listens", || says("listening"));
+    cluster.kill_9("s1");
+    cluster.start_server("s1");
+    wait_until("it notes the gap", || says("events since the interruption may be missing"));
+    listening.kill().unwrap();
+    listening.wait().unwrap();
+}
+
+#[test]
+fn wait_for_a_task_outlasts_a_restart_of_the_only_server() {
+    let cluster = TestCluster::founded(1);
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("waits", "exit 7").to_str().unwrap()]).status, 0);
+    let errors = cluster.path("errors");
+    let says = |text| std::fs::read_to_string(&errors).unwrap().contains(text);
+    let outlasts = || {
+        let mut command = cluster.command(&["task", "wait", "t1"]);
+        let mut waiting =
+            command.stdout(Stdio::null()).stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
+        // Nothing shows that the command has got its first answer.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        cluster.kill_9("s1");
+        wait_until("it tries again, or has ended", || {
+            says("trying again") || waiting.try_wait().unwrap().is_some()
+        });
+        cluster.start_server("s1");
+        wait_until("the server leads", || leader(&cluster).is_some());
+        waiting.try_wait().unwrap().is_none().then_some(waiting)
+    };
+    let mut waiting = (0..3).find_map(|_| outlasts()).unwrap();
+    cluster.start_worker("w1");
+    assert_eq!(waiting.wait().unwrap().code(), Some(7));
+}
+
+#[test]
 fn run_and_exec_succeed_during_transfers() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");

@@ -275,3 +275,15 @@ fn unstorable_certificate_is_used_and_requested_only_once() {
     wait_for_next(&cluster, &["s1"], &first);
     assert_eq!(asked(), 1, "{}", cluster.said("s1"));
 }
+
+#[test]
+fn rekey_that_another_one_has_overtaken_says_so() {
+    let cluster = TestCluster::founded(1);
+    let (client, runtime, nothing) = (cluster.client(1), crate::support::runtime(), serde_json::json!({}));
+    let asked = runtime.block_on(client.post("/v1/cluster/authority/request", &nothing, None)).unwrap();
+    let certified = grey_node::certify(&cluster.path("root.key"), &asked).unwrap();
+    rekeyed(&cluster, 2);
+    let late =
+        runtime.block_on(client.post::<_, Value>("/v1/cluster/authority", &certified, None)).unwrap_err();
+    assert!(late.to_string().contains("another `grey cluster rekey` came first"), "{late}");
+}

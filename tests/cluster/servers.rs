@@ -210,3 +210,42 @@ fn connected_worker_learns_of_servers_that_join() {
     let ran = cluster.grey(&["run", "--", "echo", "on"]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "on\n"), "{}", ran.errors);
 }
+
+#[test]
+fn replaced_server_leaves_all_blobs_to_its_successor() {
+    // Given: the outputs of an ended job, and the files of an array that waits.
+    let cluster = TestCluster::founded(2);
+    cluster.start_worker("w1");
+    let script = "cd $GREY_OUT; for n in $(seq 200); do seq $n 3000 > $n; done";
+    assert_eq!(cluster.grey(&["run", "--out", "*", "--", "sh", "-c", script]).status, 0);
+    cluster.terminate("w1");
+    std::fs::write(cluster.path("item.txt"), "an item").unwrap();
+    let job = "version = 1\n[[task]]\neach = { files = 'item.txt' }\ncommand = ['true']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    let blobs = cluster.blobs("s1");
+    // When: the only server is replaced at once.
+    cluster.start_new_server(2, &cluster.token("server"));
+    wait_until("the new server is there", || cluster.node("s2").is_some());
+    let removed = cluster.grey(&["node", "remove", "s1"]);
+    // Then: the new one has them all.
+    assert_eq!((removed.status, cluster.blobs("s2")), (0, blobs), "{}", removed.errors);
+}
+
+#[test]
+fn whatif_takes_the_successor_of_a_lost_worker() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    cluster.kill_9("w1");
+    wait_until("it is lost", || cluster.workers() == 0);
+    std::fs::remove_dir_all(cluster.path("w1")).unwrap();
+    cluster.start_worker("w1");
+    wait_until("its successor is there", || cluster.workers() == 1);
+    let job = "version = 1\n[[task]]\ncount = 200\ncommand = ['sleep', '600']\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    let tenants = |more: &[&str]| cluster.json(&[&["whatif"], more].concat()).unwrap()["tenants"][0].clone();
+    let without = tenants(&["--without", "w1"]);
+    assert!(without["then"]["waiting"].as_u64() > without["now"]["waiting"].as_u64(), "{without}");
+}

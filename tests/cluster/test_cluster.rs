@@ -266,6 +266,14 @@ impl TestCluster {
         self.home.command_of(&self.binary.lock().unwrap(), arguments)
     }
 
+    /// A client of one server with the operator's token.
+    pub fn client(&self, number: usize) -> grey_api::Client {
+        let token = std::fs::read_to_string(self.path("operator.token")).unwrap();
+        let trust = grey_api::Trust::from_pem(&std::fs::read(self.path("ca.pem")).unwrap()).unwrap();
+        grey_api::Client::new(self.address(number).parse().unwrap(), Some(token.trim().to_owned()))
+            .with_trust(trust)
+    }
+
     /// The binary as an operator uses it.
     pub fn command(&self, arguments: &[&str]) -> Command {
         self.command_of(Path::new(BINARY), arguments)

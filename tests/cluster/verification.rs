@@ -141,3 +141,35 @@ fn local_cluster_refuses_verification_because_it_has_one_worker() {
     assert_eq!(ran.status, 3, "{}", ran.errors);
     assert!(ran.errors.contains("a local cluster has a single worker"), "{}", ran.errors);
 }
+
+#[test]
+fn verdict_after_the_end_of_a_job_does_not_keep_its_stream_open() {
+    let cluster = cluster();
+    let task = ended(&cluster, "always", &serde_json::json!({ "command": ["true"], "verify": "always" }));
+    wait_until("the task is verified", || verification(&cluster, &task)["verdict"] == "reproduced");
+    let (client, runtime) = (cluster.client(1), crate::support::runtime());
+    let events_after = |id: &str| {
+        let (mut body, mut text) =
+            (runtime.block_on(client.stream_after("/v1/jobs/j1/events", Some(id))).unwrap(), Vec::new());
+        while let Some(piece) = runtime.block_on(body.next()).unwrap() {
+            text.extend(piece);
+            assert!(!String::from_utf8_lossy(&text).contains("event: verified"));
+        }
+        String::from_utf8(text).unwrap()
+    };
+    let all = events_after("1.1");
+    assert_eq!(events_after(all.lines().rev().find_map(|line| line.strip_prefix("id: ")).unwrap()), "");
+}
+
+#[test]
+fn verifications_that_cannot_start_do_not_delay_one_another() {
+    let cluster = cluster();
+    let large = serde_json::json!({ "command": ["true"], "memory": "64MiB", "count": 20 });
+    ended(&cluster, "large", &large);
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-memory", "32MiB"]).status, 0);
+    for number in 1..=20 {
+        cluster.grey(&["task", "verify", &format!("t{number}"), "--no-wait"]);
+    }
+    // A pause of 5 s after each would take longer than this waits.
+    wait_until("the last has its verdict", || verification(&cluster, "t20")["verdict"] == "inconclusive");
+}

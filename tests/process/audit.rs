@@ -181,3 +181,18 @@ fn expired_audit_records_are_removed() {
     crate::support::kill(i32::try_from(node.id()).unwrap(), "INT");
     assert!(node.wait().unwrap().success());
 }
+
+#[test]
+fn exports_to_standard_output_append_to_its_file() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    std::fs::write(home.path("all"), "earlier\n").unwrap();
+    for arguments in
+        [["audit", "export", "--out", "/dev/stdout"], ["tenant", "usage", "--proofs", "/dev/stdout"]]
+    {
+        let file = std::fs::File::options().append(true).open(home.path("all")).unwrap();
+        assert!(home.command(&arguments).stdout(file).output().unwrap().status.success());
+    }
+    let all = std::fs::read_to_string(home.path("all")).unwrap();
+    assert!(all.starts_with("earlier\n{"), "{all}");
+}

@@ -71,3 +71,17 @@ fn stopped_bench_leaves_no_directory_and_no_jobs() {
     stop_at(&home, &["--addr", &address], "j2 waits: ", ("TERM", 143));
     assert_eq!(home.json(&["job", "status", "j2", "--json"])["state"], "cancelled");
 }
+
+#[test]
+fn bench_fails_if_its_tasks_are_cancelled() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "quota", "default", "--max-concurrent", "1"]).status, 0);
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    let address = format!("unix:{}", home.data().join("grey.sock").display());
+    let mut bench = home.command(&["bench", "--addr", &address, "--only", "processes", "--processes", "1"]);
+    let bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    crate::support::wait_until("its job is cancelled", || home.grey(&["job", "cancel", "j2"]).status == 0);
+    let ran = finish(bench);
+    assert!(ran.status != 0 && ran.errors.contains("job j2 did not complete"), "{ran:?}");
+}

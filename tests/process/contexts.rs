@@ -122,3 +122,22 @@ fn tenant_comes_from_flag_then_file_then_environment() {
         assert!(ran.errors.contains(&format!("tenant `{tenant}` is unknown")), "{}", ran.errors);
     }
 }
+
+#[test]
+fn contexts_that_are_added_at_the_same_time_are_all_kept() {
+    let home = Home::new();
+    let add =
+        |number: usize| home.command(&["context", "add", &format!("c{number}"), &nobody()]).spawn().unwrap();
+    for mut adding in (0..12).map(add).collect::<Vec<_>>() {
+        assert!(adding.wait().unwrap().success());
+    }
+    assert_eq!(grey(&home, &["context", "list", "-o", "name"], &[]).text.lines().count(), 12);
+}
+
+#[test]
+fn bench_leaves_the_cluster_of_the_default_context_alone() {
+    let home = Home::new();
+    assert_eq!(grey(&home, &["context", "add", "production", &nobody(), "--use"], &[]).status, 0);
+    let ran = grey(&home, &["bench", "--only", "commit", "--samples", "1", "--dir", "."], &[]);
+    assert!(ran.status == 0 && !ran.errors.contains("production"), "{}", ran.errors);
+}

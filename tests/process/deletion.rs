@@ -46,6 +46,9 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
         assert!(refused.errors.contains("the content of job j1 is deleted"), "{}", refused.errors);
         assert!(!refused.text.contains(&printed));
     }
+    let rest = home.grey(&["job", "result", "j1", "--results", "rest"]);
+    assert!(rest.status == 1 && rest.text.contains("completed"), "{rest:?}");
+    assert!(home.path("rest/t1/proof.json").exists() && !home.path("rest/t1/stdout").exists());
     assert_eq!(home.grey(&["task", "logs", "t2"]).text, "harmless\n");
     // The servers remove it from their disks, and proofs of its hashes remain.
     wait_until("the content is removed", || !history_has(&home, &printed) && blobs(&home) == 0);
@@ -208,4 +211,18 @@ fn small_logs_and_files_stay_usable_after_large_ones_have_expired() {
     assert!(rerun("t4").errors.contains("the output of task t1 is no longer kept"));
     assert_eq!(rerun("t3").text, "j2\n");
     assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "42\n");
+}
+
+#[test]
+fn results_of_a_cancelled_task_whose_output_is_gone_end_with_an_error() {
+    let home = Home::new();
+    let job = "version = 1\n[[task]]\ncommand = ['sh', '-c', 'echo begun; sleep 600']\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    wait_until("the task has written", || home.grey(&["task", "logs", "t1"]).text == "begun\n");
+    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.grey(&["job", "wait", "j1"]);
+    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    let fetched = home.grey(&["job", "result", "j1", "--results", "results"]);
+    assert!(fetched.status == 1 && fetched.errors.contains("is deleted"), "{fetched:?}");
 }

@@ -307,3 +307,48 @@ fn wait_estimate_comes_from_run_times_of_tasks_of_same_job() {
     assert!((9 * took_ms..=10 * took_ms).contains(&wait_ms), "nine others of {took_ms} ms each: {wait_ms}");
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
 }
+
+#[test]
+fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
+    let home = Home::new();
+    let job =
+        "version: 1\ntask:\n- { name: a, command: [sleep, '600'] }\n- { after: a, command: ['true'] }\n";
+    std::fs::write(home.path("job.yaml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.yaml"]).status, 0);
+    let refused = home.grey(&["job", "rerun", "j1"]);
+    assert!(refused.errors.contains("j1 has not ended, and the rerun"), "{}", refused.errors);
+}
+
+#[test]
+fn files_of_an_array_are_found_beside_a_task_file_with_a_leading_dot() {
+    let home = Home::new();
+    std::fs::create_dir_all(home.path("jobs/in/deep")).unwrap();
+    std::fs::write(home.path("jobs/in/deep/a"), "").unwrap();
+    std::os::unix::fs::symlink("absent", home.path("jobs/in/link")).unwrap();
+    let job = "version = 1\n[[task]]\neach = { files = 'in/**' }\ncommand = ['sh', '-c', 'ls $GREY_ITEM']\n";
+    std::fs::write(home.path("jobs/job.toml"), job).unwrap();
+    let ran = home.grey(&["submit", "./jobs/job.toml", "--wait"]);
+    assert!(ran.status == 0 && ran.errors.contains("1 link(s) without a target, first in/link"), "{ran:?}");
+    assert_eq!(home.grey(&["job", "logs", "j1"]).text, "in/deep/a\n");
+}
+
+#[test]
+fn equal_tasks_with_a_first_item_each_get_that_item() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let line = "{\"command\":[\"sh\",\"-c\",\"echo $GREY_ITEM\"],\"first_item\":5}\n";
+    home.post::<serde_json::Value>("/v1/tasks", "application/x-ndjson", line.repeat(2), None).unwrap();
+    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "5\n5\n");
+}
+
+#[test]
+fn rerun_of_too_many_large_tasks_advises_fewer_of_them() {
+    let home = Home::new();
+    let task = serde_json::json!({ "count": 600, "command": ["sh", "-c", "sleep 600", "x".repeat(10_000)] });
+    std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    let refused = home.grey(&["job", "rerun", "j1"]);
+    assert!(refused.errors.contains("or rerun the whole job"), "{}", refused.errors);
+}

@@ -182,3 +182,38 @@ fn followed_job_passes_thousands_of_tasks_without_output_quickly() {
     assert!(errors.contains("err\n"), "{errors}");
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
+
+#[test]
+fn reader_that_continues_gets_the_next_attempt_and_not_the_latest() {
+    let home = ready();
+    let task =
+        submit(&home, "echo $GREY_ATTEMPT; exit 1", serde_json::json!({ "retries": { "failure": 2 } }));
+    assert_eq!(home.grey(&["task", "wait", &task]).status, 1);
+    let after =
+        |attempt| home.get::<u32>(&format!("/v1/tasks/{task}/logs?follow=true&after={attempt}")).unwrap();
+    assert_eq!([after(0), after(1), after(2)], [3, 2, 3]);
+}
+
+#[test]
+fn followed_job_log_obeys_an_interrupt_between_ended_tasks() {
+    let home = ready();
+    let go = home.path("go");
+    let first = format!("echo begun; until test -e '{}'; do sleep 0.05; done", go.display());
+    let job = serde_json::json!({ "tasks": [
+        { "command": ["sh", "-c", first], "cpu_millicores": 10 }, { "command": ["seq", "20000"], "count": 20 },
+    ]});
+    home.post::<JobCreated>("/v1/jobs", "application/json", job.to_string(), None).unwrap();
+    wait_until("the others have ended", || {
+        home.json(&["job", "status", "j2", "--json"])["counts"]["completed"] == 20
+    });
+    let mut command = home.command(&["job", "logs", "j2", "--follow"]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut printed = BufReader::new(child.stdout.take().unwrap());
+    assert_eq!(line(&mut printed), "begun\n");
+    std::fs::write(go, "").unwrap();
+    // The pipe holds less than one task's output, so the command is still at the first of them.
+    assert_eq!(line(&mut printed), "1\n");
+    support::kill(child.id().try_into().unwrap(), "INT");
+    assert!(printed.lines().count() < 10 * 20_000);
+    assert_eq!(support::finish(child).status, 130);
+}

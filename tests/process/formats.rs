@@ -206,3 +206,26 @@ fn row_of_a_task_has_no_exit_code_of_an_earlier_attempt() {
     super::support::wait_until("the second attempt runs", || row()[..2] == ["running", "2"]);
     assert_eq!(row()[2], "sh");
 }
+
+#[test]
+fn wait_says_how_many_failures_its_causes_leave_out() {
+    let home = Home::new();
+    let job = "version = 1\n[[task]]\ncount = 12\ncommand = ['sh', '-c', 'exit $((GREY_INDEX + 1))']\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    let waited = home.grey(&["submit", "job.toml", "--wait"]);
+    assert!(waited.errors.contains("4 more failed"), "{}", waited.errors);
+    let again = home.json(&["job", "rerun", "j1", "--task", "t2..t4,t3", "--json"]);
+    assert_eq!(again["tasks"], 3, "ranges may overlap");
+}
+
+#[test]
+fn stream_that_waits_prints_one_document_per_line() {
+    let home = Home::new();
+    std::fs::write(home.path("tasks.jsonl"), "{\"executor\":\"noop\"}\n").unwrap();
+    let mut command = home.command(&["submit", "-", "--wait", "--json"]);
+    let printed =
+        command.stdin(std::fs::File::open(home.path("tasks.jsonl")).unwrap()).output().unwrap().stdout;
+    let lines = std::str::from_utf8(&printed).unwrap().lines();
+    let documents: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(documents.last().unwrap()["state"], "completed");
+}

@@ -111,3 +111,26 @@ fn waiting_command_names_the_tasks_before_it() {
     let ran = finish(child);
     assert_eq!((ran.status, ran.text.as_str()), (0, "done\n"), "{}", told());
 }
+
+#[test]
+fn local_cluster_does_not_hold_the_lock_of_its_first_command() {
+    let home = Home::new();
+    let lock = File::create(home.path("lock")).unwrap();
+    lock.lock().unwrap();
+    let grey = home.command(&[]);
+    let mut shell = home.command_of("sh".as_ref(), &["-c", "exec 7<&0 </dev/null; exec \"$0\" run true"]);
+    assert!(shell.arg(grey.get_program()).stdin(lock).output().unwrap().status.success());
+    drop(shell);
+    // A process that another test forks holds the file until its exec.
+    wait_until("the lock is free", || File::open(home.path("lock")).unwrap().try_lock().is_ok());
+}
+
+#[test]
+fn doctor_reports_a_local_cluster_that_hangs() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    crate::support::kill(home.process_id(), "STOP");
+    let ran = home.grey(&["doctor"]);
+    crate::support::kill(home.process_id(), "CONT");
+    assert!(ran.status == 1 && ran.text.contains("no answer within"), "{ran:?}");
+}

@@ -234,7 +234,10 @@ fn invalid_line_ends_task_stream_and_earlier_jobs_stay() {
     ] {
         let Err(ClientError::Refused(problem)) = send(text, "other") else { panic!("{text} was taken") };
         assert!(problem.detail.contains(said), "{text}: {}", problem.detail);
+        assert_eq!(said.contains("waits"), problem.hint.is_some_and(|hint| hint.contains("as one job")));
     }
+    let refused = send("{\"executor\":\"noop\"}\n", "schlüssel").unwrap_err();
+    assert!(refused.to_string().contains("printable ASCII characters"), "{refused}");
 }
 
 #[test]

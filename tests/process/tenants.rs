@@ -235,3 +235,15 @@ fn a_suspended_tenant_submits_nothing_until_it_is_resumed() {
     assert_eq!(site.home.grey(&["tenant", "create", "Red"]).status, 3, "the name is none");
     site.end();
 }
+
+#[test]
+fn revocation_by_a_name_names_the_identity() {
+    let home = Home::new();
+    let created = home.json(&["token", "create", "ada", "--role", "auditor", "--json"]);
+    let id = &created["status"]["id"].as_str().or(created["id"].as_str()).unwrap()[..12];
+    let refused = home.grey(&["token", "revoke", "ada"]);
+    assert!(
+        refused.status == 1 && refused.errors.contains(&format!("takes the identity: {id}")),
+        "{refused:?}"
+    );
+}

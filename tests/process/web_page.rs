@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use grey_api::{Identity, JobList, JobStages, TaskStatus};
+use grey_api::{Identity, JobList, JobStages, TaskList, TaskStatus};
 use serde_json::json;
 
 use crate::support::{Home, wait_until};
@@ -23,6 +23,16 @@ fn answered(address: &str, request: &str, headers: &str, body: &str) -> String {
 }
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\nSec-Fetch-Site: same-origin\r\n";
+
+/// The address of the web page, and the header with a session's cookie.
+fn logged_in(home: &Home) -> (String, String) {
+    let page = home.json(&["ui", "--json"]);
+    let address = page["address"].as_str().unwrap();
+    let token = page["link"].as_str().unwrap().split_once('#').unwrap().1;
+    let entered = answered(address, "POST /ui/login", FORM, &format!("token={token}"));
+    let cookie = entered.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+    (address.to_owned(), format!("Cookie: {}\r\n", cookie.split(';').next().unwrap()))
+}
 
 #[test]
 fn local_cluster_serves_page_after_ui_and_keeps_its_address() {
@@ -62,13 +72,8 @@ fn job_page_lists_files_without_directory_marks_and_the_command_for_all_of_them(
     assert_eq!(home.grey(&["run", "--out", "kept", "--", "sh", "-c", script]).status, 0);
     let result = home.json(&["task", "result", "t1", "--json"]).to_string();
     assert!(result.contains(grey_proof::DIRECTORY_MARK), "{result}");
-    let page = home.json(&["ui", "--json"]);
-    let address = page["address"].as_str().unwrap();
-    let token = page["link"].as_str().unwrap().split_once('#').unwrap().1;
-    let entered = answered(address, "POST /ui/login", FORM, &format!("token={token}"));
-    let cookie = entered.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
-    let cookie = format!("Cookie: {}\r\n", cookie.split(';').next().unwrap());
-    let [job, task] = ["GET /ui/jobs/j1", "GET /ui/tasks/t1"].map(|get| answered(address, get, &cookie, ""));
+    let (address, cookie) = logged_in(&home);
+    let [job, task] = ["GET /ui/jobs/j1", "GET /ui/tasks/t1"].map(|get| answered(&address, get, &cookie, ""));
     for page in [&job, &task] {
         assert!(page.contains(">kept/now.txt<") && !page.contains(grey_proof::DIRECTORY_MARK), "{page}");
     }
@@ -116,4 +121,57 @@ fn api_has_stages_resources_identity_and_search() {
     let listed = home.grey(&["job", "list", "--search", "night", "--state", "failed", "--output", "name"]);
     assert_eq!(listed.text, "j1\n", "{}", listed.errors);
     assert_eq!(home.grey(&["job", "list", "--search", " "]).status, 3);
+}
+
+/// The page of a job.
+fn job_page(home: &Home, job: &str) -> String {
+    let (address, cookie) = logged_in(home);
+    answered(&address, &format!("GET /ui/jobs/{job}"), &cookie, "")
+}
+
+fn submit_and_wait(home: &Home, job: &serde_json::Value) {
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    home.grey(&["submit", "job.json", "--wait"]);
+}
+
+#[test]
+fn failure_behind_many_cancelled_tasks_is_found_and_blamed_on_its_own_stage() {
+    let home = Home::new();
+    submit_and_wait(
+        &home,
+        &json!({ "version": 1, "max_failures": 1, "task": [
+            { "name": "work", "count": 250, "after": ["prepare"], "command": ["true"] },
+            { "name": "beside", "cpu": "10m", "command": ["sleep", "600"] },
+            { "name": "prepare", "count": 2, "command": ["sh", "-c", "echo no $((6 * 7)) >&2; exit 1"] },
+        ]}),
+    );
+    let failed: TaskList = home.get("/v1/jobs/j1/tasks?state=failed&limit=1").unwrap();
+    assert_eq!(failed.tasks.len(), 1);
+    assert!(job_page(&home, "j1").contains("no 42"));
+    let stages = home.get::<JobStages>("/v1/jobs/j1/stages").unwrap().stages;
+    let states: Vec<&str> = stages.iter().map(|stage| stage.state.as_str()).collect();
+    assert_eq!(states, ["cancelled", "cancelled", "failed"]);
+}
+
+#[test]
+fn list_of_tasks_with_many_files_ends_at_a_size_and_their_page_is_shown() {
+    let home = Home::new();
+    let directory = vec!["d".repeat(200); 12].join("/");
+    let script =
+        format!("cd $GREY_OUT; mkdir -p {directory}; cd {directory}; seq 1000 | xargs touch; exit 1");
+    let task = json!({ "count": 8, "outputs": ["**"], "command": ["sh", "-c", script] });
+    submit_and_wait(&home, &json!({ "version": 1, "task": [task] }));
+    let list: TaskList = home.get("/v1/jobs/j1/tasks").unwrap();
+    assert_eq!((list.tasks.len(), list.next.as_deref()), (4, Some("t5")));
+    assert!(job_page(&home, "j1").starts_with("HTTP/1.1 200"));
+    assert_eq!(home.grey(&["task", "list", "--job", "j1", "-o", "name"]).text.lines().count(), 8);
+}
+
+#[test]
+fn resources_of_a_task_have_its_whole_sandbox_level() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let task = json!({ "command": ["true"], "constraints": { "sandbox": "full" } });
+    home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
+    assert_eq!(home.get::<TaskStatus>("/v1/tasks/t2").unwrap().resources.unwrap().sandbox, "full");
 }

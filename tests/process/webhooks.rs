@@ -34,7 +34,7 @@ fn wait_for(home: &Home, job: &str, state: &str) -> Value {
 
 #[test]
 fn signed_webhook_comes_at_the_end_of_a_job_and_again_after_errors() {
-    let receiver = Receiver::new(0, &[500, 302]);
+    let receiver = Receiver::new(0, &[500, 302, 200]);
     let home = allowing(&format!("http://127.0.0.1:{}", receiver.port()));
     let url = format!("http://127.0.0.1:{}/hook?a=b", receiver.port());
     let ran = home.grey(&["run", "--name", "release", "--notify", &url, "--", "sh", "-c", "exit 3"]);

@@ -79,7 +79,9 @@ impl Receiver {
             // A client that follows redirects would send the request again.
             let location: (HeaderName, HeaderValue) =
                 (header::LOCATION, HeaderValue::from_static("/elsewhere"));
-            (status, [location]).into_response()
+            // Some frameworks answer with a whole page.
+            let page = if status == StatusCode::OK { "x".repeat(100_000) } else { String::new() };
+            (status, [location], page).into_response()
         };
         let routes = axum::Router::new().fallback(take);
         runtime.spawn(async move { axum::serve(listener, routes).await });

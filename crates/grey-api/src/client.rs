@@ -20,7 +20,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinSet;
 
 use crate::address::Address;
-use crate::connect;
+use crate::connect::{self, Backlog};
 use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
@@ -120,9 +120,10 @@ struct Open<B> {
     number: usize,
 }
 
-async fn handshake<B: SendableBody>(to: Alternatives) -> Result<SendRequest<B>, String> {
-    let mut stream =
-        connect::connect(&to.connected, to.trust.as_ref()).await.map_err(|error| error.to_string())?;
+async fn handshake<B: SendableBody>(to: Alternatives, backlog: Backlog) -> Result<SendRequest<B>, String> {
+    let mut stream = connect::connect(&to.connected, to.trust.as_ref(), backlog)
+        .await
+        .map_err(|error| error.to_string())?;
     if !to.others.is_empty() {
         stream = Box::new(Watched::new(stream, to));
     }
@@ -252,7 +253,7 @@ impl Client {
 
     /// Opens a connection to the first node that accepts one. If a node is slow, the client tries the next one in
     /// parallel, as RFC 8305 does with the addresses of one host: a dead machine does not refuse connections.
-    async fn connect<B: SendableBody>(&self) -> Result<Open<B>, ClientError> {
+    async fn connect<B: SendableBody>(&self, backlog: Backlog) -> Result<Open<B>, ClientError> {
         let (count, first) = (self.count(), self.current.load(Ordering::Relaxed));
         let within = if count == 1 { CONNECT_TIMEOUT } else { CONNECT_TIMEOUT_OF_SEVERAL };
         let order: Vec<usize> = (first..count).chain(0..first.min(count)).collect();
@@ -265,7 +266,7 @@ impl Client {
                 let (connected, trust) = (self.at(number).clone(), self.trust.clone());
                 let to = Alternatives { connected, others: others.collect(), trust };
                 trying.spawn(async move {
-                    let opened = tokio::time::timeout(within, handshake(to)).await;
+                    let opened = tokio::time::timeout(within, handshake(to, backlog)).await;
                     let late = || Err(format!("no answer within {} s", within.as_secs()));
                     (number, opened.unwrap_or_else(|_| late()))
                 });
@@ -349,7 +350,7 @@ impl Client {
         let reused = open.is_some();
         let mut open = match open {
             Some(open) => open,
-            None => self.connect().await?,
+            None => self.connect(Backlog::Limited).await?,
         };
         let request = self.request(open.number, &method, path, headers, Full::new(body.clone()))?;
         let response = match open.sender.send_request(request).await {
@@ -358,7 +359,7 @@ impl Client {
             // the request then. Repeated reads, and repeated writes with one idempotency key, are harmless.
             Err(error) if reused && (error.is_closed() || error.is_canceled() || method == Method::GET) => {
                 self.retries.note_reconnection();
-                open = self.connect().await?;
+                open = self.connect(Backlog::Limited).await?;
                 let again = self.request(open.number, &method, path, headers, Full::new(body))?;
                 open.sender.send_request(again).await.map_err(|error| self.broken(error))?
             }
@@ -547,7 +548,7 @@ impl Client {
     }
 
     async fn open_stream(&self, path: &str, headers: &[(&str, &str)]) -> Result<Body, ClientError> {
-        let mut open = self.connect().await?;
+        let mut open = self.connect(Backlog::Limited).await?;
         let request = self.request(open.number, &Method::GET, path, headers, Full::new(Bytes::new()))?;
         let response = open.sender.send_request(request).await.map_err(|error| self.broken(error))?;
         if !response.status().is_success() {
@@ -601,7 +602,7 @@ impl Client {
     }
 
     async fn post_body<T: DeserializeOwned>(&self, path: &str, body: FileBody) -> Result<T, ClientError> {
-        let mut open = self.connect().await?;
+        let mut open = self.connect(Backlog::Limited).await?;
         let request = self.request(
             open.number,
             &Method::POST,
@@ -633,7 +634,7 @@ impl Client {
         body: B,
         key: Option<&str>,
     ) -> Result<Body, ClientError> {
-        let mut open = self.connect().await?;
+        let mut open = self.connect(Backlog::Unlimited).await?;
         let mut headers = vec![("content-type", media_type)];
         headers.extend(key.map(|key| ("idempotency-key", key)));
         let request = self.request(open.number, &Method::POST, path, &headers, body)?;

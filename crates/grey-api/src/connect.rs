@@ -26,20 +26,33 @@ pub trait Wire: hyper::rt::Read + hyper::rt::Write + Unpin + Send {}
 
 impl<T: hyper::rt::Read + hyper::rt::Write + Unpin + Send> Wire for T {}
 
+/// How long a server may leave the data of a request unread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Backlog {
+    /// Up to 25 s on Linux.
+    Limited,
+    /// Any time, for a body whose reader may pause, such as a program in a task.
+    Unlimited,
+}
+
 /// Opens a connection. A server at an HTTPS address has proved its name with a certificate.
 ///
 /// # Errors
 /// When no server accepts it, or the server's certificate does not lead to a trusted root or is for another name.
-pub async fn connect(address: &Address, trust: Option<&Trust>) -> io::Result<Box<dyn Wire>> {
+pub async fn connect(
+    address: &Address,
+    trust: Option<&Trust>,
+    backlog: Backlog,
+) -> io::Result<Box<dyn Wire>> {
     match address {
         Address::Unix(path) => Ok(Box::new(TokioIo::new(connect_socket(path).await?))),
-        Address::Http { host, port } => Ok(Box::new(TokioIo::new(connect_tcp(host, *port).await?))),
+        Address::Http { host, port } => Ok(Box::new(TokioIo::new(connect_tcp(host, *port, backlog).await?))),
         Address::Https { host, port } => {
             let trust = trust.ok_or_else(|| {
                 io::Error::other("its certificate cannot be checked without the cluster's root certificate")
             })?;
             let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
-            let stream = connect_tcp(host, *port).await?;
+            let stream = connect_tcp(host, *port, backlog).await?;
             let connecting = TlsConnector::from(trust.config()).connect(name, stream).await;
             let stream =
                 connecting.map_err(|error| if is_plain(&error) { without_tls(address) } else { error })?;
@@ -61,13 +74,31 @@ fn without_tls(address: &Address) -> io::Error {
     ))
 }
 
-async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+async fn connect_tcp(host: &str, port: u16, backlog: Backlog) -> io::Result<TcpStream> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
     let keepalive =
         TcpKeepalive::new().with_time(ASK_AFTER).with_interval(ASK_INTERVAL).with_retries(ASK_TIMES);
     SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
-    #[cfg(target_os = "linux")]
-    SockRef::from(&stream).set_tcp_user_timeout(Some(RECEIVE_TIMEOUT))?;
+    // The timeout also ends a healthy connection whose receive window stays closed.
+    if backlog == Backlog::Limited {
+        #[cfg(target_os = "linux")]
+        SockRef::from(&stream).set_tcp_user_timeout(Some(RECEIVE_TIMEOUT))?;
+    }
     Ok(stream)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_with_unlimited_backlog_has_no_user_timeout() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for (backlog, expected) in [(Backlog::Limited, Some(RECEIVE_TIMEOUT)), (Backlog::Unlimited, None)] {
+            let stream =
+                connect_tcp("127.0.0.1", listener.local_addr().unwrap().port(), backlog).await.unwrap();
+            assert_eq!(SockRef::from(&stream).tcp_user_timeout().unwrap(), expected);
+        }
+    }
 }

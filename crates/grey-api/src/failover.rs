@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::address::Address;
-use crate::connect::{Wire, connect};
+use crate::connect::{Backlog, Wire, connect};
 use crate::trust::Trust;
 
 /// The silence of a connection before each probe, and the timeout of a probe.
@@ -32,7 +32,11 @@ impl Alternatives {
     async fn until_better(self) {
         let probe = |address: Address| {
             let trust = self.trust.clone();
-            async move { timeout(PROBE_TIMEOUT, connect(&address, trust.as_ref())).await.map(|wire| wire.is_ok()) }
+            async move {
+                timeout(PROBE_TIMEOUT, connect(&address, trust.as_ref(), Backlog::Limited))
+                    .await
+                    .map(|wire| wire.is_ok())
+            }
         };
         loop {
             sleep(PROBE_AFTER).await;

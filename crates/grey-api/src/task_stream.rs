@@ -189,6 +189,9 @@ impl<'c> TaskStream<'c> {
                 Step::Goes => continue,
                 Step::Failed(error) => error,
             };
+            if self.is_answered() {
+                return Ok(None);
+            }
             let had_all = self.request.take().is_some_and(|request| request.has_end);
             self.stands_since = None;
             self.was_there |= !matches!(failed, ClientError::Unreachable { .. });

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, File};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -174,13 +175,19 @@ impl BlobStore {
         Hold { store: self.clone(), digests: Vec::new() }
     }
 
-    /// Removes a blob that a user has deleted, also if it is promised. Returns false if it is held or absent.
+    /// Removes a blob that a user has deleted, also if it is promised. Returns false if it is held or absent, or if
+    /// it was stored or promised again after `deleted_at`.
     ///
     /// # Errors
     /// When the file cannot be removed.
-    pub fn remove(&self, digest: &Digest) -> Result<bool, BlobError> {
+    pub fn remove(&self, digest: &Digest, deleted_at: SystemTime) -> Result<bool, BlobError> {
         let _place = self.watch.place(digest);
-        if self.watch.held().now.contains_key(digest) {
+        // The modification time is the end of the promise, so only the time of the inode tells the last change.
+        let is_later = |facts: std::fs::Metadata| {
+            let (seconds, nanos) = (facts.ctime().try_into(), facts.ctime_nsec().try_into());
+            SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0)) > deleted_at
+        };
+        if self.watch.held().now.contains_key(digest) || self.path_of(digest).metadata().is_ok_and(is_later) {
             return Ok(false);
         }
         match std::fs::remove_file(self.path_of(digest)) {

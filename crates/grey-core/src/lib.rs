@@ -138,7 +138,7 @@ pub use service::{JobService, SetServiceHalfLife, TenantService};
 pub use simulation::{Outlook, TenantOutlook, simulate};
 pub use spare::SetSpare;
 pub use spec::{BlobReference, ExecutorKind, InputFile, Resources, Retries, TaskSpec};
-pub use state::{ChangedRows, Deadline, LoadError, ReadyKey, State, StateLoader};
+pub use state::{ChangedRows, Deadline, LoadError, ReadyKey, State, StateLoader, WorkRow};
 pub use statement::{SIGNS_V2_TAG, Signer, StatementVersion, leaves, report_header, report_root, statement};
 pub use steal::steal;
 pub use storage::{

@@ -10,7 +10,8 @@ mod loader;
 pub(crate) use automation::{Automation, AutomationChanges};
 pub use changed_rows::ChangedRows;
 use committer::Committer;
-pub use loader::StateLoader;
+pub use loader::{StateLoader, WorkRow};
+use loader::{decode, decode_with};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -700,22 +701,6 @@ impl State {
     }
 
     fn load_row(&mut self, table: u8, key: &[u8], value: &[u8]) -> Option<()> {
-        fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
-            match postcard::take_from_bytes(value) {
-                Ok((value, [])) => Some(value),
-                _ => None,
-            }
-        }
-        /// A row and an optional second part, which is missing if it is empty.
-        fn decode_with<V: DeserializeOwned, More: DeserializeOwned + Default + PartialEq>(
-            value: &[u8],
-        ) -> Option<(V, More)> {
-            let (row, rest) = postcard::take_from_bytes(value).ok()?;
-            if rest.is_empty() {
-                return Some((row, More::default()));
-            }
-            decode(rest).filter(|more| *more != More::default()).map(|more| (row, more))
-        }
         fn insert<K: RowKey + Numbered, V: DeserializeOwned + Clone>(
             rows: &mut Table<K, V>,
             key: &[u8],

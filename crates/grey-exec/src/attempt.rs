@@ -712,8 +712,10 @@ impl<'a> Running<'a> {
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
     fn collect_rest(&self, message: &mut String) -> Vec<CapturedFile> {
         let why = match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
-            Ok(collected) => return collected.files,
-            Err(Refusal::OverLimit) => "they are larger than the rest of the output limit".to_owned(),
+            Ok(Collected { files, left_out, is_over_limit, .. }) => {
+                message.extend(is_over_limit.then(|| format!("; {left_out}")));
+                return files;
+            }
             Err(Refusal::Refused(why)) => why,
             Err(Refusal::Failed(error)) => error.to_string(),
         };
@@ -725,12 +727,14 @@ impl<'a> Running<'a> {
     /// The output files of a program that exited, and the outcome and message to report instead of the program's.
     fn collect(&self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
         match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
+            Ok(Collected { files, left_out, is_over_limit: true, .. }) => {
+                (files, Some((Outcome::OutputLimit, format!("{}; {left_out}", over_limit(self.execution)))))
+            }
             Ok(Collected { files, missing: Some(why), .. }) if status == 0 => {
                 (files, Some((Outcome::OutputRefused, why)))
             }
             Ok(Collected { files, left_out, .. }) => (files, Some((Outcome::Exited(status), left_out))),
             Err(Refusal::Refused(message)) => (Vec::new(), Some((Outcome::OutputRefused, message))),
-            Err(Refusal::OverLimit) => (Vec::new(), Some((Outcome::OutputLimit, over_limit(self.execution)))),
             Err(Refusal::Failed(error)) => {
                 let message = format!("the outputs cannot be read: {error}");
                 (Vec::new(), Some((Outcome::Infrastructure, message)))

@@ -33,8 +33,6 @@ const NAMED: usize = 3;
 pub(crate) enum Refusal {
     /// The file is of a forbidden kind, or there is too much; with a message for users.
     Refused(String),
-    /// The files are larger than the rest of the output limit.
-    OverLimit,
     /// The worker could not read them.
     Failed(io::Error),
 }
@@ -53,6 +51,8 @@ pub(crate) struct Collected {
     pub(crate) missing: Option<String>,
     /// The entries that match and cannot be taken; empty if there are none.
     pub(crate) left_out: String,
+    /// Whether a file is left out because the output limit has no room for it.
+    pub(crate) is_over_limit: bool,
 }
 
 /// Takes the files that match a pattern, sorted by path, at most `left_bytes` together.
@@ -72,23 +72,29 @@ pub(crate) fn collect(
     search.wanted.sort_unstable_by(|left, right| left.path.cmp(&right.path));
     let base = Base { root: search.root.as_fd(), path: directory.path.join(OUT), names: &search.names };
     let (mut left_bytes, mut files) = (left_bytes, Vec::with_capacity(search.wanted.len()));
+    let mut too_large = Vec::new();
     for Wanted { path, kind, patterns } in &search.wanted {
         match take(&base, path, *kind, &mut left_bytes) {
-            Ok(file) => {
+            Ok(Some(file)) => {
                 for number in patterns {
                     search.found.get_mut(*number).into_iter().for_each(|found| *found = true);
                 }
                 files.push(file);
             }
             Err(Refusal::Refused(why)) => search.left_out.push((why, patterns.clone())),
+            Ok(None) => {
+                too_large.push((format!("the output `{}` does not fit", shown(path)), patterns.clone()));
+            }
             Err(other) => return Err(other),
         }
     }
+    let is_over_limit = !too_large.is_empty();
+    search.left_out.splice(..0, too_large);
     files.extend(search.empty.iter().map(|path| directory_mark(path)));
     files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
     let missing =
         search.found.iter().position(|found| !found).map(|number| search.missing(number, directory));
-    Ok(Collected { files, missing, left_out: left_out(&search.left_out) })
+    Ok(Collected { files, missing, left_out: left_out(&search.left_out), is_over_limit })
 }
 
 /// The size of the files that match a pattern, while the task may still change them; `None` if it is unknown.

@@ -83,5 +83,5 @@ pub use exec::{ExecNews, ExecOrder, ExecReports, ExecStreams, TerminalSize, resi
 pub use machine::machine_resources;
 pub use noop::NoopExecutor;
 pub use process::{EXEC_MARK, ProcessExecutor, ProcessOptions};
-pub use system::raise_descriptors;
+pub use system::{close_on_exec, raise_descriptors};
 pub use task_network::{ClusterAddresses, NetworkOptions};

@@ -105,13 +105,13 @@ fn real_path(descriptor: BorrowedFd<'_>) -> Option<PathBuf> {
     Some(PathBuf::from(std::ffi::OsStr::from_bytes(name.as_bytes())))
 }
 
-/// Reads an output file.
+/// Reads an output file. `None` if it is larger than `left_bytes`.
 pub(crate) fn take(
     base: &Base<'_>,
     path: &[u8],
     listed: FileType,
     left_bytes: &mut u64,
-) -> Result<CapturedFile, Refusal> {
+) -> Result<Option<CapturedFile>, Refusal> {
     let (descriptor, real) = match listed {
         FileType::Symlink => follow(base, path).ok_or_else(|| kind_refusal(path, FileType::Symlink))?,
         _ => {
@@ -128,20 +128,25 @@ pub(crate) fn take(
         return Err(refused(path, "is a hard link, and has another name outside of $GREY_OUT"));
     }
     if u64::try_from(stat.st_size).unwrap_or(u64::MAX) > *left_bytes {
-        return Err(Refusal::OverLimit);
+        return Ok(None);
     }
-    let (size_bytes, digest, inline) = read(File::from(descriptor), *left_bytes)?;
+    let Some((size_bytes, digest, inline)) = read(File::from(descriptor), *left_bytes)? else {
+        return Ok(None);
+    };
     *left_bytes = left_bytes.saturating_sub(size_bytes);
     let content = match inline {
         Some(bytes) => Captured::Inline(bytes),
         None => Captured::File { path: real, size_bytes, digest },
     };
     let executable = Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR);
-    Ok(CapturedFile { path: path.to_vec(), executable, content })
+    Ok(Some(CapturedFile { path: path.to_vec(), executable, content }))
 }
 
 /// Size and digest, and the bytes of a small file.
-fn read(mut file: File, limit_bytes: u64) -> Result<(u64, Digest, Option<Vec<u8>>), Refusal> {
+type Content = (u64, Digest, Option<Vec<u8>>);
+
+/// `None` if the file is larger than `limit_bytes`.
+fn read(mut file: File, limit_bytes: u64) -> Result<Option<Content>, Refusal> {
     let mut hasher = Sha256::new();
     let mut size_bytes: u64 = 0;
     let mut inline = Some(Vec::new());
@@ -153,11 +158,11 @@ fn read(mut file: File, limit_bytes: u64) -> Result<(u64, Digest, Option<Vec<u8>
         };
         let bytes = buffer.get(..count).unwrap_or_default();
         if bytes.is_empty() {
-            return Ok((size_bytes, Digest(hasher.finalize().into()), inline));
+            return Ok(Some((size_bytes, Digest(hasher.finalize().into()), inline)));
         }
         size_bytes = size_bytes.saturating_add(bytes.len() as u64);
         if size_bytes > limit_bytes {
-            return Err(Refusal::OverLimit);
+            return Ok(None);
         }
         hasher.update(bytes);
         inline = inline.filter(|kept| kept.len().saturating_add(bytes.len()) <= INLINE_OUTPUT_BYTES).map(

@@ -431,7 +431,10 @@ pub(crate) fn landlock_restrict(rules: &OwnedFd) -> io::Result<()> {
 }
 
 /// Marks every descriptor above standard error to be closed by the next exec.
-pub(crate) fn close_on_exec() -> io::Result<()> {
+///
+/// # Errors
+/// When the kernel refuses it.
+pub fn close_on_exec() -> io::Result<()> {
     // SAFETY: with this flag nothing is closed now.
     match unsafe { close_between(3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC) } {
         // Linux 5.9 and 5.10 have the call, but not this flag.

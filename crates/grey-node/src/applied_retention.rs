@@ -1,9 +1,14 @@
 //! The retention settings of the applied state, for threads and handlers that must not wait for the control thread.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, SystemTime};
 
 use grey_core::{BlobReference, Content, JobId, ReportRecord, RetentionRow, STORAGE_LEVEL, State};
+
+/// The assumed age of the deletions in the state with which a process starts. Content that came within this time may
+/// wait for its report.
+const AGE_AT_START: Duration = Duration::from_secs(3_600);
 
 /// Settings of a state.
 #[derive(Debug, Clone, Default)]
@@ -14,6 +19,8 @@ pub(crate) struct RetentionView {
     pub(crate) row: Option<RetentionRow>,
     /// Jobs whose content was deleted.
     pub(crate) deleted: BTreeSet<JobId>,
+    /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
+    pub(crate) deleted_at: BTreeMap<JobId, SystemTime>,
     /// Wall clock, milliseconds since 1970.
     pub(crate) founded_at_ms: u64,
 }
@@ -24,6 +31,7 @@ impl RetentionView {
             is_in_force: state.feature_level() >= STORAGE_LEVEL,
             row: state.retention().cloned(),
             deleted: state.deleted_content().map(|deleted| deleted.job).collect(),
+            deleted_at: BTreeMap::new(),
             founded_at_ms: state.meta().founded_at_ms,
         }
     }
@@ -31,15 +39,22 @@ impl RetentionView {
 
 /// The view of the latest applied state that changed it.
 #[derive(Debug, Default)]
-pub(crate) struct AppliedRetention(RwLock<Arc<RetentionView>>);
+pub(crate) struct AppliedRetention(RwLock<Option<Arc<RetentionView>>>);
 
 impl AppliedRetention {
     pub(crate) fn view(&self) -> Arc<RetentionView> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
     }
 
-    pub(crate) fn publish(&self, view: RetentionView) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(view);
+    pub(crate) fn publish(&self, mut view: RetentionView) {
+        let mut published = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let now = SystemTime::now();
+        let applied_at = |job: &JobId| match published.as_ref() {
+            Some(earlier) => earlier.deleted_at.get(job).copied().unwrap_or(now),
+            None => now - AGE_AT_START,
+        };
+        view.deleted_at = view.deleted.iter().map(|job| (*job, applied_at(job))).collect();
+        *published = Some(Arc::new(view));
     }
 
     /// Whether the content of a job was deleted.

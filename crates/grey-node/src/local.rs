@@ -210,6 +210,7 @@ async fn serve(
         cosigners: None,
         traces: traces.clone(),
         capacity: Some(capabilities.resources),
+        configured_rate: options.intake.configured_rate(),
         prices: None,
         webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
         loopback: Some(ask_for_loopback),

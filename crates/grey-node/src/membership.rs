@@ -153,4 +153,12 @@ impl MembershipView {
             Some(ServerPlace { number: row.server?, address, tls_key })
         })
     }
+
+    /// The numbers of the servers that neither leave nor are blocked, ascending.
+    pub(crate) fn admitted_servers(&self) -> Vec<u64> {
+        let admitted = self.trusted_nodes().filter(|row| row.standing == grey_core::NodeStanding::Admitted);
+        let mut numbers: Vec<u64> = admitted.filter_map(|row| row.server).collect();
+        numbers.sort_unstable();
+        numbers
+    }
 }

@@ -101,6 +101,8 @@ pub(crate) struct Node {
     pub(crate) reports: ConcurrencyLimit,
     /// The place for a simulation.
     pub(crate) simulations: ConcurrencyLimit,
+    /// The submission rate of tenants without a quota, if the configuration has one.
+    pub(crate) configured_rate: Option<grey_core::RateLimit>,
     /// The prices of usage reports, if there are any.
     pub(crate) prices: Option<Prices>,
     pub(crate) webhooks: Arc<Webhooks>,
@@ -190,6 +192,7 @@ pub(crate) struct NodeParts {
     pub(crate) cosigners: Option<Cosigners>,
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) capacity: Option<Resources>,
+    pub(crate) configured_rate: Option<grey_core::RateLimit>,
     pub(crate) prices: Option<Prices>,
     pub(crate) webhooks: Arc<Webhooks>,
     pub(crate) loopback: Option<LoopbackRequests>,
@@ -251,6 +254,7 @@ impl Node {
             held: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),
             reports: ConcurrencyLimit::new(REPORT_LIMIT),
             simulations: ConcurrencyLimit::new(SIMULATION_LIMIT),
+            configured_rate: parts.configured_rate,
             prices: parts.prices,
             webhooks: parts.webhooks,
             providers: parts.providers,

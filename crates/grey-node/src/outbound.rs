@@ -11,6 +11,7 @@ use grey_core::WebhookUrl;
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -53,7 +54,8 @@ impl Outbound {
         Ok(config)
     }
 
-    /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once.
+    /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once. An answer
+    /// keeps its status if its body fails.
     ///
     /// # Errors
     /// The reason why there is no answer, for the user who chose the URL.
@@ -63,22 +65,24 @@ impl Outbound {
         request: Request<Body>,
         body_limit: usize,
         may_reach: impl Fn(IpAddr) -> bool,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Result<Bytes, String>), String> {
+        let deadline = tokio::time::Instant::now() + REQUEST_TIMEOUT;
         let exchange = async {
             let opening = tokio::time::timeout(CONNECT_TIMEOUT, self.open(url, may_reach));
             let mut sender = opening.await.map_err(|_| {
                 format!("{} did not accept the connection within {} s", url.host, CONNECT_TIMEOUT.as_secs())
             })??;
             let answer = sender.send_request(addressed(url, request)).await;
-            let answer = answer.map_err(|error| format!("the request was not answered: {error}"))?;
-            let (head, body) = answer.into_parts();
-            let body = Limited::new(body, body_limit).collect().await;
-            let body =
-                body.map_err(|_| format!("the answer is incomplete or longer than {body_limit} bytes"))?;
-            Ok((head.status, body.to_bytes()))
+            answer.map_err(|error| format!("the request was not answered: {error}"))
         };
         let timeout = || format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
-        tokio::time::timeout(REQUEST_TIMEOUT, exchange).await.map_err(|_| timeout())?
+        let (head, body) = timeout_at(deadline, exchange).await.map_err(|_| timeout())??.into_parts();
+        let body = match timeout_at(deadline, Limited::new(body, body_limit).collect()).await {
+            Ok(Ok(body)) => Ok(body.to_bytes()),
+            Ok(Err(_)) => Err(format!("the answer is incomplete or longer than {body_limit} bytes")),
+            Err(_) => Err(timeout()),
+        };
+        Ok((head.status, body))
     }
 
     /// Opens a connection for one request.

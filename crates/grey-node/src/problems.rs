@@ -88,6 +88,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn dropped_proposal_names_a_transfer_and_is_repeated() {
+        let problem = not_leading(&ReplicaError::Overloaded);
+        assert!(problem.detail.starts_with("leadership is moving") && problem.retry_after_ms.is_some());
+    }
+
+    #[test]
     fn submission_above_the_queue_limit_is_not_told_to_wait() {
         let refusal = |retry_after_ms| {
             at_the_door(&LimitRefusal { code: RefusalCode::Queue, limit: 20, usage: 0, retry_after_ms })

@@ -25,6 +25,14 @@ pub struct Run {
     pub position: usize,
 }
 
+impl Run {
+    /// Whether equal tasks may join it. An array keeps a group of its own: indexes and items count from its beginning.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.request.count.is_none() && self.request.first_item.is_none() && self.request.items.is_none()
+    }
+}
+
 /// Adds a task to the runs, or to the last one.
 ///
 /// # Errors
@@ -32,8 +40,7 @@ pub struct Run {
 pub fn push(runs: &mut Vec<Run>, request: TaskRequest, position: usize) -> Result<(), Problem> {
     let count = request.count.unwrap_or(1);
     match runs.last_mut() {
-        // An array keeps a group of its own: a task's index counts from the array's beginning.
-        Some(run) if request.count.is_none() && run.request == request => {
+        Some(run) if run.is_open() && run.request == request => {
             run.count =
                 run.count.checked_add(1).ok_or_else(|| refuse("tasks", "there are too many tasks"))?;
         }

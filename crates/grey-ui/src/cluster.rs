@@ -206,3 +206,19 @@ pub(crate) async fn show(session: Session) -> Result<Response, Failure> {
         sees_audit,
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_row_tells_a_blocked_worker_from_a_lost_one() {
+        let worker = serde_json::json!({
+            "id": "w1", "node": "", "name": "a", "sandbox": "none", "presence": "lost", "tier": "software",
+            "held": 0, "slots": 2, "cpu_millicores": 1, "memory_bytes": 1, "blocked": true,
+        });
+        let blocked: WorkerStatus = serde_json::from_value(worker).unwrap();
+        assert_eq!(worker_row(&blocked, None).state, "Blocked");
+        assert_eq!(worker_row(&WorkerStatus { blocked: false, ..blocked }, None).state, "Lost");
+    }
+}

@@ -11,6 +11,8 @@ use crate::text::{count, cut};
 
 /// Failed tasks that are compared.
 const MAX_COMPARED: usize = 200;
+/// Further requests for the first failed task. Each searches for up to 500 ms.
+const FURTHER_SEARCHES: usize = 8;
 /// Standard errors that are not part of a result, because they are long, and are read for their end.
 const MAX_READ: usize = 24;
 /// Bytes that are read from their end.
@@ -138,7 +140,12 @@ pub(crate) async fn of_job(session: &Session, job: &JobStatus) -> Result<Failure
         return Ok(Failures::default());
     }
     let path = format!("/v1/jobs/{}/tasks?state=failed&limit={MAX_COMPARED}", job.id);
-    let list: TaskList = session.get(&path).await?;
+    let mut list: TaskList = session.get(&path).await?;
+    // The search of one request can end before the first failure of a large job.
+    for _ in 0..FURTHER_SEARCHES {
+        let Some(next) = list.next.as_ref().filter(|_| list.tasks.is_empty()) else { break };
+        list = session.get(&format!("{path}&from={next}")).await?;
+    }
     let tasks: Vec<String> = list.tasks.into_iter().map(|task| task.id).collect();
     if tasks.is_empty() {
         return Ok(Failures::default());

@@ -15,8 +15,8 @@ use tower::ServiceExt;
 use crate::Api;
 use crate::frame::LoginNeeded;
 
-/// The most bytes of an answer that a page reads. A page of 1,000 tasks is far smaller.
-const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
+/// The most bytes of an answer that a page reads. The API ends a list of tasks after about 8 MiB, before their encoding.
+const MAX_ANSWER_BYTES: usize = 32 * 1024 * 1024;
 
 /// A refused request to the API.
 #[derive(Debug)]

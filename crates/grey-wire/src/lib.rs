@@ -22,12 +22,12 @@ pub use error::WireError;
 pub use generated::node_plane_client::NodePlaneClient;
 pub use generated::node_plane_server::{NodePlane, NodePlaneServer};
 pub use generated::{
-    AuthorityReply, AuthorityRequest, BlobPiece, CosignReply, CosignRequest, ExecPiece, ExecRequest,
-    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
-    KeepAuthorityRequest, NamedSecretsKeyRequest, ReplicateReply, ReplicateRequest, SecretValue,
-    SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply,
-    ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
-    StateHashesRequest, StoreBlobReply, StreamPiece, StreamRequest, WorkReply, WorkRequest,
+    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
+    ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
+    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, ReplicateReply, ReplicateRequest,
+    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
+    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
+    StateHashesReply, StateHashesRequest, StoreBlobReply, StreamPiece, StreamRequest, WorkReply, WorkRequest,
     WorkerAddressesReply, WorkerAddressesRequest, replicate_request, work_request,
 };
 

@@ -86,7 +86,7 @@ impl Summary {
 fn warn_of_missing_blobs(summary: &SnapshotSummary, output: &Output) {
     if summary.missing_contents > 0 {
         output.line_on_stderr(&format!(
-            "warning: the backup lacks {} log(s), input(s) or output file(s) of ended jobs: no reachable server had an \
+            "warning: the backup lacks {} log(s), input(s) or output file(s): no reachable server had an \
              intact copy",
             summary.missing_contents
         ));

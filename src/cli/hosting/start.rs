@@ -95,6 +95,8 @@ fn report(directory: &Path) -> Result<StartReport, CliError> {
     let log = private(options.create(true).append(true)).open(&log_path);
     let log = log.map_err(|error| failed("its log", &error))?;
     let binary = std::env::current_exe().map_err(|error| failed("this binary", &error))?;
+    // The cluster would hold the locks and pipes of this command's caller, such as that of `flock`. It works without this.
+    drop(grey_exec::close_on_exec());
     let mut child = Command::new(binary)
         .arg("__local")
         .arg("--data-dir")

@@ -272,6 +272,19 @@ mod tests {
     }
 
     #[test]
+    fn checked_policy_lists_its_advisories() {
+        let policy = TrustPolicy::parse_new(
+            format!(
+                "[tcb]\nrejected_advisories = ['INTEL-SA-00615']\n[sgx]\nmeasurements = ['{}']\n",
+                "ab".repeat(32)
+            )
+            .as_bytes(),
+        )
+        .unwrap();
+        assert!(explained(&policy).iter().any(|fact| fact.ends_with("are refused: INTEL-SA-00615")));
+    }
+
+    #[test]
     fn evidence_is_read_as_tools_and_editors_save_it() {
         for saved in [b"0x03ff00".to_vec(), b"03ff\n00\n".to_vec(), utf16("03 FF\r\n00"), vec![3, 0xff, 0]] {
             assert_eq!(binary(saved), [3, 0xff, 0]);

@@ -168,7 +168,15 @@ fn yaml(text: &str) -> Result<Node<'_>, Problem> {
     let options = serde_saphyr::options! {
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
-        budget: serde_saphyr::budget! { max_nodes: MAX_YAML_NODES, max_events: 2 * MAX_YAML_NODES },
+        budget: serde_saphyr::budget! {
+            max_nodes: MAX_YAML_NODES,
+            max_events: 2 * MAX_YAML_NODES,
+            max_aliases: MAX_YAML_NODES,
+            max_anchors: MAX_YAML_NODES,
+            max_merge_keys: MAX_YAML_NODES,
+            // All tasks of a file may use one anchor. The limit on replayed events bounds their size.
+            enforce_alias_anchor_ratio: false,
+        },
     };
     let document = serde_saphyr::from_str_with_options::<Yaml>(text, options);
     document.map(|document| yaml_node(text, document)).map_err(|error| {

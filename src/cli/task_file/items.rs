@@ -1,6 +1,6 @@
 //! The items of `each`.
 
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 
 use grey_request::text;
 use serde::Deserialize;
@@ -90,13 +90,15 @@ impl Each {
             notes.extend(self.range.as_deref().and_then(dropped_zeros));
             return numbers;
         } else if let Some(pattern) = &self.files {
-            for name in files(pattern, directory)? {
+            for name in files(pattern, directory, notes)? {
                 let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
                 add(serde_json::to_vec(&file))?;
             }
         } else if let Some(path) = &self.lines {
             let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
             let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;
+            // Spreadsheets for macOS end the lines of a CSV file with a carriage return alone.
+            let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
             let is_blank = |line: &&str| line.trim().is_empty();
             let blank = text.lines().filter(is_blank).count();
             if blank > 0 {
@@ -184,22 +186,33 @@ fn refuse_other_names(pattern: &str, directory: &Path) -> Result<(), String> {
 }
 
 /// Files below the directory that match, in the order of their names.
-fn files(pattern: &str, directory: &Path) -> Result<Vec<String>, String> {
+fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
     if Path::new(pattern).is_absolute() || pattern.split('/').any(|part| part == "..") {
         return Err("the pattern must stay below the task file's directory".to_owned());
     }
+    // For `glob`, a final `**` matches only directories.
+    let is_recursive = pattern.rsplit('/').next() == Some("**");
+    let pattern = &format!("{pattern}{}", if is_recursive { "/*" } else { "" });
     refuse_other_names(pattern, directory)?;
     let base = glob::Pattern::escape(&directory.to_string_lossy());
     let found = glob::glob(&format!("{base}/{pattern}")).map_err(|error| error.to_string())?;
-    let mut names = Vec::new();
+    // `glob` drops some parts `.` of the paths, such as that of `./jobs`.
+    let plain =
+        |path: &Path| path.components().filter(|part| *part != Component::CurDir).collect::<PathBuf>();
+    let (mut names, mut dangling, directory) = (Vec::new(), Vec::new(), plain(directory));
     for path in found {
-        let path = path.map_err(|error| error.to_string())?;
-        if path.is_file() {
-            let name = path.strip_prefix(directory).unwrap_or(&path);
+        let path = plain(&path.map_err(|error| error.to_string())?);
+        let name = path.strip_prefix(&directory).unwrap_or(&path);
+        if !path.exists() {
+            dangling.push(name.display().to_string());
+        } else if path.is_file() {
             let name =
                 name.to_str().ok_or_else(|| format!("the name of {} is not UTF-8 text", path.display()))?;
             names.push(name.to_owned());
         }
+    }
+    if let Some(first) = dangling.first() {
+        notes.push(format!("skipped {} link(s) without a target, first {first}", dangling.len()));
     }
     names.sort();
     Ok(names)

@@ -73,6 +73,13 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
     else {
         return Ok(None);
     };
+    let has = |key: &str| request.get(key).is_some_and(|value| !value.is_null());
+    let twins =
+        entries.iter().map(|(key, _)| (&*key.name, api_key(&key.name))).filter(|(key, twin)| key != twin);
+    let mut exclusive = twins.chain([("each", "count"), ("each", "first_item")]);
+    if let Some((one, other)) = exclusive.find(|(one, other)| has(one) && has(other)) {
+        return Err(format!("`{one}` and `{other}` exclude one another; write one of them"));
+    }
     let mut reader = Reader::new(Format::Json, &document);
     for (key, node) in entries {
         let name = &*key.name;
@@ -169,6 +176,8 @@ mod tests {
             (r#"{"command":"echo hi"}"#, r#""command": ["echo", "hi"]"#),
             (r#"{"command":["x"],"timeout":"10"}"#, "`timeout`"),
             ("{", "one line"),
+            (r#"{"command":["x"],"each":{"range":"1..3"},"count":9}"#, "`each` and `count` exclude"),
+            (r#"{"command":["x"],"timeout":"1s","timeout_ms":5}"#, "`timeout` and `timeout_ms` exclude"),
             (r#"{"command":["x"],}"#, "not valid JSON"),
             ("[]", "a task is expected"),
             (r#"{"comand":["x"]}"#, "did you mean `command`?"),

@@ -103,14 +103,11 @@ struct Settings {
     output_limit: Option<u64>,
     priority: Option<u8>,
     retries: Option<RetriesRequest>,
-    #[serde(default)]
-    devices: BTreeMap<String, u32>,
+    devices: Option<BTreeMap<String, u32>>,
     constraints: Option<ConstraintsRequest>,
-    #[serde(default)]
-    mounts: Vec<MountRequest>,
+    mounts: Option<Vec<MountRequest>>,
     image: Option<String>,
-    #[serde(default)]
-    trees: BTreeMap<String, String>,
+    trees: Option<BTreeMap<String, String>>,
 }
 
 impl Settings {
@@ -433,8 +430,7 @@ impl<'a> Builder<'a> {
             }
         }
         let image = entry.settings.image.take().or_else(|| defaults.image.clone());
-        let own = std::mem::take(&mut entry.settings.trees);
-        let trees = if own.is_empty() { defaults.trees.clone() } else { own };
+        let trees = entry.settings.trees.take().or_else(|| defaults.trees.clone()).unwrap_or_default();
         let image = image.and_then(|file| self.archive(position, "image", file));
         let trees = trees.into_iter().filter_map(|(path, file)| {
             let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file)?;
@@ -625,14 +621,14 @@ fn request(
         output_limit_bytes: own.output_limit.or(defaults.output_limit),
         retries: own.retries.or(defaults.retries),
         count: entry.count,
-        devices: if own.devices.is_empty() { defaults.devices.clone() } else { own.devices },
+        devices: own.devices.or_else(|| defaults.devices.clone()).unwrap_or_default(),
         constraints: own.constraints.or_else(|| defaults.constraints.clone()),
         items: None,
         first_item: None,
         after: entry.after,
         inputs_from,
         verify: own.verify.or_else(|| defaults.verify.clone()),
-        mounts: if own.mounts.is_empty() { defaults.mounts.clone() } else { own.mounts },
+        mounts: own.mounts.or_else(|| defaults.mounts.clone()).unwrap_or_default(),
         trees: Vec::new(),
         image: None,
     }

@@ -542,6 +542,43 @@ fn task_inherits_the_dependencies_of_tasks_without_items() {
 }
 
 #[test]
+fn lines_that_end_with_a_carriage_return_are_items() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("names.csv"), "a\rb\rc\r").unwrap();
+    let text = "version: 1\ntask:\n- { command: [x], each: { lines: names.csv } }\n";
+    assert_eq!(prepared(directory.path(), "job.yaml", text).unwrap().request.tasks[0].count, Some(3));
+}
+
+#[test]
+fn all_tasks_of_a_file_can_use_one_anchor() {
+    let text =
+        format!("version: 1\nx-base: &base {{ command: [x] }}\ntask:\n{}", "- <<: *base\n".repeat(10_000));
+    assert_eq!(
+        prepared(tempfile::tempdir().unwrap().path(), "job.yaml", &text).unwrap().request.tasks.len(),
+        10_000
+    );
+}
+
+#[test]
+fn empty_devices_mounts_and_trees_replace_the_defaults() {
+    let text = "version: 1\ndefaults: { devices: { gpu: 1 }, mounts: [data], trees: { /opt/a: absent.tar } }\n\
+                task:\n- { command: [x], devices: {}, mounts: [], trees: {} }\n";
+    let task =
+        prepared(tempfile::tempdir().unwrap().path(), "job.yaml", text).unwrap().request.tasks.remove(0);
+    assert!(task.devices.is_empty() && task.mounts.is_empty() && task.trees.is_empty(), "{task:?}");
+}
+
+#[test]
+fn clash_of_an_empty_directory_names_it_and_not_its_mark() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir(directory.path().join("empty")).unwrap();
+    let input = "{ path: empty, to: x }";
+    let text = format!("version: 1\ntask:\n- {{ command: [x], inputs: [{input}, {input}] }}\n");
+    let Err(refused) = prepared(directory.path(), "job.yaml", &text) else { panic!("it was accepted") };
+    assert!(refused.message.contains("name `x/` twice"), "{}", refused.message);
+}
+
+#[test]
 fn input_from_a_task_without_outputs_gets_a_remark() {
     let directory = tempfile::tempdir().unwrap();
     let notes = |outputs: &str| {

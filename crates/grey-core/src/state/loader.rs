@@ -1,8 +1,56 @@
 //! Rebuilds a state from the rows of a checkpoint.
 
-use super::{State, TABLE_DELETED, TABLE_IDENTITY, TABLE_META};
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+
+use super::automation::TABLE_SCHEDULE;
+use super::{State, TABLE_DELETED, TABLE_FLOW, TABLE_IDENTITY, TABLE_META, TABLE_SPEC};
 use crate::level::NEWEST_FEATURE_LEVEL;
 use crate::state::LoadError;
+use crate::{Flow, Schedule, TaskSpec};
+
+pub(super) fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
+    match postcard::take_from_bytes(value) {
+        Ok((value, [])) => Some(value),
+        _ => None,
+    }
+}
+
+/// A row and an optional second part, which is missing if it is empty.
+pub(super) fn decode_with<V: DeserializeOwned, More: DeserializeOwned + Default + PartialEq>(
+    value: &[u8],
+) -> Option<(V, More)> {
+    let (row, rest) = postcard::take_from_bytes(value).ok()?;
+    if rest.is_empty() {
+        return Some((row, More::default()));
+    }
+    decode(rest).filter(|more| *more != More::default()).map(|more| (row, more))
+}
+
+/// A row of a live job or a schedule that can refer to blobs.
+#[derive(Debug, Clone)]
+pub enum WorkRow {
+    Spec(Arc<TaskSpec>),
+    Flow(Arc<Flow>),
+    Schedule(Arc<Schedule>),
+}
+
+impl WorkRow {
+    /// Decodes one row of a checkpoint, so that no whole state has to be in memory. `None` for other rows.
+    #[must_use]
+    pub fn decode(row: &[u8], value: &[u8]) -> Option<WorkRow> {
+        match *row.first()? {
+            TABLE_SPEC => {
+                let (spec, options) = decode_with(value)?;
+                Some(WorkRow::Spec(Arc::new(TaskSpec { options, ..spec })))
+            }
+            TABLE_FLOW => decode(value).map(WorkRow::Flow),
+            TABLE_SCHEDULE => decode(value).map(WorkRow::Schedule),
+            _ => None,
+        }
+    }
+}
 
 /// Rebuilds a state and its indexes from its rows, and checks its invariants.
 #[derive(Debug)]

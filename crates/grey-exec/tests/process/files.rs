@@ -128,9 +128,11 @@ fn output_files_count_against_the_limit() {
         wanted.output_limit_bytes = limit;
         assert_eq!(rig.run(wanted).outcome, outcome);
     }
-    let mut sparse = script(r#"truncate -s 1T "$GREY_OUT/o""#);
-    sparse.outputs = vec!["o".to_owned()];
-    assert_eq!(rig.run(sparse).outcome, Outcome::OutputLimit);
+    let mut sparse = script(r#"cd "$GREY_OUT"; truncate -s 1T o; echo >a; echo >z"#);
+    sparse.outputs = vec!["*".to_owned()];
+    let executed = rig.run(sparse);
+    assert_eq!((executed.outcome, executed.files.len()), (Outcome::OutputLimit, 2));
+    assert!(executed.message.ends_with("left out: the output `o` does not fit"), "{}", executed.message);
 }
 
 fn output_files_have_maximum_number() {

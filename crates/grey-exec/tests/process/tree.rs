@@ -82,7 +82,7 @@ fn files_of_stopped_task_are_kept() {
             assert_eq!(executed.outcome, outcome, "{}", executed.message);
             let paths: Vec<&[u8]> = executed.files.iter().map(|file| file.path.as_slice()).collect();
             if outcome == Outcome::OutputLimit {
-                assert!(executed.message.contains("its output files are lost"), "{}", executed.message);
+                assert!(executed.message.contains("`early` does not fit"), "{}", executed.message);
             } else {
                 assert_eq!(paths, [b"early".as_slice(), b"late"], "{outcome:?}");
             }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use grey_core::StateLoader;
+use grey_core::{StateLoader, WorkRow};
 use grey_proof::{Digest, Envelope, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::applied_retention::RetentionView;
 use crate::clock::wall_ms;
 use crate::error::NodeError;
-use crate::retention::{Gathered, required_blobs};
+use crate::retention::{Gathered, Needed, required_blobs};
 
 /// The only supported version of the header.
 const VERSION: u8 = 1;
@@ -57,7 +57,7 @@ pub struct SnapshotSummary {
     pub records: u64,
     /// Number of blobs: inputs, logs and files of tasks.
     pub contents: u64,
-    /// Number of blobs of ended jobs that had not expired, and are not in it.
+    /// Number of blobs that had not expired, and are not in it.
     pub missing_contents: u64,
     /// Length of the file, in bytes.
     pub bytes: u64,
@@ -78,6 +78,7 @@ pub(crate) trait Visitor {
 #[derive(Default)]
 pub(crate) struct Inventory {
     rows: StateLoader,
+    live: Needed,
     records: Gathered,
     blobs: BTreeSet<Digest>,
     /// A row or a record does not decode. A backup of a later version is intact nevertheless.
@@ -87,7 +88,11 @@ pub(crate) struct Inventory {
 impl Visitor for Inventory {
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
         self.is_incomplete |= match part {
-            SnapshotPart::Row(key, value) => self.rows.retention_row(key, value).is_err(),
+            SnapshotPart::Row(key, value) => {
+                let work = WorkRow::decode(key, value);
+                self.rows.retention_row(key, value).is_err()
+                    || work.is_some_and(|row| self.live.add(&row).is_err())
+            }
             SnapshotPart::Record(key, value) => self.records.add(*key, value).is_err(),
             _ => false,
         };
@@ -104,7 +109,7 @@ impl Visitor for Inventory {
             return 0;
         }
         let required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
-        required.difference(&self.blobs).count() as u64
+        required.union(&self.live.blobs).filter(|digest| !self.blobs.contains(digest)).count() as u64
     }
 }
 

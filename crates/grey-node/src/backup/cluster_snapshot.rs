@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::Problem;
+use grey_core::WorkRow;
 use grey_proof::Digest;
 use grey_store::{Frozen, RecordKey, SnapshotWriter, StoreError};
 use tokio::runtime::Handle;
@@ -16,7 +17,7 @@ use crate::blobs::Blobs;
 use crate::clock::wall_ms;
 use crate::proofs::{Prover, issuers};
 use crate::records::Records;
-use crate::retention::{Gathered, LiveReferences, RetentionState, Role, Stop, required_blobs};
+use crate::retention::{Gathered, Needed, RetentionState, Role, required_blobs};
 use crate::server::{Pieces, SnapshotSource, stream};
 use crate::worker::items;
 
@@ -52,9 +53,11 @@ fn write(
     let text = |error: StoreError| error.to_string();
     let mut gathered = Gathered::default();
     writer.frozen(frozen, |key: RecordKey, bytes: &[u8]| gathered.add(key, bytes)).map_err(text)?;
-    let required = required_blobs(&gathered, &snapshots.keeping.applied.view(), wall_ms());
+    let live = needed(frozen)?;
+    let mut required = required_blobs(&gathered, &snapshots.keeping.applied.view(), wall_ms());
+    required.extend(&live.blobs);
     let mut missing = 0;
-    for digest in named(snapshots, &gathered, runtime)? {
+    for digest in named(snapshots, live, &gathered, runtime)? {
         if runtime.block_on(snapshots.blobs.ensure(&digest)).is_err() {
             missing += usize::from(required.contains(&digest));
             continue;
@@ -67,52 +70,40 @@ fn write(
         }
     }
     if missing > 0 {
-        tracing::warn!(
-            missing,
-            "the backup lacks blobs of ended jobs: no reachable server has an intact copy"
-        );
+        tracing::warn!(missing, "the backup lacks blobs: no reachable server has an intact copy");
     }
     writer.end().map(drop).map_err(text)
+}
+
+/// The needs of the jobs that live in the backup. The present state lacks those that have ended since.
+fn needed(frozen: &Frozen) -> Result<Needed, String> {
+    let (mut needed, mut added) = (Needed::default(), Ok(()));
+    let read = frozen.each_row(|key, value| {
+        if let Some(row) = WorkRow::decode(key, value).filter(|_| added.is_ok()) {
+            added = needed.add(&row);
+        }
+        Ok(())
+    });
+    read.map_err(|error| error.to_string()).and(added).map(|()| needed)
 }
 
 /// The blobs of live jobs, and those of records that have neither expired nor been deleted.
 fn named(
     snapshots: &ClusterSnapshots,
+    live: Needed,
     gathered: &Gathered,
     runtime: &Handle,
 ) -> Result<BTreeSet<Digest>, String> {
-    let text = |stop| match stop {
-        Stop::Ended => "the node is stopping".to_owned(),
-        Stop::Failed(reason) => reason,
-    };
-    let (mut named, mut lists) = (BTreeSet::new(), BTreeSet::new());
-    let mut take = |digest: Digest, is_list: bool| {
-        named.insert(digest);
-        if is_list {
-            lists.insert(digest);
-        }
-    };
-    let references = LiveReferences {
-        control: snapshots.prover.control.sender.clone(),
-        kept: snapshots.prover.control.kept.clone(),
-        runtime: runtime.clone(),
-        is_among_others: true,
-    };
-    let live = references.needed(
-        |blob, is_list| {
-            take(blob.digest, is_list);
-            Ok(())
-        },
-        || Ok(()),
-    );
+    let Needed { blobs: mut named, mut lists, tasks } = live;
     let mut needed = BTreeSet::new();
-    for task in live.map_err(text)?.tasks {
+    for task in tasks {
         let found = snapshots.records.job_of(task).map_err(|error| error.to_string())?;
         needed.extend(found.map(|(job, _)| job.0));
     }
     let (cutoffs, view) = (snapshots.keeping.cutoffs_at(wall_ms()), snapshots.keeping.applied.view());
-    for named in gathered.blobs().filter(|named| named.is_wanted(&cutoffs, &view, &needed)) {
-        take(named.blob.digest, named.role == Role::List);
+    for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
+        named.insert(kept.blob.digest);
+        lists.extend((kept.role == Role::List).then_some(kept.blob.digest));
     }
     for list in lists {
         if runtime.block_on(snapshots.blobs.ensure(&list)).is_ok() {

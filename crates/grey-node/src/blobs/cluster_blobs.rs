@@ -1,7 +1,7 @@
 //! Blobs of a cluster: on this node and on other servers.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -51,6 +51,11 @@ impl BlobsError {
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, BlobsError::Local(BlobError::Full { .. }))
     }
+
+    /// Whether the local copy was damaged, and no server sent another one.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, BlobsError::Local(BlobError::Damaged { .. }))
+    }
 }
 
 /// The local blobs, and access to those of other servers.
@@ -58,6 +63,8 @@ pub(crate) struct Blobs {
     pub(crate) local: Arc<BlobStore>,
     /// Other servers; none for a cluster of one process.
     others: Option<Others>,
+    /// See [`Blobs::copied_among`].
+    copied_among: Mutex<Vec<u64>>,
 }
 
 struct Others {
@@ -69,17 +76,26 @@ struct Others {
 impl Blobs {
     /// Blobs of a cluster of one process.
     pub(crate) fn alone(local: Arc<BlobStore>) -> Blobs {
-        Blobs { local, others: None }
+        Blobs { local, others: None, copied_among: Mutex::default() }
     }
 
     /// Blobs of one node of several. `own` is the node's number if it is a server.
     pub(crate) fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
-        Blobs { local, others: Some(Others { servers, own }) }
+        Blobs { local, others: Some(Others { servers, own }), copied_among: Mutex::default() }
     }
 
     /// The servers of the cluster; `None` in a cluster of one process.
     pub(crate) fn servers(&self) -> Option<&Servers> {
         self.others.as_ref().map(|others| &others.servers)
+    }
+
+    /// The admitted servers at the beginning of the last scan in which this server fetched all blobs that it lacked.
+    pub(crate) fn copied_among(&self) -> Vec<u64> {
+        self.copied_among.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_copied_among(&self, servers: Vec<u64>) {
+        *self.copied_among.lock().unwrap_or_else(PoisonError::into_inner) = servers;
     }
 
     /// Fetches a missing blob from another server. A blob that is already on a server keeps its expiry, because reading a

@@ -387,6 +387,7 @@ async fn serve(
         cosigners: Some(Cosigners::new(Servers::new(dialler.clone(), places.clone()), own)),
         traces: traces.clone(),
         capacity: None,
+        configured_rate: config.intake.configured_rate(),
         prices: config.prices.clone(),
         webhooks: Arc::new(Webhooks::new(config.webhooks.clone())),
         loopback: None,

@@ -1,5 +1,6 @@
 //! Limits for submissions.
 
+use grey_core::RateLimit;
 use grey_replica::AdmissionOptions;
 
 use super::reader::Section;
@@ -17,6 +18,12 @@ pub struct Intake {
 }
 
 impl Intake {
+    /// The rate of tenants without a quota, if the operator has set one.
+    pub(crate) fn configured_rate(self) -> Option<RateLimit> {
+        self.tasks_per_second.or(self.burst_tasks)?;
+        self.admission().ok()?.rate
+    }
+
     pub(crate) fn admission(self) -> Result<AdmissionOptions, NodeError> {
         let mut admission = AdmissionOptions::default();
         if let Some(rate) = &mut admission.rate {

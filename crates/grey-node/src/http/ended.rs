@@ -14,7 +14,7 @@ use grey_api::{EndedTask, EndedTasks, EndedTasksRequest, ErrorCode, Problem, Sma
 use grey_core::{Content, Event, EventKind, JobId, TaskId};
 use grey_request::ranges;
 
-use super::jobs::{Parameters, wait};
+use super::jobs::{ANSWER_BYTES, Parameters, listed_bytes, wait};
 use super::outputs::note_shown;
 use super::reply::{Refusal, json, parse, whole};
 use super::views;
@@ -26,8 +26,6 @@ use crate::reports::{Attempt, LastReport};
 const TASKS: usize = 10_000;
 /// The most tasks of an answer.
 const ENDED: usize = 1_000;
-/// An answer gets no further tasks above this size of their content, in bytes.
-const CONTENT_BYTES: usize = 8 * 1024 * 1024;
 /// Events that are read at once.
 const EVENTS_READ: usize = 1_024;
 
@@ -112,6 +110,7 @@ fn ended(
         if let Some(attempt) = &attempt {
             note_shown(node, scope, facts.task, attempt);
         }
+        bytes += listed_bytes(&status);
         let content = attempt.filter(|_| with_content).and_then(|attempt| small(&attempt, &mut bytes));
         ended.push(EndedTask {
             id: status.id,
@@ -121,7 +120,7 @@ fn ended(
             result: status.result,
             content,
         });
-        if bytes > CONTENT_BYTES {
+        if bytes > ANSWER_BYTES {
             break;
         }
     }

@@ -230,11 +230,15 @@ pub(crate) async fn of_job(
     Ok(response(&node, stream::iter(first).chain(events), session))
 }
 
-/// Whether there are events of a job after a reader's place.
+/// Whether there are events of a job after a reader's place. Verdicts do not count: they can follow the job's end.
 fn has_news(node: &Node, mut reader: u64, job: JobId) -> bool {
     loop {
         let news = node.events.read(&mut reader, EVENTS_READ);
-        if news.events.iter().any(|(_, event)| event.job == job) {
+        if news
+            .events
+            .iter()
+            .any(|(_, event)| event.job == job && !matches!(event.kind, EventKind::Verified { .. }))
+        {
             return true;
         }
         if news.events.is_empty() {

@@ -25,6 +25,7 @@ use crate::worker::attend;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pieces that wait in each direction.
 const PIECES_WAITING: usize = 8;
+const WORKER_GONE: &str = "the program's end is unknown: the connection to its worker broke";
 const MEDIA_TYPE: &str = "application/octet-stream";
 
 fn invalid(detail: impl ToString) -> Refusal {
@@ -152,22 +153,31 @@ async fn carry(
     session: Session,
 ) -> Option<u8> {
     let input = link.input;
+    // Resolves to whether the body broke. The program must not take a part of its input for all of it.
     let fed = async move {
-        while let Some(Ok(piece)) = body.next().await {
+        while let Some(piece) = body.next().await {
+            let Ok(piece) = piece else { return true };
             if input.send(piece).await.is_err() {
-                return;
+                return false;
             }
         }
         // The program reads the end of its input, and may go on.
         drop(input.send(ExecFrame::EndOfInput.encode()).await);
         input.closed().await;
+        false
     };
     let (mut fed, mut over) = (core::pin::pin!(fed), core::pin::pin!(session.over()));
     let (mut frames, mut exit_code, mut has_input) = (ExecFrames::default(), None, true);
     loop {
         tokio::select! {
             piece = link.output.recv() => {
-                let Some(piece) = piece else { return exit_code };
+                let Some(piece) = piece else {
+                    if exit_code.is_none() && frames.into_rest().is_empty() {
+                        let end = ExecEnd { exit_code: 125, problem: Some(WORKER_GONE.to_owned()) };
+                        drop(answers.send(Ok(ExecFrame::End(end).encode())).await);
+                    }
+                    return exit_code;
+                };
                 frames.push(&piece);
                 while let Ok(Some(frame)) = frames.next_frame() {
                     if let ExecFrame::End(end) = frame {
@@ -178,7 +188,10 @@ async fn carry(
                     return exit_code;
                 }
             }
-            () = &mut fed, if has_input => has_input = false,
+            is_broken = &mut fed, if has_input => match is_broken {
+                true => return exit_code,
+                false => has_input = false,
+            },
             problem = &mut over => {
                 let end = ExecEnd { exit_code: 125, problem: Some(problem.detail) };
                 drop(answers.try_send(Ok(ExecFrame::End(end).encode())));

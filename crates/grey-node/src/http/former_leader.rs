@@ -51,7 +51,7 @@ impl Prober {
         if let Some((.., answered)) = recent.iter().find(|(probed, ..)| probed == server) {
             return *answered;
         }
-        let connecting = grey_api::connect(server, Some(&self.trust));
+        let connecting = grey_api::connect(server, Some(&self.trust), grey_api::Backlog::Limited);
         let answered = matches!(tokio::time::timeout(CONNECT_TIMEOUT, connecting).await, Ok(Ok(_)));
         recent.push((server.clone(), Instant::now(), answered));
         answered

@@ -167,8 +167,9 @@ impl Forwarder {
 
     async fn connect(&self, leader: &Address) -> Result<SendRequest<Body>, String> {
         let opening = async {
-            let stream =
-                grey_api::connect(leader, Some(&self.trust)).await.map_err(|error| error.to_string())?;
+            // `leads_no_longer` ends the requests to a leader that is gone.
+            let stream = grey_api::connect(leader, Some(&self.trust), grey_api::Backlog::Unlimited).await;
+            let stream = stream.map_err(|error| error.to_string())?;
             let opened = hyper::client::conn::http1::handshake(stream).await;
             let (sender, connection) = opened.map_err(|error| error.to_string())?;
             // The task ends when `sender` is dropped. `sender` reports its errors.

@@ -9,7 +9,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
 use grey_api::{
-    CancelResponse, ErrorCode, JobList, JobState, Problem, TaskList, TaskState, TimeoutChanged,
+    CancelResponse, ErrorCode, JobList, JobState, Problem, TaskList, TaskState, TaskStatus, TimeoutChanged,
     TimeoutRequest,
 };
 use grey_core::{Answer, Cancel, ChangeTimeout, Command, JobId, Target, TaskId, TenantId};
@@ -126,6 +126,17 @@ pub(crate) fn task_state(query: &Parameters) -> Result<Option<&'static str>, Ref
     query.get("state").map(|state| one_of("state", state, TaskState::ALL)).transpose()
 }
 
+/// An answer gets no further tasks above this size, in bytes.
+pub(super) const ANSWER_BYTES: usize = 8 * 1024 * 1024;
+
+/// The approximate size of the parts of a task's status that can be large: its command and its list of files.
+pub(super) fn listed_bytes(status: &TaskStatus) -> usize {
+    const FILE_BYTES: usize = 140;
+    let files =
+        status.result.iter().flat_map(|result| &result.files).map(|file| FILE_BYTES + file.path.len());
+    files.chain(status.command.iter().map(String::len)).sum()
+}
+
 /// A page of tasks, and the first task of the next page.
 pub(crate) fn task_page(
     node: &Node,
@@ -135,12 +146,18 @@ pub(crate) fn task_page(
     state: Option<&str>,
 ) -> Result<Response, Refusal> {
     let (mut tasks, mut reports) = (Vec::with_capacity(found.len()), LastReport::default());
+    let (mut next, mut bytes) = (next, 0);
     for facts in found {
+        if bytes > ANSWER_BYTES {
+            next = Some(facts.task);
+            break;
+        }
         let (status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
         if let Some(attempt) = attempt {
             note_shown(node, scope, facts.task, &attempt);
         }
         if state.is_none_or(|state| status.state == state) {
+            bytes += listed_bytes(&status);
             tasks.push(status);
         }
     }

@@ -62,7 +62,7 @@ pub(crate) async fn logs(
         }
     };
     let follow = query.get("follow").map(|text| value::<bool>("follow", text)).transpose()?.unwrap_or(false);
-    let after = query.get("after").map(|text| value::<u32>("after", text)).transpose()?.unwrap_or(0);
+    let mut after = query.get("after").map(|text| value::<u32>("after", text)).transpose()?.unwrap_or(0);
     let wanted = epoch(&query)?;
     if !follow {
         // A running attempt: return its output so far.
@@ -90,6 +90,14 @@ pub(crate) async fn logs(
         let facts = views::facts(&node, id).await?;
         let status = views::task_status(&node, &facts, &mut LastReport::default())?;
         let ended = status.ended();
+        // A reader that continues gets each attempt, also if it is slower than the task's retries.
+        while after > 0 && after.saturating_add(1) < status.attempt {
+            match kept(&node, id, Some(after + 1), stream, offset).await {
+                // The attempt was lost with its worker, or did not start.
+                Err(Refusal(problem)) if problem.code == ErrorCode::NotFound => after += 1,
+                other => return other,
+            }
+        }
         if status.attempt > after {
             // Without frames, the response waits for the stored output, whose length it can state.
             if !headers.contains_key(UNFRAMED)

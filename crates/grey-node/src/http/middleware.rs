@@ -436,7 +436,8 @@ fn check_origin(entrance: &Entrance, headers: &HeaderMap, uri: &Uri) -> Result<(
     }
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    if uri.path() != blobs::PATH && length.is_some_and(|length| length > REQUEST_BYTES as u64) {
+    let is_streamed = [blobs::PATH, super::task_stream::PATH].contains(&uri.path());
+    if !is_streamed && length.is_some_and(|length| length > REQUEST_BYTES as u64) {
         // Refuse before the client sends the body in vain.
         let detail = format!("the body is larger than {REQUEST_BYTES} bytes");
         return Err(Problem::new(ErrorCode::TooLarge, detail)

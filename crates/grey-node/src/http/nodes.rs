@@ -17,6 +17,7 @@ use super::isolation::full_obstacle;
 use super::reply::{Refusal, json};
 use super::tokens::one_of;
 use super::trust;
+use crate::blobs::until_others_have_blobs;
 use crate::followers;
 use crate::node::Node;
 
@@ -144,7 +145,13 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
     let (digest, before) = find(&nodes, id)?.clone();
     match standing {
         NodeStanding::Blocked => must_keep_majority(&nodes, &before)?,
-        NodeStanding::Leaving => must_keep_a_server(&nodes, &before)?,
+        NodeStanding::Leaving => {
+            must_keep_a_server(&nodes, &before)?;
+            let gives_blobs = before.standing == NodeStanding::Admitted.name() && !is_lost_server(&before);
+            if let Some(number) = before.server.filter(|_| gives_blobs) {
+                until_others_have_blobs(node, number, &before.name).await?;
+            }
+        }
         NodeStanding::Admitted => {}
     }
     node.control.propose(Command::SetNodeStanding(SetNodeStanding { node: digest, standing })).await?;

@@ -56,6 +56,11 @@ impl Session {
 
     /// Resolves with the reason when the stream must end.
     pub(super) async fn over(mut self) -> Problem {
+        self.until_over().await
+    }
+
+    /// Like [`Session::over`], for a session that is used again.
+    pub(super) async fn until_over(&mut self) -> Problem {
         loop {
             let left = match self.left() {
                 // A principal without a token has no time limit.

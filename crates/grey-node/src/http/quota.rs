@@ -18,7 +18,12 @@ use super::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
 
 /// The quota of a tenant, with the limits in force.
-pub(super) fn shown(state: &Replicated, id: TenantId, tenant: &Tenant) -> TenantQuota {
+pub(super) fn shown(
+    state: &Replicated,
+    id: TenantId,
+    tenant: &Tenant,
+    configured: Option<RateLimit>,
+) -> TenantQuota {
     let own = state.quota(id).map(|row| row.quota).unwrap_or_default();
     let shown_rate =
         |rate: RateLimit| SubmissionRate { tasks_per_second: rate.tasks_per_second, burst_tasks: rate.burst };
@@ -26,7 +31,7 @@ pub(super) fn shown(state: &Replicated, id: TenantId, tenant: &Tenant) -> Tenant
     let usual = state.resource_quota(None).into_iter().chain(state.resource_quota(Some(id)));
     limits.max_devices = devices(usual);
     limits.max_queued_tasks = Some(own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()));
-    let rate = own.rate.or_else(|| state.default_rate());
+    let rate = own.rate.or_else(|| state.default_rate()).or(configured);
     limits.max_tasks_per_second = rate.map(|rate| rate.tasks_per_second);
     limits.max_burst_tasks = rate.map(|rate| rate.burst);
     TenantQuota {

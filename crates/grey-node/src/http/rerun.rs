@@ -24,6 +24,8 @@ use crate::retention::Class;
 
 /// Tasks that are read at once.
 const PAGE_TASKS: usize = 1_000;
+/// The advice for a selection that is too large: each of its tasks has a copy of the spec.
+const FEWER_TASKS: &str = "name fewer tasks in `tasks`, or rerun the whole job";
 
 /// The tasks of a job that are run again.
 enum Which {
@@ -89,7 +91,12 @@ pub(crate) async fn rerun(
         wall_ms: wall_ms(),
         within_quota: false,
     };
-    created(&node, &headers, propose(&node, behalf.scope, submission, &[], Some(id)).await?)
+    let proposed = propose(&node, behalf.scope, submission, &[], Some(id)).await;
+    let advised = |Refusal(problem)| match problem.code {
+        ErrorCode::TooLarge => Refusal(problem.hint(FEWER_TASKS)),
+        _ => Refusal(problem),
+    };
+    created(&node, &headers, proposed.map_err(advised)?)
 }
 
 type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
@@ -135,11 +142,11 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
         if groups.len() > limits::BATCH_TASKS {
             let detail = format!("the request selects more than {} tasks of {id}", limits::BATCH_TASKS);
             let problem = Problem::new(ErrorCode::OutOfBounds, detail).limit(limits::BATCH_TASKS as u64);
-            return Err(Refusal(problem.hint("name fewer tasks in `tasks`, or rerun the whole job")));
+            return Err(Refusal(problem.hint(FEWER_TASKS)));
         }
     }
     if let Which::Only(ranges) = which {
-        let named: u64 = ranges.iter().map(|range| u64::from(range.count)).sum();
+        let named = distinct_tasks(ranges);
         if named != again.len() as u64 {
             let detail =
                 format!("`tasks` names {named} task(s), but only {} of them belong to {id}", again.len());
@@ -156,6 +163,18 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
     }
     let flow = flow.map_or_else(FlowSubmission::default, |flow| flow::again(&flow, &again));
     Ok((info, groups, flow))
+}
+
+/// The number of tasks in ranges that may overlap.
+fn distinct_tasks(ranges: &[TaskRange]) -> u64 {
+    let mut sorted = ranges.to_vec();
+    sorted.sort_unstable_by_key(|range| range.first);
+    let (mut count, mut counted_until) = (0, 0);
+    for range in sorted {
+        count += range.end().0.saturating_sub(range.first.0.max(counted_until));
+        counted_until = counted_until.max(range.end().0);
+    }
+    count
 }
 
 /// The spec of a task that may run on any node, also if it was a re-execution.

@@ -58,7 +58,9 @@ fn unknown<'a>(what: &str, name: &str, known: impl Iterator<Item = &'a str>) -> 
 }
 
 fn worker_named(state: &CoreState, name: &str) -> Result<WorkerId, Problem> {
-    let found = state.workers().iter().find(|(_, worker)| worker.name.as_ref() == name);
+    let named = state.workers().iter().filter(|(_, worker)| worker.name.as_ref() == name);
+    // A lost worker leaves its name to its successor.
+    let found = named.min_by_key(|(_, worker)| worker.presence == grey_core::Presence::Lost);
     let known = || state.workers().values().map(|worker| worker.name.as_ref());
     found.map(|(id, _)| *id).ok_or_else(|| unknown("worker", name, known()))
 }

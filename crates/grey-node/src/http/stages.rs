@@ -1,13 +1,15 @@
 //! Stages of a job, with their progress.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{JobStages, StageStatus};
-use grey_core::{Broken, Flow, JobId, Stage, StageProgress};
+use grey_core::{Broken, Flow, JobId, Stage, StageProgress, TaskId};
 
 use super::reply::{Refusal, json, value};
+use super::task_filter::{self, SEARCH_TIME};
 use super::views;
 use crate::node::Node;
 use crate::problems::unreadable;
@@ -64,7 +66,7 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         Some(stages.iter().map(status).collect::<Vec<_>>())
     });
     if let Some(stages) = found.await? {
-        return json(&JobStages { stages });
+        return json(&JobStages { stages: with_cancelled(&node, id, stages).await? });
     }
     let record = views::ended_job(&node, id).await?;
     let flow = node.records.flow(id).map_err(|error| unreadable(&error))?;
@@ -75,13 +77,41 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
             stages.push(ended(stage, name, kept.broken.get(number).copied().flatten()));
         }
     }
-    json(&JobStages { stages })
+    json(&JobStages { stages: with_cancelled(&node, id, stages).await? })
+}
+
+/// Marks the stages as `cancelled` that have no failed task. The state of a flow does not tell a failure from a cancel.
+async fn with_cancelled(
+    node: &Node,
+    job: JobId,
+    mut stages: Vec<StageStatus>,
+) -> Result<Vec<StageStatus>, Refusal> {
+    if stages.iter().all(|stage| stage.state != "failed") {
+        return Ok(stages);
+    }
+    let (_, counts) = views::tasks_of_job(node, job).await?;
+    if counts.cancelled == 0 {
+        return Ok(stages);
+    }
+    // No task from the first one of the current stage up to `searched` has failed.
+    let (begun, mut searched) = (Instant::now(), (counts.failed == 0).then_some(TaskId(u64::MAX)));
+    for stage in stages.iter_mut().filter(|stage| stage.state == "failed") {
+        let first: TaskId = value("first_task", &stage.first_task)?;
+        if searched.is_none_or(|searched| searched < first) && begun.elapsed() < SEARCH_TIME {
+            let (found, next) = task_filter::page(node, job, first, 1, "failed").await?;
+            searched = found.first().map(|facts| facts.task).or(next).or(Some(TaskId(u64::MAX)));
+        }
+        if searched.is_some_and(|searched| searched.0 >= first.0.saturating_add(stage.tasks)) {
+            "cancelled".clone_into(&mut stage.state);
+        }
+    }
+    Ok(stages)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use grey_core::{TaskId, TaskRange};
+    use grey_core::TaskRange;
 
     #[test]
     fn stage_state_follows_from_its_progress() {

@@ -108,7 +108,7 @@ pub(super) fn lines(body: &[u8]) -> Result<(Vec<Run>, usize), Refusal> {
             break;
         }
         match (last == Some(line), runs.last_mut()) {
-            (true, Some(run)) if run.request.count.is_none() => run.count += 1,
+            (true, Some(run)) if run.is_open() => run.count += 1,
             _ => push(&mut runs, parse(line, &format!("line {}", number + 1))?, listed - 1)?,
         }
         last = Some(line);

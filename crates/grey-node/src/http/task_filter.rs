@@ -8,14 +8,14 @@ use grey_core::{JobId, TaskId, TaskRange};
 use super::views::{self, TaskFacts};
 use crate::node::Node;
 use crate::problems::unreadable;
+use crate::reports::LastReport;
 
 /// The most tasks that are checked at once. The control thread does nothing else meanwhile.
 const MAX_TASKS_READ: u32 = 2_500;
 /// How long one request searches. The next page continues.
-const SEARCH_TIME: Duration = Duration::from_millis(500);
+pub(super) const SEARCH_TIME: Duration = Duration::from_millis(500);
 
-/// Tasks of a job from `from` on that may be in a state, at most `limit`, and where the next page begins. The caller
-/// checks the state of each.
+/// Tasks of a job from `from` on that are in a state, at most `limit`, and where the next page begins.
 pub(super) async fn page(
     node: &Node,
     job: JobId,
@@ -37,13 +37,24 @@ pub(super) async fn page(
     if counts.live() == 0 && is_empty {
         return Ok((found, None));
     }
+    // In an ended job whose other tasks have all succeeded, each candidate has the state.
+    let others = match state {
+        "failed" => counts.cancelled,
+        "cancelled" => counts.failed,
+        _ => counts.failed + counts.cancelled,
+    };
+    let (is_sure, mut reports) = (counts.live() == 0 && others == 0, LastReport::default());
     let mut next = from.max(tasks.first);
     while next < tasks.end() {
         let left = u32::try_from(tasks.end().0 - next.0).unwrap_or(u32::MAX);
         let part = TaskRange { first: next, count: left.min(MAX_TASKS_READ) };
         let wanted = candidates(node, part, state).await?;
         for facts in views::facts_of_tasks(node, job, wanted).await? {
-            if facts.live_state().unwrap_or(state) != state {
+            let is_wanted = match facts.live_state() {
+                Some(live) => live == state,
+                None => is_sure || views::task_status(node, &facts, &mut reports)?.state == state,
+            };
+            if !is_wanted {
                 continue;
             }
             if found.len() >= limit {

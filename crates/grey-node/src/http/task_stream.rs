@@ -17,7 +17,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, Problem, StreamEnd, StreamedJob};
-use grey_core::{IdempotencyKey, TenantId, limits};
+use grey_core::{IdempotencyKey, RateLimit, TenantId, limits};
 use grey_health::{Advice, Backpressure};
 use grey_proof::Digest;
 use grey_replica::Replica;
@@ -84,8 +84,8 @@ impl Batch {
 enum Cut {
     /// The limits alone.
     Full,
-    /// No further lines since `GATHER_TIME` after its first one, or this many lines, which the tenant's quota admits.
-    Gathered(usize),
+    /// No further lines since `GATHER_TIME` after its first one, or this many tasks, which the tenant's quota admits.
+    Gathered(u64),
     /// The line with which it has this number of tasks, without a wait for further lines.
     Tasks(u64),
 }
@@ -95,6 +95,10 @@ fn tasks_of(line: &[u8]) -> u64 {
     #[derive(serde::Deserialize)]
     struct Counted {
         count: Option<u32>,
+    }
+    // Most lines are no arrays, and need no second parse. An escape can spell the key, too.
+    if !line.contains(&b'\\') && !line.windows(7).any(|part| part == b"\"count\"") {
+        return 1;
     }
     let read = objects::from_slice::<Counted>(line);
     read.ok().and_then(|read| read.count).map_or(1, u64::from)
@@ -131,7 +135,9 @@ where
                 let is_blank = text.iter().all(u8::is_ascii_whitespace);
                 let too_long = self.next.bytes.len() + text.len() > BATCH_BYTES;
                 // Blank lines belong to the batch before them.
-                let is_full = is_complete || self.next.tasks >= limits::BATCH_TASKS;
+                made = made.saturating_add(if is_blank { 0 } else { tasks_of(text) });
+                let exceeds_quota = matches!(cut, Cut::Gathered(most) if made > most);
+                let is_full = is_complete || exceeds_quota || self.next.tasks >= limits::BATCH_TASKS;
                 if self.next.tasks > 0 && (too_long || !is_blank && is_full) {
                     return Ok(Some(core::mem::take(&mut self.next)));
                 }
@@ -143,25 +149,18 @@ where
                         .hint("leave blank lines out"));
                 }
                 self.next.bytes.extend_from_slice(text);
-                let begins = core::mem::replace(&mut self.begins, end);
-                self.searched = end;
+                (self.begins, self.searched) = (end, end);
                 self.next.lines += 1;
                 self.next.tasks += usize::from(!is_blank);
                 match cut {
                     Cut::Full => {}
                     Cut::Gathered(_) if is_blank => {}
-                    Cut::Gathered(most) => {
-                        is_complete = self.next.tasks >= most;
-                        due = due.or_else(|| Some(Instant::now() + GATHER_TIME));
+                    Cut::Gathered(_) => due = due.or_else(|| Some(Instant::now() + GATHER_TIME)),
+                    Cut::Tasks(expected) if !is_blank && made >= expected => {
+                        is_complete = true;
+                        due = due.or(Some(Instant::now()));
                     }
-                    Cut::Tasks(_) if is_blank => {}
-                    Cut::Tasks(expected) => {
-                        made = made.saturating_add(tasks_of(self.rest.get(begins..end).unwrap_or_default()));
-                        if made >= expected {
-                            is_complete = true;
-                            due = due.or(Some(Instant::now()));
-                        }
-                    }
+                    Cut::Tasks(_) => {}
                 }
             }
             if self.rest.len() - self.begins > BATCH_BYTES {
@@ -193,6 +192,12 @@ where
                 None => self.ended = true,
             }
         }
+    }
+
+    /// Takes back the last batch, so that it can be cut at another line.
+    fn unread(&mut self, batch: Batch) {
+        self.rest.splice(..self.begins, batch.bytes);
+        (self.begins, self.searched) = (0, 0);
     }
 
     /// The end of the next whole line, including its line feed.
@@ -255,22 +260,22 @@ fn pause(took: Duration, advice: Advice) -> Duration {
 }
 
 /// The most tasks of a job that the tenant's quota admits. Half of the queue lets the next job in before it is empty.
-fn most_tasks(state: &grey_core::State, tenant: TenantId) -> usize {
+fn most_tasks(state: &grey_core::State, tenant: TenantId, configured: Option<RateLimit>) -> u64 {
     let own = state.quota(tenant).map(|row| row.quota).unwrap_or_default();
     let queued = own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()).div_ceil(2);
-    let burst = own.rate.or_else(|| state.default_rate()).map_or(u64::MAX, |rate| rate.burst);
-    usize::try_from(queued.min(burst)).unwrap_or(usize::MAX)
+    let burst = own.rate.or_else(|| state.default_rate()).or(configured).map_or(u64::MAX, |rate| rate.burst);
+    queued.min(burst).min(limits::ARRAY_TASKS.into())
 }
 
 impl Submitter {
     /// The end of the next batch.
     async fn cut(&self) -> Result<Cut, Problem> {
-        let (tenant, key) = (self.behalf.id, self.job_key());
+        let (tenant, key, rate) = (self.behalf.id, self.job_key(), self.node.configured_rate);
         let needs_agreement = key.is_some();
         let cut = move |replica: &Replica| {
             let earlier = key.and_then(|key| replica.state().tasks_of_key(tenant, &key));
             earlier.map_or_else(
-                || Cut::Gathered(most_tasks(replica.state(), tenant)),
+                || Cut::Gathered(most_tasks(replica.state(), tenant, rate)),
                 |tasks| Cut::Tasks(tasks.count.into()),
             )
         };
@@ -283,6 +288,31 @@ impl Submitter {
     /// The idempotency key of the next job.
     fn job_key(&self) -> Option<String> {
         self.key.as_ref().map(|key| format!("{key}/{}", self.end.jobs + 1))
+    }
+
+    /// Submits the next job; `None` at the end of the stream.
+    async fn next_job<S>(&mut self, batches: &mut Batches<S>) -> Result<Option<StreamedJob>, Problem>
+    where
+        S: futures_util::Stream<Item = Result<Bytes, Problem>> + Unpin,
+    {
+        let mut may_cut_again = true;
+        loop {
+            let cut = self.cut().await?;
+            let batch = tokio::select! {
+                batch = batches.next(self.end.lines, cut) => batch?,
+                problem = self.session.until_over() => return Err(problem),
+            };
+            let Some(batch) = batch else { return Ok(None) };
+            may_cut_again &= matches!(cut, Cut::Gathered(_));
+            match self.submit_in_time(&batch).await {
+                // An earlier request under the same key has made this job meanwhile, of other lines.
+                Err(problem) if problem.code == ErrorCode::IdempotencyConflict && may_cut_again => {
+                    batches.unread(batch);
+                    may_cut_again = false;
+                }
+                submitted => return submitted.map(Some),
+            }
+        }
     }
 
     /// Submits a batch. While admission control refuses it, retries for up to `ADMISSION_RETRY_TIME`.
@@ -423,11 +453,13 @@ pub(crate) async fn stream(
     let mut submitter = Submitter { node, session, behalf, name, key, end, headers, pause: Duration::ZERO };
     let mut batches = Batches::new(paced(request.into_body(), MAX_SENDERS_PAUSE));
     // If the first job is refused, the whole request is: nothing was accepted before it.
-    let cut = submitter.cut().await?;
-    let first = batches.next(lines, cut).await.map_err(Refusal)?.ok_or_else(|| {
-        Refusal(Problem::new(ErrorCode::InvalidRequest, "the stream has no tasks").hint("send one a line"))
-    })?;
-    let created = submitter.submit_in_time(&first).await.map_err(Refusal)?;
+    let Some(created) = submitter.next_job(&mut batches).await? else {
+        if jobs > 0 {
+            return Ok(typed("application/x-ndjson", line(&submitter.end)));
+        }
+        let problem = Problem::new(ErrorCode::InvalidRequest, "the stream has no tasks");
+        return Err(Refusal(problem.hint("send one a line")));
+    };
     let (answers, body) = mpsc::channel::<Result<Bytes, core::convert::Infallible>>(ANSWERS_WAITING);
     tokio::spawn(async move {
         let mut answer = line(&created);
@@ -436,20 +468,13 @@ pub(crate) async fn stream(
             if answers.send(Ok(answer)).await.is_err() {
                 return;
             }
-            let next = match submitter.cut().await {
-                Ok(cut) => batches.next(submitter.end.lines, cut).await,
-                Err(problem) => Err(problem),
+            let next = tokio::select! {
+                next = submitter.next_job(&mut batches) => next,
+                () = answers.closed() => return,
             };
-            let batch = match next {
-                Ok(Some(batch)) => batch,
+            match next {
+                Ok(Some(created)) => answer = line(&created),
                 Ok(None) => break,
-                Err(problem) => {
-                    submitter.end.problem = Some(problem);
-                    break;
-                }
-            };
-            match submitter.submit_in_time(&batch).await {
-                Ok(created) => answer = line(&created),
                 Err(problem) => {
                     submitter.end.problem = Some(problem);
                     break;
@@ -498,12 +523,24 @@ mod tests {
         let line = || futures_util::stream::iter([Ok(Bytes::from_static(b"{}\n"))]);
         let mut batches = Batches::new(line().chain(futures_util::stream::pending()));
         let begun = Instant::now();
-        let batch = batches.next(0, Cut::Gathered(usize::MAX)).await.ok().unwrap().unwrap();
+        let batch = batches.next(0, Cut::Gathered(u64::MAX)).await.ok().unwrap().unwrap();
         assert_eq!((batch.lines, batch.tasks), (1, 1));
         assert!(begun.elapsed() >= GATHER_TIME, "{:?}", begun.elapsed());
         // Lines that wait already make one batch, however long they take.
         let mut batches = Batches::new(line().chain(line()).chain(line()));
-        assert_eq!(batches.next(0, Cut::Gathered(usize::MAX)).await.ok().unwrap().unwrap().tasks, 3);
+        assert_eq!(batches.next(0, Cut::Gathered(u64::MAX)).await.ok().unwrap().unwrap().tasks, 3);
+    }
+
+    #[tokio::test]
+    async fn batch_ends_before_an_array_that_exceeds_the_quota_and_can_be_cut_again() {
+        let text = b"{}\n{\"count\":3}\n{\"count\":2}\n{}\n";
+        let mut batches = Batches::new(futures_util::stream::iter([Ok(Bytes::from_static(text))]));
+        let first = batches.next(0, Cut::Gathered(5)).await.ok().unwrap().unwrap();
+        assert_eq!(first.lines, 2);
+        batches.unread(first);
+        let mut core = async |cut| batches.next(0, cut).await.ok().unwrap().unwrap().core().to_vec();
+        assert_eq!(core(Cut::Tasks(1)).await, b"{}\n");
+        assert_eq!(core(Cut::Gathered(6)).await, text[3..]);
     }
 
     #[tokio::test]
@@ -513,8 +550,8 @@ mod tests {
         let mut core = async |cut| again.next(0, cut).await.ok().unwrap().map(|batch| batch.core().to_vec());
         assert_eq!(core(Cut::Tasks(4)).await.unwrap(), b"{}\n{\"count\":3}\n");
         assert_eq!(core(Cut::Tasks(1)).await.unwrap(), b"{}\n", "blank lines at both ends do not count");
-        assert_eq!(core(Cut::Gathered(usize::MAX)).await.unwrap(), b"{}\n");
-        assert_eq!(core(Cut::Gathered(usize::MAX)).await, None);
+        assert_eq!(core(Cut::Gathered(u64::MAX)).await.unwrap(), b"{}\n");
+        assert_eq!(core(Cut::Gathered(u64::MAX)).await, None);
     }
 
     #[tokio::test]

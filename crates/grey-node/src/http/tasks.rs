@@ -55,7 +55,7 @@ fn resources(spec: &TaskSpec) -> TaskResources {
         retries,
         devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
         labels: spec.constraints.labels.iter().cloned().collect(),
-        sandbox: spec.constraints.sandbox.name().to_owned(),
+        sandbox: spec.least_isolation().name().to_owned(),
     }
 }
 

@@ -19,7 +19,12 @@ use crate::node::Node;
 /// The longest name of a tenant, in bytes: names of hosts and of files may contain it.
 const MAX_NAME_BYTES: usize = 63;
 
-fn status(state: &grey_core::State, id: TenantId, tenant: &Tenant) -> TenantStatus {
+fn status(
+    state: &grey_core::State,
+    id: TenantId,
+    tenant: &Tenant,
+    rate: Option<grey_core::RateLimit>,
+) -> TenantStatus {
     let ((running_tasks, running), stored) = (state.running_of(id), state.stored_by(id));
     let TaskDefaults { resources, timeout_ms, output_limit_bytes, priority } = tenant.defaults;
     TenantStatus {
@@ -46,7 +51,7 @@ fn status(state: &grey_core::State, id: TenantId, tenant: &Tenant) -> TenantStat
             results_bytes: stored.results,
             inputs_bytes: stored.inputs,
         }),
-        quota: quota::shown(state, id, tenant),
+        quota: quota::shown(state, id, tenant, rate),
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
     }
@@ -54,10 +59,11 @@ fn status(state: &grey_core::State, id: TenantId, tenant: &Tenant) -> TenantStat
 
 /// The tenants of a scope in the current state, sorted by name.
 async fn of_scope(node: &Node, scope: Scope) -> Result<Vec<TenantStatus>, Problem> {
+    let rate = node.configured_rate;
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
         let tenants = state.tenants().iter().filter(|(id, _)| scope.has(**id));
-        tenants.map(|(id, tenant)| status(state, *id, tenant)).collect::<Vec<_>>()
+        tenants.map(|(id, tenant)| status(state, *id, tenant, rate)).collect::<Vec<_>>()
     });
     let mut found = found.await?;
     found.sort_by(|left, right| left.name.cmp(&right.name));

@@ -291,14 +291,16 @@ async fn start(node: &Node, task: TaskId, submitter: String, refused: &mut BTree
         Err(refusal) => Err(refusal),
     };
     if let Err(Refusal(problem)) = started {
-        refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
+        if !is_final(&problem) {
+            refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
+        }
         abandon(node, task, &problem).await;
     }
 }
 
-/// Ends a verification, if a later attempt to start its re-executions would fail as well.
-async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
-    let is_final = matches!(
+/// Whether a later attempt to start the re-executions would fail as well.
+fn is_final(problem: &Problem) -> bool {
+    matches!(
         problem.code,
         ErrorCode::NotRetained
             | ErrorCode::OutOfBounds
@@ -306,8 +308,12 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
             | ErrorCode::BurstExceeded
             | ErrorCode::QuotaExceeded
             | ErrorCode::UnknownSecret
-    );
-    if !is_final {
+    )
+}
+
+/// Ends a verification after a final refusal.
+async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
+    if !is_final(problem) {
         tracing::info!(%task, reason = problem.detail, "the re-execution of a task waits");
         return;
     }

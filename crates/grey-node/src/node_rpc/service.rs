@@ -11,14 +11,14 @@ use grey_core::{AttemptId, Epoch, NodeRole, NodeRow, NodeStanding, State, TaskId
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::{OutgoingMessage, Peer, PeerMessage};
 use grey_wire::{
-    AuthorityReply, AuthorityRequest, BlobPiece, CosignReply, CosignRequest, ExecPiece, FetchBlobRequest,
-    GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply, KeepAuthorityRequest,
-    NamedSecretsKeyRequest, NodePlane, ReplicateReply, ReplicateRequest, STREAMS_VERSION, SecretValue,
-    SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply,
-    ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
-    StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest,
-    check_hello, decode_digest, decode_from_worker, decode_report_v2, decode_stage, decode_version,
-    encode_to_worker, replicate_request, work_request,
+    AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
+    FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
+    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, ReplicateReply, ReplicateRequest,
+    STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest,
+    ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest,
+    StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
+    WorkerAddressesReply, WorkerAddressesRequest, check_hello, decode_digest, decode_from_worker,
+    decode_report_v2, decode_stage, decode_version, encode_to_worker, replicate_request, work_request,
 };
 use tokio::sync::mpsc::{Sender as Channel, UnboundedReceiver, channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -426,7 +426,14 @@ impl NodePlane for Served {
         });
         let leader = self.0.role.borrow().leader;
         let issuer = issuer.map(|issuer| Bytes::copy_from_slice(&issuer.0)).unwrap_or_default();
-        Ok(Response::new(ServersReply { servers: servers.collect(), leader, issuer, appraisal_outdated }))
+        let blob_scan = Some(BlobScan { servers: self.0.blobs.copied_among() });
+        Ok(Response::new(ServersReply {
+            servers: servers.collect(),
+            leader,
+            issuer,
+            appraisal_outdated,
+            blob_scan,
+        }))
     }
 
     async fn authority(&self, request: Request<AuthorityRequest>) -> Answer<AuthorityReply> {

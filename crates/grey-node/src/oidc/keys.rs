@@ -71,6 +71,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
         !is_machine_local(address) || own == Some(address) || (is_localhost && address.is_loopback())
     };
     let (status, body) = outbound.send(&url, request, DOCUMENT_BYTES, may_reach).await?;
+    let body = body?;
     if !status.is_success() {
         let error = serde_json::from_slice::<Value>(&body).ok();
         let reason = error.as_ref().and_then(|error| error.get("error")?.as_str()).unwrap_or_default();

@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
-use grey_core::{BlobReference, JobId};
+use grey_core::JobId;
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, Rewritten, SegmentFacts, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -31,9 +31,10 @@ use super::marks::Marks;
 use super::note::{Gathered, Note, Role};
 use super::stopwatch::Stopwatch;
 use super::{Cutoffs, RetentionState};
-use crate::blobs::Blobs;
+use crate::blobs::{Blobs, BlobsError};
 use crate::clock::wall_ms;
 use crate::error::NodeError;
+use crate::membership::MembershipView;
 use crate::messages::{HistoryGap, HistoryRequest, Message, WorkerMessage};
 use crate::random::random;
 use crate::records::Records;
@@ -87,6 +88,7 @@ pub(crate) struct CollectorWiring {
     pub(crate) references: LiveReferences,
     /// Blobs of other servers, if there are any.
     pub(crate) among_others: Option<Arc<Blobs>>,
+    pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
     /// The worker of this process, where it has one.
     pub(crate) worker: Option<Sender<WorkerMessage>>,
     pub(crate) side: SyncSender<HistoryRequest>,
@@ -119,8 +121,14 @@ struct Collector {
     passing: BTreeMap<u32, (u64, Note)>,
     /// Deleted jobs of which history has no content any more.
     redacted: BTreeSet<JobId>,
-    /// Logs and output files of deleted jobs, as of the present scan.
-    deleted_blobs: BTreeSet<Digest>,
+    /// Logs and output files of deleted jobs as of the present scan, with the time of their latest deletion.
+    deleted_blobs: BTreeMap<Digest, SystemTime>,
+    /// The admitted servers at the beginning of the latest scan.
+    servers: Vec<u64>,
+    /// Whether history had a gap at that time.
+    lacked_history: bool,
+    /// Whether the present scan could not store a copy of a blob.
+    lacks_copies: bool,
 }
 
 /// Starts the thread; it ends soon after the sender is dropped.
@@ -132,11 +140,20 @@ pub(crate) fn collector_thread(
         // This sets the priority of this thread only. If it fails, the rests alone limit the thread.
         let _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
         let records = Records::new(wiring.history.reader().clone(), wiring.keeping.applied.clone());
-        let (working_since, passing) = (Stopwatch::start(), BTreeMap::new());
-        let (redacted, deleted_blobs) = (BTreeSet::new(), BTreeSet::new());
-        let marks_bytes = 0;
-        Collector { wiring, records, ended, working_since, marks_bytes, passing, redacted, deleted_blobs }
-            .run();
+        let collector = Collector {
+            wiring,
+            records,
+            ended,
+            working_since: Stopwatch::start(),
+            marks_bytes: 0,
+            passing: BTreeMap::new(),
+            redacted: BTreeSet::new(),
+            deleted_blobs: BTreeMap::new(),
+            servers: Vec::new(),
+            lacked_history: false,
+            lacks_copies: false,
+        };
+        collector.run();
     })
 }
 
@@ -177,13 +194,21 @@ impl Collector {
                 retry_pause = (retry_pause * 2).min(MAX_RETRY_PAUSE);
             }
             // The retention times may have changed meanwhile.
-            let pause = if is_first { self.first_pause() } else { self.pause() };
+            let has_filled_gap = self.lacked_history && !self.lacks_history();
+            let pause = if is_first || has_filled_gap { self.first_pause() } else { self.pause() };
             let left = pause.max(least).saturating_sub(begun.elapsed());
-            if left.is_zero() {
+            // The removal of a server waits for a scan among the present servers.
+            let has_other_servers =
+                !is_first && self.wiring.among_others.is_some() && self.admitted_servers() != self.servers;
+            if left.is_zero() || has_other_servers {
                 return Ok(());
             }
             self.sleep(left.min(CHECK_INTERVAL))?;
         }
+    }
+
+    fn admitted_servers(&self) -> Vec<u64> {
+        self.wiring.directory.borrow().admitted_servers()
     }
 
     /// Whether history may have content of deleted jobs.
@@ -218,8 +243,9 @@ impl Collector {
     }
 
     fn look(&mut self) -> Result<(), Stop> {
+        (self.servers, self.lacks_copies) = (self.admitted_servers(), false);
         self.wiring.agreement.release(wall_ms())?;
-        let lacked_history = self.lacks_history();
+        self.lacked_history = self.lacks_history();
         let mut sweep = self.wiring.blobs.begin_sweep();
         let cutoffs = self.wiring.keeping.announce(wall_ms());
         let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, ..] =
@@ -232,10 +258,15 @@ impl Collector {
         let needed = self.mark_needed(&mut marks, &mut lists)?;
         let over = self.mark_recorded(&cutoffs, &needed, &mut marks, &mut lists)?;
         self.marks_bytes = marks.next_bytes();
+        if let Some(blobs) =
+            self.wiring.among_others.as_ref().filter(|_| !self.lacked_history && !self.lacks_copies)
+        {
+            blobs.set_copied_among(self.servers.clone());
+        }
         let segments = self.remove_segments(&over)?;
         self.remove_audit_records()?;
         // Records that this server lacks may refer to blobs without a mark.
-        if !lacked_history && !self.lacks_history() {
+        if !self.lacked_history && !self.lacks_history() {
             self.remove_deleted_blobs(&marks)?;
             self.remove_blobs(&cutoffs, &marks, &mut sweep)?;
         }
@@ -300,26 +331,17 @@ impl Collector {
         marks: &mut Marks,
         lists: &mut BTreeSet<Digest>,
     ) -> Result<BTreeSet<u64>, Stop> {
-        let (mut found, mut named) = (Vec::new(), Vec::new());
         let ended = &self.ended;
-        let needed = self.wiring.references.needed(
-            |blob, is_list| {
-                marks.insert(&blob.digest);
-                named.push(blob.digest);
-                if is_list {
-                    found.push(blob);
-                }
-                Ok(())
-            },
-            || match ended.recv_timeout(Duration::from_millis(1)) {
+        let needed =
+            self.wiring.references.needed(|| match ended.recv_timeout(Duration::from_millis(1)) {
                 Err(RecvTimeoutError::Timeout) => Ok(()),
                 _ => Err(Stop::Ended),
-            },
-        )?;
-        for digest in named {
-            self.copy_here(&digest)?;
+            })?;
+        for digest in &needed.blobs {
+            marks.insert(digest);
+            self.copy_here(digest)?;
         }
-        for list in found {
+        for list in needed.lists {
             self.mark_list(list, marks, lists)?;
         }
         let mut jobs = BTreeSet::new();
@@ -330,23 +352,28 @@ impl Collector {
         Ok(jobs)
     }
 
-    /// Marks the files that a list of items refers to.
+    /// Marks the files that a list of items refers to, and fetches those that this server lacks.
     fn mark_list(
         &mut self,
-        list: BlobReference,
+        list: Digest,
         marks: &mut Marks,
         lists: &mut BTreeSet<Digest>,
     ) -> Result<(), Stop> {
-        if !lists.insert(list.digest) {
+        if !lists.insert(list) {
             return Ok(());
         }
         // No job can read a damaged or missing list, so its files need no marks.
-        match self.wiring.references.runtime.block_on(self.wiring.blobs.verified_path(&list.digest)) {
+        match self.wiring.references.runtime.block_on(self.wiring.blobs.verified_path(&list)) {
             Err(BlobError::NotFound { .. } | BlobError::Damaged { .. }) => return Ok(()),
             Err(error) => return Err(error.into()),
             Ok(path) => {
-                let walked = items::files(&path, |digest| marks.insert(&digest));
+                let mut files = Vec::new();
+                let walked = items::files(&path, |digest| files.push(digest));
                 walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
+                for digest in files {
+                    marks.insert(&digest);
+                    self.copy_here(&digest)?;
+                }
             }
         }
         self.rest()
@@ -380,15 +407,17 @@ impl Collector {
                 self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
                 wants_checkpoint = true;
             }
-            let deleted = note.named.iter().filter(|named| {
-                matches!(named.role, Role::Log | Role::Result) && applied.deleted.contains(&JobId(named.job))
-            });
-            self.deleted_blobs.extend(deleted.map(|named| named.blob.digest));
+            for named in note.named.iter().filter(|named| matches!(named.role, Role::Log | Role::Result)) {
+                if let Some(deleted_at) = applied.deleted_at.get(&JobId(named.job)) {
+                    let latest = self.deleted_blobs.entry(named.blob.digest).or_insert(*deleted_at);
+                    *latest = (*latest).max(*deleted_at);
+                }
+            }
             for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
                 marks.insert(&named.blob.digest);
                 self.copy_here(&named.blob.digest)?;
                 if named.role == Role::List {
-                    self.mark_list(named.blob, marks, lists)?;
+                    self.mark_list(named.blob.digest, marks, lists)?;
                 }
             }
             self.keep_note(&segment, note);
@@ -406,9 +435,14 @@ impl Collector {
         if blobs.local.path_of(digest).exists() {
             return Ok(());
         }
-        if let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) {
-            tracing::debug!(%digest, %error, "a copy did not come; it is tried again at the next look");
-        }
+        let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) else {
+            // A copy waits for the network and the disk. A rest after each would make a new server wait 10 times as long.
+            self.working_since = Stopwatch::start();
+            return self.sleep(Duration::ZERO);
+        };
+        tracing::debug!(%digest, %error, "a copy did not come; it is tried again at the next look");
+        // A blob that no server has must not prevent all removals of servers.
+        self.lacks_copies |= !matches!(error, BlobsError::Elsewhere { .. }) && !error.is_damage();
         self.rest()
     }
 
@@ -489,11 +523,11 @@ impl Collector {
     }
 
     /// Removes the logs and output files of deleted jobs at once. A worker's upload is promised for days, in case that its
-    /// report comes late.
+    /// report comes late. A copy that was stored after the deletion belongs to another job.
     fn remove_deleted_blobs(&mut self, marks: &Marks) -> Result<(), Stop> {
-        for digest in core::mem::take(&mut self.deleted_blobs) {
+        for (digest, deleted_at) in core::mem::take(&mut self.deleted_blobs) {
             if !marks.has(&digest) {
-                self.wiring.blobs.remove(&digest)?;
+                self.wiring.blobs.remove(&digest, deleted_at)?;
             }
         }
         Ok(())

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use grey_core::{BlobReference, Flow, Items, JobId, State, TaskId, TaskSpec, TenantId};
+use grey_core::{Items, JobId, State, TaskId, TaskSpec, TenantId, WorkRow};
+use grey_proof::Digest;
 use grey_replica::Replica;
 use tokio::sync::{oneshot, watch};
 
@@ -30,16 +31,49 @@ const SCHEDULES_READ: usize = 100;
 /// The result of one read.
 #[derive(Default)]
 struct Part {
-    specs: Vec<Arc<TaskSpec>>,
-    flows: Vec<Arc<Flow>>,
+    rows: Vec<WorkRow>,
     next: Option<JobId>,
 }
 
-/// Tasks of earlier jobs that live jobs need.
+/// The blobs and the tasks of earlier jobs that live jobs and schedules need.
 #[derive(Debug, Default)]
 pub(crate) struct Needed {
+    /// Inputs, and lists of items.
+    pub(crate) blobs: BTreeSet<Digest>,
+    /// The lists of items, which may refer to further inputs.
+    pub(crate) lists: BTreeSet<Digest>,
     /// The first task of each range of earlier jobs' tasks whose output files are used.
     pub(crate) tasks: BTreeSet<TaskId>,
+}
+
+impl Needed {
+    /// Adds the references of a row.
+    pub(crate) fn add(&mut self, row: &WorkRow) -> Result<(), String> {
+        match row {
+            WorkRow::Spec(spec) => self.blobs.extend(spec.blobs().map(|blob| blob.digest)),
+            WorkRow::Flow(flow) => {
+                for stage in &flow.stages {
+                    self.add_items(stage.items);
+                    // The tasks may belong to the same job, which has no record yet. Looking them up does no harm.
+                    let taken = stage.inputs.iter().flat_map(|input| &input.tasks);
+                    self.tasks.extend(taken.map(|range| range.first));
+                }
+            }
+            WorkRow::Schedule(schedule) => {
+                let job = schedule.definition.submission().ok_or("a schedule does not decode")?;
+                self.blobs.extend(job.blobs().map(|blob| blob.digest));
+                job.flow.stages.iter().for_each(|stage| self.add_items(stage.items));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_items(&mut self, items: Option<Items>) {
+        if let Some(Items::Listed(list)) = items {
+            self.blobs.insert(list.digest);
+            self.lists.insert(list.digest);
+        }
+    }
 }
 
 fn part(state: &State, from: JobId) -> Part {
@@ -53,10 +87,10 @@ fn part(state: &State, from: JobId) -> Part {
         for first in state.groups().range(tasks.first..tasks.end()).map(|(first, _)| *first) {
             looked_at += 1;
             let names_some = |spec: &&Arc<TaskSpec>| spec.blobs().next().is_some();
-            part.specs.extend(state.spec(first).filter(names_some).cloned());
+            part.rows.extend(state.spec(first).filter(names_some).cloned().map(WorkRow::Spec));
         }
         looked_at += 1;
-        part.flows.extend(state.flow(*id).cloned());
+        part.rows.extend(state.flow(*id).cloned().map(WorkRow::Flow));
     }
     part
 }
@@ -95,32 +129,17 @@ impl LiveReferences {
         caught_up.map_err(|_| Stop::Ended)
     }
 
-    /// Reads all live jobs and schedules, and calls `blob` for each blob that they refer to, with whether it is a list of
-    /// items. Calls `rest` between reads. When this returns, history has the records of all jobs that ended
-    /// in the meantime.
-    pub(crate) fn needed(
-        &self,
-        mut blob: impl FnMut(BlobReference, bool) -> Result<(), Stop>,
-        mut rest: impl FnMut() -> Result<(), Stop>,
-    ) -> Result<Needed, Stop> {
+    /// Reads all live jobs and schedules. Calls `rest` between reads. When this returns, history has the records of all
+    /// jobs that ended in the meantime.
+    pub(crate) fn needed(&self, mut rest: impl FnMut() -> Result<(), Stop>) -> Result<Needed, Stop> {
         let (mut needed, mut from) = (Needed::default(), JobId(0));
         loop {
             let (part, index) = self.read(move |state| part(state, from))?;
-            for named in part.specs.iter().flat_map(|spec| spec.blobs()) {
-                blob(named, false)?;
-            }
-            for stage in part.flows.iter().flat_map(|flow| &flow.stages) {
-                if let Some(Items::Listed(list)) = stage.items {
-                    blob(list, true)?;
-                }
-                // The tasks may belong to the same job, which has no record yet. Looking them up does no harm.
-                let taken = stage.inputs.iter().flat_map(|input| &input.tasks);
-                needed.tasks.extend(taken.map(|range| range.first));
-            }
+            part.rows.iter().try_for_each(|row| needed.add(row)).map_err(Stop::Failed)?;
             match part.next {
                 Some(next) => from = next,
                 None => {
-                    self.of_schedules(&mut blob)?;
+                    self.add_schedules(&mut needed)?;
                     self.catch_up(index)?;
                     return Ok(needed);
                 }
@@ -129,11 +148,7 @@ impl LiveReferences {
         }
     }
 
-    /// Calls `blob` for each blob that the jobs of schedules refer to, with whether it is a list of items.
-    fn of_schedules(
-        &self,
-        mut blob: impl FnMut(BlobReference, bool) -> Result<(), Stop>,
-    ) -> Result<(), Stop> {
+    fn add_schedules(&self, needed: &mut Needed) -> Result<(), Stop> {
         let mut from = (TenantId(0), String::new());
         loop {
             let begin = from.clone();
@@ -141,18 +156,8 @@ impl LiveReferences {
                 let schedules = state.schedules_from(begin).take(SCHEDULES_READ);
                 schedules.map(|(key, schedule, _)| (key.clone(), schedule.clone())).collect::<Vec<_>>()
             })?;
-            for ((_, name), schedule) in &page {
-                let job = schedule.definition.submission();
-                let job = job.ok_or_else(|| Stop::Failed(format!("the schedule {name} does not decode")))?;
-                job.groups
-                    .iter()
-                    .flat_map(|group| group.spec.blobs())
-                    .try_for_each(|named| blob(named, false))?;
-                for stage in &job.flow.stages {
-                    if let Some(Items::Listed(list)) = stage.items {
-                        blob(list, true)?;
-                    }
-                }
+            for (_, schedule) in &page {
+                needed.add(&WorkRow::Schedule(schedule.clone())).map_err(Stop::Failed)?;
             }
             match page.last() {
                 // The next name in the order of the rows.

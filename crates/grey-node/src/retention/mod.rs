@@ -27,8 +27,8 @@ use crate::clock::wall_ms;
 use crate::config::{Retention, SECOND_MS, shown};
 use crate::records::Records;
 pub(crate) use agreement::Agreement;
-pub(crate) use collector::{CollectorWiring, Stop, collector_thread};
-pub(crate) use live::LiveReferences;
+pub(crate) use collector::{CollectorWiring, collector_thread};
+pub(crate) use live::{LiveReferences, Needed};
 pub(crate) use note::{Gathered, Role};
 pub(crate) use required::required_blobs;
 

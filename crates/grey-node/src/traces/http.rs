@@ -80,7 +80,7 @@ impl HttpExporter {
     }
 
     async fn send(&self, body: Vec<u8>) -> Result<(), String> {
-        let connecting = grey_api::connect(&self.address, self.trust.as_ref());
+        let connecting = grey_api::connect(&self.address, self.trust.as_ref(), grey_api::Backlog::Limited);
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
         let stream = stream.map_err(|_| "the collector did not accept the connection in time".to_owned())?;
         let stream = stream.map_err(|error| error.to_string())?;

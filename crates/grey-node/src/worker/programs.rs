@@ -16,6 +16,8 @@ use tokio::sync::mpsc::{Receiver, Sender};
 
 /// The most bytes of output in a frame.
 const PIECE_BYTES: usize = 32 * 1024;
+/// The time in which a guard kills a program whose user has disconnected.
+const KILL_TIME: Duration = Duration::from_secs(2);
 /// The silence after which the output of an ended program is complete, although another process still has its streams.
 const LAST_OUTPUT_SILENCE: Duration = Duration::from_millis(250);
 /// The character by which a terminal ends its input.
@@ -81,15 +83,20 @@ async fn run(
     let (mut has_output, mut has_input) = (true, true);
     let end = loop {
         tokio::select! {
-            news = next(&reports) => break match news {
+            news = next(&reports) => break Some(match news {
                 ExecNews::Ended(exit_code) => ExecEnd { exit_code, problem: None },
                 _ => failed("the task has ended"),
-            },
+            }),
             _ = &mut carried, if has_output => has_output = false,
             _ = &mut fed, if has_input => has_input = false,
-            // Dropping the streams ends the program.
-            () = output.closed() => return Ok(failed("the user has disconnected")),
+            () = output.closed() => break None,
         }
+    };
+    let Some(end) = end else {
+        // This has the program killed. Its input stays open meanwhile, or it could act on a part of that.
+        drop(reports);
+        tokio::time::sleep(KILL_TIME).await;
+        return Ok(failed("the user has disconnected"));
     };
     while has_output {
         let before = moved.bytes.load(Ordering::Relaxed);
@@ -181,7 +188,8 @@ async fn feed(
         }
         match input.recv().await {
             Some(piece) => frames.push(&piece),
-            None => return Ok(()),
+            // The input broke off, so the program must not read its end.
+            None => return core::future::pending().await,
         }
     }
 }

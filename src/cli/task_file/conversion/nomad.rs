@@ -124,22 +124,26 @@ impl Task {
 pub(super) fn converted(text: &str) -> Converted {
     let mut converted = Converted::default();
     let (mut blocks, mut task, mut count) = (Vec::<String>::new(), Task::default(), None);
-    let mut schedule = Variables::new();
+    // The `count` of a group can follow its tasks.
+    let (mut schedule, mut of_group) = (Variables::new(), Vec::new());
     for part in parts(&without_heredocs(text)) {
         match part {
             Part::Begin(kind, name) => {
                 match kind.as_str() {
                     "job" => converted.job.push(("name", json!(name))),
                     "task" => task = Task { name, ..Task::default() },
-                    "group" => count = None,
-                    "config" | "resources" | "env" | "periodic" => {}
+                    "group" | "config" | "resources" | "env" | "periodic" => {}
                     _ => converted.note(format!("`{kind}` is left out")),
                 }
                 blocks.push(kind);
             }
             Part::End => {
                 if blocks.pop().as_deref() == Some("task") {
-                    std::mem::take(&mut task).finish(count, &mut converted);
+                    of_group.push(std::mem::take(&mut task));
+                }
+                if !blocks.iter().any(|kind| kind == "group") {
+                    let count = count.take();
+                    of_group.drain(..).for_each(|task| task.finish(count, &mut converted));
                 }
             }
             Part::Value(key, value) if value.contains(HEREDOC) => {
@@ -162,8 +166,9 @@ pub(super) fn converted(text: &str) -> Converted {
                 ("periodic", "time_zone") => {
                     drop(schedule.insert("zone".to_owned(), json!(unquoted(&value))))
                 }
-                ("periodic", "prohibit_overlap") if value == "true" => {
-                    schedule.insert("overlap".to_owned(), json!("skip"));
+                ("periodic", "prohibit_overlap") => {
+                    schedule
+                        .insert("overlap".to_owned(), json!(if value == "true" { "skip" } else { "allow" }));
                 }
                 ("job" | "group" | "task", key) if IGNORED.contains(&key) => {}
                 // Others are noted as a whole.
@@ -174,7 +179,10 @@ pub(super) fn converted(text: &str) -> Converted {
             },
         }
     }
+    of_group.into_iter().for_each(|task| task.finish(count, &mut converted));
     if !schedule.is_empty() {
+        // Nomad allows overlaps by default.
+        schedule.entry("overlap").or_insert(json!("allow"));
         converted.job.push(("schedule", Json::Object(schedule)));
         converted.note("`grey schedule create NAME FILE` creates the schedule");
     }
@@ -185,6 +193,15 @@ pub(super) fn converted(text: &str) -> Converted {
 #[cfg(test)]
 mod tests {
     use crate::cli::task_file::conversion::tests::converted;
+
+    #[test]
+    fn count_after_the_task_counts_and_runs_may_overlap() {
+        let text = "job \"j\" {\n periodic {\n cron = \"0 3 * * *\"\n }\n group \"g\" {\n task \"t\" {\n config {\n\
+                    command = \"x\"\n }\n }\n count = 5\n }\n}\n";
+        let (_, prepared) = converted("j.hcl", text);
+        assert_eq!(prepared.request.tasks[0].count, Some(5));
+        assert_eq!(prepared.schedule.unwrap().overlap.as_deref(), Some("allow"));
+    }
 
     #[test]
     fn job_of_nomad_is_shown_as_task_file() {

@@ -162,6 +162,10 @@ pub(super) fn converted(path: &Path, text: &str) -> Converted {
                     converted.note(format!("`{written}` is left out: `timeout` has a time such as 1h30m"))
                 }
             },
+            "--gres" if !value.starts_with("gpu") || value.contains(',') => {
+                converted
+                    .note(format!("`{written}` is left out: `devices` reserves devices, and `disk` space"));
+            }
             "--gres" | "--gpus" => {
                 let count = value.rsplit(':').next().and_then(|count| count.parse().ok()).unwrap_or(1);
                 task.push(("devices", json!({ "gpu": count })));
@@ -213,6 +217,12 @@ mod tests {
         assert_eq!(task.timeout_ms, Some(26 * 3_600_000));
         assert_eq!(task.inputs.len(), 1);
         assert!(hint.contains("--partition=long") && hint.contains("srun"), "{hint}");
+    }
+
+    #[test]
+    fn other_generic_resource_is_no_gpu() {
+        let (hint, prepared) = converted("fit.sh", "#!/bin/bash\n#SBATCH --gres=tmp:100G\n./fit\n");
+        assert!(prepared.request.tasks[0].devices.is_empty() && hint.contains("--gres=tmp:100G"), "{hint}");
     }
 
     #[test]
