@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = LEAVING_WORKER_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = CONTENTION_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -128,6 +128,21 @@ pub(crate) const FORMER_LEASE_LEVEL: u16 = 25;
 
 /// A worker that is being removed can register again while it holds attempts, so that they outlast a change of the leader.
 pub(crate) const LEAVING_WORKER_LEVEL: u16 = 26;
+
+/// Cluster time catches up with a quiet period in 1 entry, so that rates, ages and half-lives count that period.
+pub(crate) const QUIET_TIME_LEVEL: u16 = 27;
+
+/// A returning tenant is compared with the tenants that wait for room, and not with all active ones.
+pub(crate) const CONTENTION_LEVEL: u16 = 27;
+
+/// The replaced certificates of a node stay, because proofs of its results need them.
+pub(crate) const REPLACED_CERTIFICATES_LEVEL: u16 = 27;
+
+/// Expired tokens and nonces do not count against their limits.
+pub(crate) const EXPIRED_TOKENS_LEVEL: u16 = 27;
+
+/// The deletion of a job's content ends its charge also after a change of the retention times.
+pub(crate) const DELETED_CHARGE_LEVEL: u16 = 27;
 
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

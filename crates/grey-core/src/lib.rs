@@ -18,6 +18,7 @@ mod capacity_index;
 mod changed;
 mod command;
 mod constraint;
+mod contention;
 mod effect;
 mod entry;
 mod exec;

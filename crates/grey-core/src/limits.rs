@@ -222,9 +222,11 @@ pub const OPEN_FILES: u64 = 1 << 20;
 pub const QUARANTINE_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// The longest time after which a worker's quarantines are forgotten: 365 days, in milliseconds.
 pub const QUARANTINE_FORGET_MS: u64 = 365 * 24 * 3_600 * 1_000;
-/// The largest step of cluster time between two entries, in milliseconds. A jump of a clock moves deadlines no
-/// further.
+/// The largest step of a server's clock, in milliseconds. A jump of a clock moves deadlines no further. Below feature
+/// level 27 it also limits the step of cluster time between two entries.
 pub const TIME_STEP_MS: u64 = 10_000;
+/// The largest step of cluster time between two entries: 365 days, in milliseconds.
+pub const QUIET_PERIOD_MS: u64 = 365 * 24 * 3_600 * 1_000;
 /// The waiting time that makes up for 1 level of priority, in cluster milliseconds. A task of the lowest priority
 /// precedes every task that is submitted 255 such steps later.
 pub const AGEING_STEP_MS: u64 = 60_000;
@@ -242,7 +244,7 @@ const _: () = assert!(ENTRY_BYTES > SUBMISSION_BYTES && ENTRY_BYTES > REPORT_BYT
 const _: () = assert!(REPORT_ATTEMPTS <= PLAN_TASKS as usize);
 const _: () = assert!(RATE_BURST_TASKS >= ARRAY_TASKS as u64);
 const _: () = assert!(QUARANTINE_MS <= QUARANTINE_FORGET_MS);
-const _: () = assert!(MIN_HALF_LIFE_MS > TIME_STEP_MS && MIN_HALF_LIFE_MS < HALF_LIFE_MS);
+const _: () = assert!(MIN_HALF_LIFE_MS < HALF_LIFE_MS);
 const _: () = assert!(SCHEDULE_BYTES <= SUBMISSION_BYTES && SCHEDULE_BYTES < TENANT_SCHEDULE_BYTES);
 const _: () = assert!(WEBHOOK_RESULTS < TENANT_WEBHOOK_OUTCOMES);
 const _: () = assert!(BACKOFF_FIRST_MS < BACKOFF_LONGEST_MS);

@@ -125,6 +125,11 @@ impl<'a> QuotaRoom<'a> {
         self.0.iter().find(|usage| usage.limited.needed_by(spec) > usage.limit)
     }
 
+    /// The first limit that has no room for 1 such task now.
+    pub(crate) fn lacked_by(&self, spec: &TaskSpec) -> Option<&LimitUsage<'a>> {
+        self.0.iter().find(|usage| usage.limited.needed_by(spec) > usage.room())
+    }
+
     /// Keeps the resources that a waiting task lacks from later tasks of the tenant, which could otherwise take them
     /// for ever.
     pub(crate) fn hold_back_for(&mut self, spec: &TaskSpec) {
@@ -172,11 +177,8 @@ impl State {
     pub fn lacking_quota(&self, task: TaskId) -> Option<(LimitUsage<'_>, u64)> {
         let (first, group) = self.group_of(task)?;
         let (spec, tenant) = (self.spec(first)?, self.jobs.get(&group.job)?.info.tenant);
-        let mut limits = self.limits_of(tenant).into_iter();
-        limits.find_map(|usage| {
-            let needed = usage.limited.needed_by(spec);
-            (needed > usage.room()).then_some((usage, needed))
-        })
+        let quota = self.quota_room(tenant, self.tenants.get(&tenant)?);
+        quota.lacked_by(spec).map(|usage| (usage.clone(), usage.limited.needed_by(spec)))
     }
 
     /// Refuses a submission with a task that exceeds the tenant's quota by itself, because it would wait for ever. One

@@ -170,12 +170,17 @@ impl RetentionRow {
     /// The time at which the charge for a job that ended at `ended_at_ms` is released with others, in seconds. Few
     /// such times exist, so the rows of a tenant are few, however many jobs end.
     pub(crate) fn expiry_s(&self, ended_at_ms: u64) -> u32 {
+        let width_s = self.width_s();
+        let after_s = ended_at_ms.div_ceil(1_000).div_ceil(width_s).saturating_mul(width_s);
+        u32::try_from(after_s).unwrap_or(u32::MAX)
+    }
+
+    /// The interval of these times, in seconds.
+    pub(crate) fn width_s(&self) -> u64 {
         let times_ms = [Retained::Logs, Retained::Results, Retained::Inputs].map(|kind| self.time_ms(kind));
         let (shortest_ms, longest_ms) =
             (times_ms.iter().min().copied().unwrap_or(0), times_ms.iter().max().copied().unwrap_or(0));
-        let width_s = (shortest_ms / 16_000).max(longest_ms / 256_000).max(1);
-        let after_s = ended_at_ms.div_ceil(1_000).div_ceil(width_s).saturating_mul(width_s);
-        u32::try_from(after_s).unwrap_or(u32::MAX)
+        (shortest_ms / 16_000).max(longest_ms / 256_000).max(1)
     }
 }
 

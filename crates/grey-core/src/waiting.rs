@@ -19,6 +19,8 @@ use crate::state::ReadyKey;
 pub(crate) struct TaskKind {
     executor: ExecutorKind,
     resources: Resources,
+    /// A quota of storage can have room for one output limit and not for another.
+    output_limit_bytes: u64,
     devices: Vec<Devices>,
     constraints: Constraints,
     /// The tags of the task's options.
@@ -35,6 +37,7 @@ impl TaskKind {
         TaskKind {
             executor: spec.executor,
             resources: spec.resources,
+            output_limit_bytes: spec.output_limit_bytes,
             devices: spec.devices.clone(),
             constraints: spec.constraints.clone(),
             options: spec.options.tags().collect(),
@@ -46,6 +49,7 @@ impl TaskKind {
     /// Whether this is the kind of a task, as [`TaskKind::of`] returns it.
     fn is_of(&self, spec: &TaskSpec, limited_by: Option<JobId>) -> bool {
         self.resources == spec.resources
+            && self.output_limit_bytes == spec.output_limit_bytes
             && self.executor == spec.executor
             && self.devices == spec.devices
             && self.constraints == spec.constraints
@@ -77,8 +81,8 @@ struct KindQueue {
 /// several cache misses, because the state has too many of them for the cache.
 #[derive(Debug, Clone)]
 pub(crate) struct Needs {
-    /// The specification of one task. Others of the kind may have another name, command, timeout or output limit, and
-    /// other values of their options.
+    /// The specification of one task. Others of the kind may have another name, command or timeout, and other values of
+    /// their options.
     pub(crate) spec: Arc<TaskSpec>,
     /// No waiting task of the kind has a shorter timeout.
     pub(crate) timeout_ms: u64,

@@ -12,7 +12,9 @@ use crate::identity::{
     RevokeToken, SetNodeAddress, SetNodeStanding, SetTenantSuspended, TokenRow,
 };
 use crate::ids::TenantId;
-use crate::level::{FORGET_REMOVED_NODES_LEVEL, MANY_TENANTS_LEVEL};
+use crate::level::{
+    EXPIRED_TOKENS_LEVEL, FORGET_REMOVED_NODES_LEVEL, MANY_TENANTS_LEVEL, REPLACED_CERTIFICATES_LEVEL,
+};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::rows::{Tenant, Worker};
@@ -77,7 +79,7 @@ impl Application<'_> {
         if self.rows.identity.get(&key).is_some() {
             return not_admitted("the challenge was answered before");
         }
-        if self.rows.base.used_nonces() >= limits::USED_NONCES {
+        if self.used_nonces(wall_ms) >= limits::USED_NONCES {
             return full("answered challenges", limits::USED_NONCES);
         }
         let until = wall_ms.saturating_add(limits::NONCE_KEPT_MS);
@@ -90,6 +92,21 @@ impl Application<'_> {
         for key in self.rows.base.expired_identities(wall_ms, limits::IDENTITIES_SWEPT) {
             self.rows.identity.remove(&key);
         }
+    }
+
+    /// The rows of a kind that [`Application::sweep`] has removed in this entry. The state still has them, and a refusal
+    /// because of them would undo the sweep.
+    fn swept(&self, wall_ms: u64, is_of_kind: impl Fn(&IdentityKey) -> bool) -> usize {
+        if self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL {
+            return 0;
+        }
+        let expired = self.rows.base.expired_identities(wall_ms, limits::IDENTITIES_SWEPT);
+        expired.into_iter().filter(is_of_kind).count()
+    }
+
+    pub(super) fn used_nonces(&self, wall_ms: u64) -> usize {
+        let swept = self.swept(wall_ms, |key| matches!(key, IdentityKey::Nonce(_)));
+        self.rows.base.used_nonces().saturating_sub(swept)
     }
 
     pub(super) fn add_node(&mut self, new: NewNode, wall_ms: u64) -> Result<Option<u64>, Stop> {
@@ -210,8 +227,13 @@ impl Application<'_> {
                 row.certificates.push(certificate);
             }
             let excess = row.certificates.len().saturating_sub(limits::NODE_CERTIFICATES);
-            for old in row.certificates.drain(..excess).collect::<Vec<Digest>>() {
-                self.rows.identity.remove(&IdentityKey::Certificate(old));
+            let replaced: Vec<Digest> = row.certificates.drain(..excess).collect();
+            // The other half of the limit is for the latest certificates of all nodes.
+            let has_room = self.rows.base.certificates_kept() < limits::CERTIFICATES / 2;
+            if !has_room || self.rows.meta.feature_level < REPLACED_CERTIFICATES_LEVEL {
+                for old in replaced {
+                    self.rows.identity.remove(&IdentityKey::Certificate(old));
+                }
             }
         }
         Ok(Answer::Admitted { server })
@@ -301,7 +323,8 @@ impl Application<'_> {
         if self.rows.identity.get(&key).is_some() {
             return refuse("id", "is taken", 0);
         }
-        if self.rows.base.join_tokens().count() >= limits::JOIN_TOKENS {
+        let swept = self.swept(created_wall_ms, |key| matches!(key, IdentityKey::JoinToken(_)));
+        if self.rows.base.join_tokens().count().saturating_sub(swept) >= limits::JOIN_TOKENS {
             return full("join tokens", limits::JOIN_TOKENS);
         }
         self.rows.identity.insert(key, IdentityRow::JoinToken(body.token));
@@ -342,16 +365,25 @@ impl Application<'_> {
         if self.rows.identity.get(&key).is_some() {
             return refuse("id", "is taken", 0);
         }
-        let (mut all, mut alike) = (0, 0);
+        let wall_ms = body.token.created_wall_ms;
+        let counts_expired = self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL;
+        let (mut all, mut alike) = (0_usize, 0);
         for row in self.rows.base.tokens() {
             all += 1;
-            alike += usize::from(row.tenant == body.token.tenant);
+            let counts = counts_expired || row.expires_wall_ms >= wall_ms;
+            alike += usize::from(counts && row.tenant == body.token.tenant);
         }
-        if all >= limits::TOKENS {
+        if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, IdentityKey::Token(_))))
+            >= limits::TOKENS
+        {
             return full("tokens", limits::TOKENS);
         }
         if alike >= limits::TENANT_TOKENS {
-            return full("tokens of the tenant", limits::TENANT_TOKENS);
+            // Audit records have this text, so earlier levels keep theirs.
+            return full(
+                if counts_expired { "tokens of the tenant" } else { "valid tokens" },
+                limits::TENANT_TOKENS,
+            );
         }
         self.rows.identity.insert(key, IdentityRow::Token(body.token));
         Ok(Answer::Identity)

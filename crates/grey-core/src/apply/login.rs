@@ -28,7 +28,7 @@ impl Application<'_> {
             )
             .into());
         }
-        if self.rows.base.used_nonces() >= limits::USED_NONCES {
+        if self.used_nonces(created_wall_ms) >= limits::USED_NONCES {
             let what = "logins, together with those of all other tenants,".to_owned();
             return Err(Rejection::QueueFull { what, limit: limits::USED_NONCES as u64 }.into());
         }

@@ -4,7 +4,7 @@ use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId};
-use crate::level::{LOST_TIME_LEVEL, SERVICE_LEVEL};
+use crate::level::{CONTENTION_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::rows::LiveTask;
@@ -57,17 +57,18 @@ impl Application<'_> {
             .into())
     }
 
-    /// Halves the settled service of every tenant when a half-life has ended since `last_ms`. The same entry halves
+    /// Halves the settled service of every tenant for each half-life that has ended since `last_ms`. The same entry halves
     /// all of them, so their order stays. Half-lives start at cluster time 0, so the state stores no time for them.
     pub(super) fn fade_service(&mut self, last_ms: u64) {
         let Some(half_life_ms) = self.rows.base.service_half_life_ms() else { return };
         let half_lives = |time_ms: u64| time_ms.checked_div(half_life_ms).unwrap_or(0);
-        // At most 1 half-life ends in an entry, because it is longer than the largest step of cluster time.
-        if half_lives(self.rows.meta.time_ms) == half_lives(last_ms) {
+        let ended = half_lives(self.rows.meta.time_ms).saturating_sub(half_lives(last_ms));
+        if ended == 0 {
             return;
         }
+        let halvings = u32::try_from(ended).unwrap_or(u32::MAX);
         for (tenant, service) in &self.rows.base.tenant_services {
-            let settled = service.settled / 2;
+            let settled = service.settled.checked_shr(halvings).unwrap_or(0);
             self.rows.tenant_services.insert(*tenant, TenantService { settled, ..*service });
         }
     }
@@ -125,18 +126,46 @@ impl Application<'_> {
         Ok(())
     }
 
-    /// Raises the settled service of a tenant that returns after a pause to the lowest one among active tenants, so
-    /// that the pause earns no credit.
+    /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
+    /// earns no credit.
     pub(super) fn return_to_service(&mut self, tenant: TenantId) {
-        let is_active = |row: &crate::rows::Tenant| row.queued_tasks > 0 || row.held_tasks > 0;
-        if !self.counts_service() || self.rows.tenants.get(&tenant).is_none_or(is_active) {
-            return;
-        }
-        let others = self.rows.base.tenants.iter().filter(|(other, row)| **other != tenant && is_active(row));
-        let lowest = others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min();
+        let lowest = match self.rows.meta.feature_level {
+            ..SERVICE_LEVEL => None,
+            SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
+            _ => self.lowest_of_contending(tenant),
+        };
         let own = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
         if let Some(lowest) = lowest.filter(|lowest| *lowest > own.settled) {
             self.rows.tenant_services.insert(tenant, TenantService { settled: lowest, ..own });
         }
+    }
+
+    /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
+    fn lowest_of_active(&self, tenant: TenantId) -> Option<u128> {
+        let is_active = |row: &crate::rows::Tenant| row.queued_tasks > 0 || row.held_tasks > 0;
+        if self.rows.tenants.get(&tenant).is_none_or(is_active) {
+            return None;
+        }
+        let others = self.rows.base.tenants.iter().filter(|(other, row)| **other != tenant && is_active(row));
+        others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
+    }
+
+    /// The lowest settled service of tenants that wait for room, or else of those that hold tasks. `None` if `tenant`
+    /// does either itself. The service of a tenant that waits for anything else stands still, and a newcomer that
+    /// started there would get the whole cluster.
+    fn lowest_of_contending(&self, tenant: TenantId) -> Option<u128> {
+        let state = self.rows.base;
+        if self.rows.tenants.get(&tenant)?.held_tasks > 0 || state.waits_for_room(tenant) {
+            return None;
+        }
+        // This entry may have halved the service.
+        let settled = |other: &TenantId| self.rows.tenant_services.get(other).map_or(0, |row| row.settled);
+        let waiting = state.ready.keys().fold(None, |lowest: Option<u128>, other| {
+            let service = settled(other);
+            let is_lower = lowest.is_none_or(|lowest| service < lowest);
+            if is_lower && state.waits_for_room(*other) { Some(service) } else { lowest }
+        });
+        let holding = state.tenants.iter().filter(|(_, row)| row.held_tasks > 0);
+        waiting.or_else(|| holding.map(|(other, _)| settled(other)).min())
     }
 }

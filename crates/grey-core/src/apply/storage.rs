@@ -5,7 +5,7 @@ use crate::attempt::AttemptResult;
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TaskId, TaskRange, TenantId};
-use crate::level::STORAGE_LEVEL;
+use crate::level::{DELETED_CHARGE_LEVEL, STORAGE_LEVEL};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::storage::{
@@ -152,16 +152,38 @@ impl Application<'_> {
     }
 
     /// Ends the charge for deleted content. If the retention times have changed since the job's end, the charge is in a
-    /// row that is not known, and ends with the retention.
+    /// row that is not known. The tenant's first rows after that end give it back instead, which only changes the time
+    /// at which the charges of other jobs end, by at most the width of a row.
     fn release_deleted(&mut self, body: &DeleteContent) {
-        let Some(retention) = self.retention() else { return };
+        let Some(retention) = self.retention().cloned() else { return };
         let key = StorageExpiry::new(retention.expiry_s(body.ended_at_ms), body.tenant);
+        let rest = self.release_from(key, body.stored);
+        if self.rows.meta.feature_level < DELETED_CHARGE_LEVEL {
+            return;
+        }
+        let mut rest = rest.only(|retained| retention.released_until_ms(retained) < body.ended_at_ms);
+        let ended_s = u32::try_from(body.ended_at_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
+        // A job of a level without charges has no row, and must not take the charges of much later jobs.
+        let width_ms = retention.width_s().max(RetentionRow::default().width_s()).saturating_mul(1_000);
+        for (key, _) in self.rows.base.expiring.range(StorageExpiry::new(ended_s, body.tenant)..) {
+            if rest.is_zero() || key.ended_until_ms() > body.ended_at_ms.saturating_add(width_ms) {
+                break;
+            }
+            if key.tenant() == body.tenant {
+                rest = self.release_from(*key, rest);
+            }
+        }
+    }
+
+    /// Takes up to `wanted` from a row and its tenant. Returns the part that the row did not have.
+    fn release_from(&mut self, key: StorageExpiry, wanted: StoredBytes) -> StoredBytes {
         let stored = self.rows.expiring.get(&key).copied().unwrap_or_default();
-        let released = stored.at_most(body.stored);
-        let of_tenant = self.rows.stored.get(&body.tenant).copied().unwrap_or_default();
+        let released = stored.at_most(wanted);
+        let of_tenant = self.rows.stored.get(&key.tenant()).copied().unwrap_or_default();
         if !released.is_zero() {
             self.set_expiring(key, stored.minus(released));
-            self.set_stored(body.tenant, of_tenant.minus(released));
+            self.set_stored(key.tenant(), of_tenant.minus(released));
         }
+        wanted.minus(released)
     }
 }

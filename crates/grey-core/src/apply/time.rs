@@ -1,18 +1,22 @@
 //! Cluster time, which advances with every entry.
 
 use super::{Application, Stop};
-use crate::level::ENTRY_TIME_LEVEL;
+use crate::level::{ENTRY_TIME_LEVEL, QUIET_TIME_LEVEL};
 use crate::limits;
 use crate::quarantine::HealthEvent;
 use crate::rows::Phase;
 use crate::state::Deadline;
 
 impl Application<'_> {
-    /// Advances cluster time by at most `TIME_STEP_MS`, never backwards, and handles the deadlines that are due.
+    /// Advances cluster time by a bounded step, never backwards, and handles the deadlines that are due.
     pub(super) fn pass_time(&mut self, proposed_ms: u64) -> Result<(), Stop> {
         self.entry_time_ms = proposed_ms;
         let last_ms = self.rows.meta.time_ms;
-        let now_ms = proposed_ms.clamp(last_ms, last_ms.saturating_add(limits::TIME_STEP_MS));
+        let step_ms = match self.rows.meta.feature_level {
+            ..QUIET_TIME_LEVEL => limits::TIME_STEP_MS,
+            _ => limits::QUIET_PERIOD_MS,
+        };
+        let now_ms = proposed_ms.clamp(last_ms, last_ms.saturating_add(step_ms));
         self.rows.meta.time_ms = now_ms;
         self.fade_service(last_ms);
         let due: Vec<Deadline> = self
@@ -46,8 +50,8 @@ impl Application<'_> {
         self.settle_dependents()
     }
 
-    /// The time from which a new deadline counts. Cluster time advances in steps, so after a quiet period it lags, and
-    /// the deadline would be over once it has caught up.
+    /// The time from which a new deadline counts. Below [`QUIET_TIME_LEVEL`] cluster time lags after a quiet period,
+    /// and the deadline would be over once it has caught up.
     pub(super) fn deadline_base_ms(&self) -> u64 {
         let now_ms = self.rows.meta.time_ms;
         if self.rows.meta.feature_level < ENTRY_TIME_LEVEL { now_ms } else { now_ms.max(self.entry_time_ms) }

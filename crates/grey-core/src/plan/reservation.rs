@@ -4,6 +4,7 @@
 //! Reservations are not stored. Each plan derives them from the state, in the same order of tenants and tasks as
 //! placements.
 
+use crate::constraint::Devices;
 use crate::ids::WorkerId;
 use crate::service::expected_us;
 use crate::spec::{Resources, TaskSpec};
@@ -13,43 +14,78 @@ use crate::state::State;
 const OCCUPANTS: usize = 1_024;
 
 /// A worker that is reserved for a large task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reservation {
     /// The time at which enough attempts are expected to have ended, in cluster milliseconds.
     pub(super) starts_ms: u64,
     /// The room that remains beside the large task at that time.
     spare: Resources,
+    /// The devices that remain beside it, of the kinds that it needs.
+    spare_devices: Vec<Devices>,
+}
+
+/// The number of devices of a kind that a task needs.
+fn devices_of(spec: &TaskSpec, name: &str) -> u32 {
+    spec.devices.iter().find(|kind| kind.name == name).map_or(0, |kind| kind.count)
+}
+
+/// Whether a task needs more devices than any 1 attempt of a worker holds. Free ones do not count, because smaller tasks
+/// would take them meanwhile.
+pub(super) fn needs_devices_of_several(state: &State, worker: WorkerId, spec: &TaskSpec) -> bool {
+    if spec.devices.iter().map(|kind| u64::from(kind.count)).sum::<u64>() < 2 {
+        return false;
+    }
+    let frees_enough =
+        |ending: &TaskSpec| spec.devices.iter().all(|kind| devices_of(ending, &kind.name) >= kind.count);
+    let occupants = state.occupants.get(&worker).into_iter().flatten().take(OCCUPANTS);
+    !occupants
+        .filter_map(|task| state.specs.get(&state.live.get(task)?.group))
+        .any(|ending| frees_enough(ending))
 }
 
 impl Reservation {
     /// Reserves a worker for a task that does not fit there yet. `None` if the worker holds more than [`OCCUPANTS`]
     /// attempts.
     pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec) -> Option<Reservation> {
-        let capacity = state.workers.get(&worker)?.capacity;
+        let row = state.workers.get(&worker)?;
         let occupants = state.occupants.get(&worker)?;
         if occupants.len() > OCCUPANTS {
             return None;
         }
         let now_ms = state.meta.time_ms;
-        let mut charged = Resources::default();
+        // Both include the large task.
+        let mut charged = spec.resources;
+        let mut devices = spec.devices.clone();
         let mut ends = Vec::with_capacity(occupants.len());
         for task in occupants {
             let live = state.live.get(task)?;
-            let resources = state.specs.get(&live.group)?.resources;
+            let occupant = state.specs.get(&live.group)?;
             let job = state.groups.get(&live.group)?.job;
             let since_ms = live.clock.map_or(now_ms, |clock| clock.started_ms);
             let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
-            charged = charged.saturating_add(&resources);
-            ends.push((ends_ms.max(now_ms), *task, resources));
+            charged = charged.saturating_add(&occupant.resources);
+            for kind in &mut devices {
+                kind.count = kind.count.saturating_add(devices_of(occupant, &kind.name));
+            }
+            ends.push((ends_ms.max(now_ms), *task, occupant));
         }
         ends.sort_unstable_by_key(|(ends_ms, task, _)| (*ends_ms, *task));
-        let needed = |charged: &Resources| charged.saturating_add(&spec.resources);
-        for (ends_ms, _, resources) in ends {
-            charged = charged.saturating_sub(&resources);
-            if needed(&charged).fits(&capacity) {
+        let beside = |used: &Devices| {
+            let all = row.devices.iter().find(|kind| kind.name == used.name)?.count;
+            Some(Devices { name: used.name.clone(), count: all.checked_sub(used.count)? })
+        };
+        for (starts_ms, _, occupant) in ends {
+            charged = charged.saturating_sub(&occupant.resources);
+            for kind in &mut devices {
+                kind.count = kind.count.saturating_sub(devices_of(occupant, &kind.name));
+            }
+            if charged.fits(&row.capacity)
+                && let Some(spare_devices) = devices.iter().map(beside).collect()
+            {
                 return Some(Reservation {
-                    starts_ms: ends_ms,
-                    spare: capacity.saturating_sub(&needed(&charged)),
+                    starts_ms,
+                    spare: row.capacity.saturating_sub(&charged),
+                    spare_devices,
                 });
             }
         }
@@ -57,14 +93,19 @@ impl Reservation {
     }
 
     /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one.
-    pub(super) fn admits(&self, resources: &Resources, ends_ms: u64) -> bool {
-        ends_ms <= self.starts_ms || resources.fits(&self.spare)
+    pub(super) fn admits(&self, spec: &TaskSpec, ends_ms: u64) -> bool {
+        ends_ms <= self.starts_ms
+            || (spec.resources.fits(&self.spare)
+                && self.spare_devices.iter().all(|spare| devices_of(spec, &spare.name) <= spare.count))
     }
 
     /// Notes that a smaller task was placed here.
-    pub(super) fn took(&mut self, resources: &Resources, ends_ms: u64) {
+    pub(super) fn took(&mut self, spec: &TaskSpec, ends_ms: u64) {
         if ends_ms > self.starts_ms {
-            self.spare = self.spare.saturating_sub(resources);
+            self.spare = self.spare.saturating_sub(&spec.resources);
+            for spare in &mut self.spare_devices {
+                spare.count = spare.count.saturating_sub(devices_of(spec, &spare.name));
+            }
         }
     }
 }

@@ -327,10 +327,7 @@ impl<'a> Room<'a> {
         spec.resources.fits(&seat.free)
             && self.times_devices_free(spec, seat.worker) > 0
             && (self.reserved.is_empty()
-                || self
-                    .reserved
-                    .get(&seat.worker)
-                    .is_none_or(|kept| kept.admits(&spec.resources, self.ends_ms)))
+                || self.reserved.get(&seat.worker).is_none_or(|kept| kept.admits(spec, self.ends_ms)))
     }
 
     pub(super) fn tightest_of(&mut self, spec: &TaskSpec, workers: &[WorkerId]) -> Option<FreeCapacity> {

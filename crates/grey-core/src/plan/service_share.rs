@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use super::reservation::Reservation;
+use super::reservation::{Reservation, needs_devices_of_several};
 use super::room::{Room, Run, times_fitting};
 use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
 use crate::command::{Placement, Plan};
@@ -233,8 +233,7 @@ impl<'a> Planner<'a> {
                 Some(run) => (run, false),
                 None => {
                     let (key, needs) = line.waiting.peek_with_needs()?;
-                    // A quota can limit more than the tasks of a kind have in common.
-                    let spec: &'a TaskSpec = match needs.filter(|_| state.resource_quotas.is_empty()) {
+                    let spec: &'a TaskSpec = match needs {
                         Some(needs) => {
                             line.timeout_ms = needs.timeout_ms;
                             &needs.spec
@@ -254,7 +253,7 @@ impl<'a> Planner<'a> {
                     }
                 }
             };
-            if state.waits_for_secrets_key(run.spec) {
+            if state.waits_for_secrets_key(run.spec) || self.room.room_of_job(run.group) == Some(0) {
                 if is_next {
                     line.waiting.skip_kind();
                 }
@@ -273,11 +272,10 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let expected_us = self.expected_us(&run, line.timeout_ms);
-            let is_job_full = self.room.room_of_job(run.group) == Some(0);
-            let choice = if is_job_full { None } else { self.choose(run.spec, expected_us) };
+            let choice = self.choose(run.spec, expected_us);
             let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
             let Some(choice) = choice else {
-                if !is_job_full && self.blocked.len() < BLOCKED_KEPT {
+                if self.blocked.len() < BLOCKED_KEPT {
                     let rank = state.groups.get(&run.group)?.rank();
                     self.blocked.push(Blocked {
                         tenant: line.tenant,
@@ -344,9 +342,9 @@ impl<'a> Planner<'a> {
                 self.placed.insert(placed.0, placed.1);
                 self.last_placed = Some(placed);
             }
-            if let Some(kept) = self.room.reserved.get_mut(&seat.worker) {
-                kept.took(&spec.resources, self.room.ends_ms);
-            }
+        }
+        if let Some(kept) = self.room.reserved.get_mut(&seat.worker) {
+            kept.took(spec, self.room.ends_ms);
         }
         Some(())
     }
@@ -524,8 +522,10 @@ impl<'a> Planner<'a> {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
-                && self.room.times_devices_free(spec, seat.worker) > 0
-                && !self.fits_after_one(seat, spec)
+                && match self.room.times_devices_free(spec, seat.worker) {
+                    0 => needs_devices_of_several(self.room.state, seat.worker, spec),
+                    _ => !self.fits_after_one(seat, spec),
+                }
         };
         let candidates = seats.iter().filter(is_free).take(RESERVED_AMONG);
         let reservations = candidates

@@ -442,6 +442,57 @@ fn a_tenant_that_returns_gets_no_credit_for_its_pause() {
 }
 
 #[test]
+fn newcomer_gets_no_credit_from_a_tenant_that_does_not_wait_for_room() {
+    // The first task of a bystander fits no worker, or runs for ever.
+    for size in [99, 1] {
+        let mut cluster = Cluster::new(&[3]);
+        let bystander = cluster.add_tenant(1, 1_000_000);
+        let (steady, newcomer) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
+        cluster.submit(bystander, TaskSpec { timeout_ms: 2_000_000, ..task(size) }, 1);
+        cluster.submit(steady, task(1), 20_000);
+        cluster.run(100_000);
+        let before = cluster.used[&steady];
+        cluster.submit(newcomer, task(1), 20_000);
+        cluster.run(150_000);
+        let (first, second) = (cluster.used[&steady] - before, cluster.used[&newcomer]);
+        assert_near(first * 1_000 / (first + second), 500, 20);
+    }
+}
+
+#[test]
+fn tenant_gets_no_credit_while_its_only_task_fits_no_worker() {
+    let mut cluster = Cluster::new(&[2]);
+    let (steady, stuck) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
+    cluster.submit(stuck, task(99), 1);
+    cluster.submit(steady, task(1), 20_000);
+    cluster.run(100_000);
+    let before = cluster.used[&steady];
+    cluster.submit(stuck, task(1), 20_000);
+    cluster.run(150_000);
+    let (first, second) = (cluster.used[&steady] - before, cluster.used[&stuck]);
+    assert_near(first * 1_000 / (first + second), 500, 20);
+}
+
+#[test]
+fn service_is_halved_for_each_half_life_of_a_quiet_period() {
+    let mut cluster = Cluster::new(&[2]);
+    cluster.apply(half_life(Some(60_000)));
+    let tenant = cluster.add_tenant(1, 1_000);
+    cluster.submit(tenant, task(1), 8);
+    cluster.run(10_000);
+    let before = cluster.state.tenant_service(tenant).settled;
+    let newcomer = cluster.add_tenant(1, 1_000);
+    cluster.submit(tenant, task(1), 1);
+    cluster.now_ms = 190_000;
+    cluster.submit(newcomer, task(1), 1);
+    assert!(before > 8);
+    assert_eq!(
+        [tenant, newcomer].map(|tenant| cluster.state.tenant_service(tenant).settled),
+        [before / 8; 2]
+    );
+}
+
+#[test]
 fn time_lost_with_a_worker_is_not_charged() {
     // Given: a tenant whose only task runs on one worker, and 2 tenants that share the other one.
     let mut cluster = Cluster::new(&[1, 1]);

@@ -191,6 +191,20 @@ fn renewal_keeps_latest_certificates_and_is_refused_when_blocked() {
 }
 
 #[test]
+fn replaced_certificates_stay_for_proofs_from_level_27_on() {
+    let mut state = enrolled();
+    raise_to(&mut state, 27);
+    for number in 100..110 {
+        let certificate = Some((Digest::of(&[number, 2]), vec![1]));
+        applied(&mut state, Command::RenewNode(RenewNode { certificate, ..renewal(1, number) }))
+            .answer
+            .unwrap();
+    }
+    assert!(state.certificate(&Digest::of(&[1, 2])).is_some());
+    assert_rows_are_all(&state);
+}
+
+#[test]
 fn worker_registers_only_while_its_node_is_admitted() {
     let mut state = enrolled();
     let token = join_token(&mut state, 1, NodeRole::Worker);

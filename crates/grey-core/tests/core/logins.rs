@@ -43,6 +43,21 @@ fn nonce_of_a_login_counts_only_once() {
 }
 
 #[test]
+fn expired_tokens_leave_room_for_a_login() {
+    let (mut state, _) = founded_at_newest();
+    for number in 0..limits::TENANT_TOKENS {
+        let mut body = login(0, None);
+        body.token.id = Digest::of(&number.to_le_bytes());
+        ask(&mut state, body).unwrap();
+    }
+    let refused = ask(&mut state, login(1, None)).unwrap_err();
+    assert_eq!(refused.to_string(), "the tenant's valid tokens are at their limit of 1024");
+    let mut late = login(1, None);
+    (late.token.created_wall_ms, late.token.expires_wall_ms) = (5_001, 9_000);
+    ask(&mut state, late).unwrap();
+}
+
+#[test]
 fn login_is_bounded_and_audited() {
     let (mut state, _) = founded_at_newest();
     let mut long = login(1, Some(7));

@@ -162,6 +162,8 @@ fn large_task_is_not_overtaken_for_ever_within_its_tenants_quota() {
         vec![(memory("large", 4, 200), 1), (memory("small", 1, 100), 9), (memory("none", 0, 100), 1)];
     submitted(&mut state, TENANT, groups).unwrap();
     assert_eq!(place(&mut state).0, 1);
+    let held_back = |task| state.quota_held_back(TaskId(task)).map(|(usage, earlier)| (usage.used, earlier));
+    assert_eq!([held_back(4), held_back(7)], [None, Some((3 * MIB, TaskId(4)))]);
     (1..=3).for_each(|task| end(&mut state, task));
     place(&mut state);
     assert!(state.live().contains_key(&TaskId(4)), "the large task is placed");
@@ -183,6 +185,85 @@ fn task_for_no_worker_holds_nothing_back() {
     nowhere.constraints.labels = vec![("zone".to_owned(), "nowhere".to_owned())];
     submitted(&mut state, TENANT, vec![(nowhere, 1), (spec("next"), 1)]).unwrap();
     assert_eq!(place(&mut state).0, 1);
+}
+
+#[test]
+fn job_at_its_parallel_limit_holds_nothing_back() {
+    let mut state = cluster();
+    set(&mut state, Some(TENANT), Limited::Memory, Some(3 * MIB));
+    let mut large = spec("large");
+    large.resources.memory_bytes = 2 * MIB;
+    let mut limited = submit(vec![(large, 5)]);
+    limited.flow.parallel = Some(1);
+    applied(&mut state, Command::Submit(limited)).answer.unwrap();
+    assert_eq!(place(&mut state).0, 1);
+    submitted(&mut state, TENANT, vec![(spec("small"), 1)]).unwrap();
+    assert_eq!(place(&mut state).0, 1);
+}
+
+#[test]
+fn task_above_a_lowered_storage_quota_does_not_block_one_with_a_lower_output_limit() {
+    let mut state = cluster();
+    let writing = |output_limit_bytes| (TaskSpec { output_limit_bytes, ..spec("a") }, 1);
+    submitted(&mut state, TENANT, vec![writing(64 * MIB), writing(MIB)]).unwrap();
+    set(&mut state, Some(TENANT), Limited::Storage, Some(8 * MIB));
+    assert_eq!(place(&mut state).0, 1);
+}
+
+#[test]
+fn task_with_several_devices_is_not_overtaken_for_ever() {
+    let (mut state, _) = founded_at_newest();
+    // This worker has 2 devices.
+    applied(&mut state, register(2, 1, 64, Vec::new())).answer.unwrap();
+    let with_gpus = |count, priority| {
+        let devices = vec![Devices { name: "gpu".to_owned(), count }];
+        TaskSpec { devices, priority, ..spec("a") }
+    };
+    submitted(&mut state, TENANT, vec![(with_gpus(1, 100), 20)]).unwrap();
+    assert_eq!(place(&mut state).0, 2);
+    let started = [1, 2].map(|task| AttemptId { task: TaskId(task), epoch: Epoch(1) });
+    let body = report(&state, WorkerId(1), started.to_vec(), Vec::new());
+    applied(&mut state, Command::Report(body)).answer.unwrap();
+    pass(&mut state, 5_000);
+    submitted(&mut state, TENANT, vec![(with_gpus(2, 200), 1), (spec("without"), 1)]).unwrap();
+    end(&mut state, 1);
+    assert_eq!(place(&mut state).0, 1);
+    assert!(state.live().contains_key(&TaskId(22)), "the task without devices runs meanwhile");
+    end(&mut state, 2);
+    assert_eq!(place(&mut state).0, 1);
+    assert!(state.live().contains_key(&TaskId(21)));
+}
+
+#[test]
+fn task_that_waits_for_the_devices_of_one_attempt_reserves_no_processor() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(2, 1, 64, Vec::new())).answer.unwrap();
+    let task = |count, cpu_millicores| {
+        let devices = (count > 0).then(|| Devices { name: "gpu".to_owned(), count }).into_iter().collect();
+        let resources = Resources { cpu_millicores, ..Resources::default() };
+        (TaskSpec { devices, resources, ..spec("a") }, 1)
+    };
+    submitted(&mut state, TENANT, vec![task(2, 100)]).unwrap();
+    assert_eq!(place(&mut state).0, 1);
+    let body = report(&state, WorkerId(1), vec![AttemptId { task: TaskId(1), epoch: Epoch(1) }], Vec::new());
+    applied(&mut state, Command::Report(body)).answer.unwrap();
+    pass(&mut state, 5_000);
+    submitted(&mut state, TENANT, vec![task(2, 800), task(0, 500)]).unwrap();
+    assert_eq!(place(&mut state).0, 1);
+}
+
+#[test]
+fn rate_counts_a_quiet_period_in_full() {
+    let mut state = cluster();
+    set(&mut state, None, Limited::TasksPerSecond, Some(1));
+    set(&mut state, None, Limited::BurstTasks, Some(60));
+    for time_ms in [0, 60_000] {
+        let entry = Entry { time_ms, command: Command::Submit(submit(vec![(spec("a"), 60)])) };
+        let index = state.applied_index() + 1;
+        grey_core::apply_entry(&mut state, 1, index, entry).answer.unwrap();
+    }
+    let queued_at_ms = state.group_of(TaskId(61)).unwrap().1.queued_at_ms;
+    assert_eq!(queued_at_ms, 60_000, "the first tasks are 1 min older");
 }
 
 #[test]

@@ -178,6 +178,36 @@ fn deleted_content_is_neither_charged_nor_used_by_later_jobs() {
 }
 
 #[test]
+fn deletion_ends_the_charge_after_a_change_of_retention_times() {
+    let mut state = cluster();
+    let job = submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();
+    place(&mut state);
+    end(&mut state, 1, 9_000, 800);
+    applied(&mut state, retention(30 * DAY_MS, 30 * DAY_MS, 3 * DAY_MS)).answer.unwrap();
+    let (tasks, stored) = (TaskRange::single(TaskId(1)), state.stored_by(TENANT));
+    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
+    assert_eq!((stored.total(), state.stored_by(TENANT).total()), (10_300, 0));
+}
+
+#[test]
+fn deletion_of_a_job_without_a_charge_leaves_those_of_later_jobs() {
+    let mut state = cluster();
+    let job = submitted(&mut state, vec![(spec("early"), 1)]).unwrap();
+    place(&mut state);
+    end(&mut state, 1, 0, 0);
+    let later = submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();
+    let cancel = grey_core::Cancel { tenant: TENANT, target: grey_core::Target::Job(later), wall_ms: DAY_MS };
+    applied(&mut state, Command::Cancel(cancel)).answer.unwrap();
+    // The history of a job of an earlier feature level names content for which nobody was charged.
+    let (tasks, stored) =
+        (TaskRange::single(TaskId(1)), StoredBytes { inputs: 300, ..StoredBytes::default() });
+    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
+    assert_eq!(state.stored_by(TENANT).inputs, 500);
+}
+
+#[test]
 fn content_of_job_that_ends_before_first_retention_times_is_released() {
     let (mut state, _) = founded_at_newest();
     applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();

@@ -233,7 +233,13 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
     let (_, group) = state.group_of(task)?;
     let id = state.jobs().get(&group.job)?.info.tenant;
     let tenant = &state.tenants().get(&id)?.name;
-    let (LimitUsage { limited, limit, used, .. }, needed) = state.lacking_quota(task)?;
+    let Some((LimitUsage { limited, limit, used, .. }, needed)) = state.lacking_quota(task) else {
+        let (LimitUsage { limited, limit, used, .. }, earlier) = state.quota_held_back(task)?;
+        let (used, most, resource) = (amount(limited, used), amount(limited, limit), resource(limited));
+        return Some(format!(
+            "tenant {tenant} uses {used} of at most {most}{resource}, and the rest is kept for its earlier task {earlier}"
+        ));
+    };
     let (resource, most) = (resource(limited), amount(limited, limit));
     if needed > limit {
         let needed = amount(limited, needed);

@@ -1,0 +1,61 @@
+//! Tells the waiting tasks that compete for room from those that wait for something else.
+
+use crate::ids::{TaskId, TenantId};
+use crate::quota_room::LimitUsage;
+use crate::spec::TaskSpec;
+use crate::state::{ReadyKey, State};
+
+/// Kinds of a tenant's waiting tasks that are checked. Most tenants have fewer.
+const KINDS_CHECKED: usize = 64;
+
+impl State {
+    /// Whether a tenant has a task that would start if a worker had room.
+    pub(crate) fn waits_for_room(&self, tenant: TenantId) -> bool {
+        let Some(row) = self.tenants.get(&tenant) else { return false };
+        let quota = self.quota_room(tenant, row);
+        self.first_of_kinds(tenant).any(|(key, spec)| quota.times(spec) > 0 && self.could_start(key, spec))
+    }
+
+    /// The limit of its tenant's quota that a waiting task leaves to an earlier one, and that earlier task.
+    pub fn quota_held_back(&self, task: TaskId) -> Option<(LimitUsage<'_>, TaskId)> {
+        let (first, group) = self.group_of(task)?;
+        let (spec, tenant) = (self.spec(first)?, self.jobs.get(&group.job)?.info.tenant);
+        let mut quota = self.quota_room(tenant, self.tenants.get(&tenant)?);
+        let own = ReadyKey { rank: group.rank(), task, group: first };
+        for (key, earlier) in self.first_of_kinds(tenant).take_while(|(key, _)| **key < own) {
+            if quota.times(earlier) == 0
+                && quota.never_fits(earlier).is_none()
+                && self.could_start(key, earlier)
+            {
+                quota.hold_back_for(earlier);
+                if let Some(usage) = quota.lacked_by(spec) {
+                    return Some((usage.clone(), key.task));
+                }
+            }
+        }
+        None
+    }
+
+    /// The first task of each kind, in the order of their placement.
+    fn first_of_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
+        let mut waiting = self.ready.get(&tenant).map(crate::waiting::Waiting::iter);
+        let keys = core::iter::from_fn(move || {
+            let waiting = waiting.as_mut()?;
+            let key = waiting.peek()?;
+            waiting.skip_kind();
+            Some(key)
+        });
+        keys.take(KINDS_CHECKED).filter_map(|key| Some((key, &**self.spec(key.group)?)))
+    }
+
+    /// Whether a task needs nothing but room, on a worker and in its tenant's quota.
+    fn could_start(&self, key: &ReadyKey, spec: &TaskSpec) -> bool {
+        let is_job_full = self.groups.get(&key.group).is_some_and(|group| {
+            let parallel = self.flows.get(&group.job).and_then(|flow| flow.parallel);
+            parallel.zip(self.jobs.get(&group.job)).is_some_and(|(most, job)| job.held() >= most.into())
+        });
+        !is_job_full
+            && !self.waits_for_secrets_key(spec)
+            && self.workers.values().any(|worker| worker.usable_slots() > 0 && worker.suits(spec))
+    }
+}
