@@ -51,6 +51,14 @@ impl<K: Ord + Clone> FailureDetector<K> {
         }
     }
 
+    /// Forgets a peer. Returns whether it was registered.
+    pub fn remove(&mut self, peer: &K) -> bool {
+        match self {
+            FailureDetector::Phi(detector) => detector.remove(peer),
+            FailureDetector::Heartbeat(detector) => detector.remove(peer),
+        }
+    }
+
     /// This observer takes over from another one. The caller registers every peer at the same time, so silence counts
     /// from now.
     pub fn failed_over(&mut self, now_ms: u64) {

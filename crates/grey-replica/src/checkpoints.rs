@@ -3,9 +3,42 @@
 use grey_core::ChangedRows;
 
 use crate::output::Output;
-use crate::ports::{Checkpoint, Membership};
+use crate::ports::{Checkpoint, LogReader, Membership, Recovered};
 use crate::raft_log::snapshot_without_data;
-use crate::replica::Replica;
+use crate::replica::{ENTRY_BYTES, Replica};
+
+/// The data that [`growth_of_log`] reads at once, in bytes.
+const READ_BYTES: u64 = 1024 * 1024;
+
+/// The index of the last checkpoint of growth, and the bytes from there to the recovered checkpoint, as a server without
+/// a restart would have them. Otherwise a server that restarts before `checkpoint_bytes` would never truncate its log.
+pub(crate) fn growth_of_log(
+    recovered: &Recovered,
+    reader: &dyn LogReader,
+    checkpoint_bytes: u64,
+) -> (u64, u64) {
+    let (first, end) = (recovered.truncated.0, recovered.checkpoint_index);
+    let (mut read, mut grown_at, mut bytes) = (first, first, 0_u64);
+    while read < end {
+        // An unreadable entry is older than the checkpoint, so the server can start without it.
+        let entries = reader.entries(read + 1, end + 1, READ_BYTES).unwrap_or_default();
+        if entries.is_empty() {
+            return (end, 0);
+        }
+        for entry in entries {
+            read += 1;
+            bytes = bytes.saturating_add(entry.data.len() as u64 + ENTRY_BYTES);
+            if bytes >= checkpoint_bytes {
+                if grown_at > first {
+                    // The truncation is overdue, and the rest may be too long to read.
+                    return (end, checkpoint_bytes);
+                }
+                (grown_at, bytes) = (read, 0);
+            }
+        }
+    }
+    (grown_at, bytes)
+}
 
 /// A checkpoint whose rows are not encoded yet. Encoding many rows takes longer than a server may pause, and needs no
 /// replica.
@@ -41,7 +74,8 @@ impl Replica {
         }
     }
 
-    /// Takes a checkpoint now, and returns false if one is in flight or nothing was applied. The log stays as it is.
+    /// Takes a checkpoint now, and returns false if one is in flight, a snapshot is being installed, or nothing was
+    /// applied. The log stays as it is.
     ///
     /// The checkpoint is an output, so that it follows the effects of every entry that it covers. Otherwise a snapshot
     /// or a restart from it would lack their history.
@@ -60,7 +94,9 @@ impl Replica {
     }
 
     fn checkpoint(&mut self, truncate_through: u64) -> Option<TakenCheckpoint> {
-        if self.checkpoint_in_flight.is_some() || self.state.applied_index() == 0 {
+        // During an installation `state` is the old one, and its rows would be written over those of the snapshot.
+        if self.checkpoint_in_flight.is_some() || self.installing.is_some() || self.state.applied_index() == 0
+        {
             return None;
         }
         let (index, term) = (self.state.applied_index(), self.state.applied_term());

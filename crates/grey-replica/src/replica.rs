@@ -9,6 +9,7 @@ use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as EngineEntry, EntryType, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 
+use crate::checkpoints::growth_of_log;
 use crate::error::ReplicaError;
 use crate::followers::Followers;
 use crate::hashes::{Hashes, StateHash};
@@ -34,7 +35,7 @@ const STEPS_UNTIL_DRAINED: u64 = 4;
 /// The engine returns committed entries in this many parts of a step, because a part is applied as a whole.
 const PARTS_OF_STEP: u64 = 64;
 /// The cost of an entry in addition to its content, in bytes.
-const ENTRY_BYTES: u64 = 64;
+pub(crate) const ENTRY_BYTES: u64 = 64;
 const INFLIGHT_MESSAGES: usize = 64;
 /// The interval in milliseconds at which the leader revokes unstarted attempts that an idle worker could start. The
 /// answer takes a commit. A worker has nothing to return to a repeated request before that.
@@ -205,6 +206,7 @@ impl Replica {
         drop(state.take_changed_rows());
         #[cfg(feature = "mutants")]
         state.mutate(options.mutant);
+        let (grown_at, bytes_since_growth) = growth_of_log(&recovered, &*reader, options.checkpoint_bytes);
         let mut hard_state = recovered.hard_state;
         // The commit index is not made durable by itself, but all entries of a checkpoint were committed.
         hard_state.commit = hard_state.commit.clamp(recovered.checkpoint_index, last_index);
@@ -251,9 +253,9 @@ impl Replica {
             reads: BTreeMap::new(),
             readable: VecDeque::new(),
             next_read: 1,
-            bytes_since_growth: 0,
+            bytes_since_growth,
             applied_bytes: 0,
-            grown_at: recovered.checkpoint_index,
+            grown_at,
             checkpoint_in_flight: None,
             plan_in_flight: None,
             tick_in_flight: None,

@@ -64,6 +64,8 @@ impl Endings {
 pub(crate) struct WorkerMonitor {
     leases: LeaderLeases<WorkerId>,
     detector: FailureDetector<WorkerId>,
+    /// The workers that `leases` and `detector` have.
+    known: BTreeSet<WorkerId>,
     /// The incarnation and the session of each worker for which its lease runs.
     sessions: BTreeMap<WorkerId, (u64, u64)>,
     /// Workers whose lease has ended, until the state shows it.
@@ -98,6 +100,7 @@ impl WorkerMonitor {
         Ok(WorkerMonitor {
             leases: LeaderLeases::new(options.lease.clone(), workers, now_ms)?,
             detector,
+            known: sessions.keys().copied().collect(),
             sessions,
             gone: BTreeSet::new(),
             proposed: BTreeSet::new(),
@@ -176,8 +179,23 @@ impl WorkerMonitor {
             return Ok(());
         }
         self.gone.remove(&worker);
+        if self.known.insert(worker) && self.known.len() > state.workers().len() {
+            self.forget_removed(state);
+        }
         self.leases.register(worker, now_ms)?;
         self.detector.register(worker, now_ms)
+    }
+
+    /// Forgets the workers that the state has removed. A fleet that scales would otherwise reach the limit of peers.
+    fn forget_removed(&mut self, state: &State) {
+        for worker in self.known.extract_if(.., |worker| !state.workers().contains_key(worker)) {
+            self.leases.remove(&worker);
+            self.detector.remove(&worker);
+            self.sessions.remove(&worker);
+            self.gone.remove(&worker);
+            self.breakers.remove(&worker);
+            self.opened.remove(&worker);
+        }
     }
 
     /// Handles a heartbeat. Returns whether to answer it.
@@ -288,8 +306,7 @@ mod tests {
         assert!(MonitorOptions::default().lease.failover_period_ms() < grey_core::limits::FORMER_LEASE_MS);
     }
 
-    #[test]
-    fn ended_lease_does_not_lose_worker_that_has_registered_again() {
+    fn with_a_worker() -> State {
         let defaults = TaskDefaults {
             resources: Resources::default(),
             timeout_ms: 1_000,
@@ -300,6 +317,24 @@ mod tests {
         let mut state = State::new();
         applied(&mut state, Command::Bootstrap(Bootstrap { cluster: Digest([7; 32]), wall_ms: 1, tenants }));
         applied(&mut state, register(1));
+        state
+    }
+
+    #[test]
+    fn removed_workers_do_not_count_against_the_limit_of_peers() {
+        let state = with_a_worker();
+        let detector = DetectorOptions::Phi(grey_health::PhiOptions { peers: 1, ..Default::default() });
+        let options = MonitorOptions { detector, ..MonitorOptions::default() };
+        // Given: the monitor knows a worker that the state has removed.
+        let mut monitor = WorkerMonitor::new(&options, &State::new(), 0).unwrap();
+        monitor.known.insert(WorkerId(9));
+        monitor.detector.register(WorkerId(9), 0).unwrap();
+        monitor.registered(WorkerId(1), &state, 0).unwrap();
+    }
+
+    #[test]
+    fn ended_lease_does_not_lose_worker_that_has_registered_again() {
+        let mut state = with_a_worker();
         let mut monitor = WorkerMonitor::new(&MonitorOptions::default(), &state, 0).unwrap();
         // When: the loss of the worker is applied, and so is its next session, before the next tick.
         let mut now_ms = 0;

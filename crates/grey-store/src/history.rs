@@ -339,22 +339,26 @@ impl HistoryReader {
         }
         near.sort_by(|(left, _), (right, _)| order(*left, *right));
         let mut found: Vec<(RecordKey, u64, &Segment)> = Vec::new();
+        // A backfill of an earlier version could append a record that the log appended again.
+        let in_order = |found: &mut Vec<(RecordKey, u64, &Segment)>| {
+            found.sort_by(|(left, ..), (right, ..)| order(*left, *right));
+            found.dedup_by_key(|(key, ..)| *key);
+            found.truncate(limit);
+        };
         for (key, segment) in near {
             if found.len() >= limit {
-                found.sort_by(|(left, ..), (right, ..)| order(*left, *right));
-                found.truncate(limit);
+                in_order(&mut found);
                 // The other segments have only records after the last one that is needed.
-                if found.last().is_none_or(|(last, ..)| order(*last, key).is_lt()) {
+                if found.len() == limit && found.last().is_none_or(|(last, ..)| order(*last, key).is_lt()) {
                     break;
                 }
             }
             let keys = segment.find(from, to, limit, highest)?;
             found.extend(keys.into_iter().map(|(key, offset)| (key, offset, segment)));
         }
-        found.sort_by(|(left, ..), (right, ..)| order(*left, *right));
+        in_order(&mut found);
         found
             .into_iter()
-            .take(limit)
             .map(|(key, offset, segment)| match segment.record(offset)? {
                 (stored, value) if stored == key => Ok((key, value)),
                 _ => Err(segment.damaged(offset, "its index points to another record")),

@@ -23,6 +23,8 @@ const MAX_BYTES: usize = 1024 * 1024;
 
 /// The longest wait between two rounds.
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// The longest wait until this server has applied the entries whose history another server sends.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest time for which reads of history wait for unreachable servers.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A leader whose backfill takes longer than this transfers its leadership to the server that has all history.
@@ -36,6 +38,7 @@ pub(crate) struct Backfiller {
     role: watch::Receiver<Role>,
     control: Sender<Message>,
     side: SyncSender<HistoryRequest>,
+    kept: watch::Receiver<u64>,
     servers: Servers,
     places: watch::Receiver<Vec<ServerPlace>>,
     own: u64,
@@ -54,6 +57,7 @@ impl Backfiller {
             role,
             control: threads.control.clone(),
             side: threads.side.clone(),
+            kept: threads.kept.clone(),
             servers,
             places,
             own,
@@ -85,6 +89,7 @@ impl Backfiller {
             let history = SnapshotRequest { history_only: true, ..SnapshotRequest::default() };
             let transfer = Transfer {
                 side: self.side.clone(),
+                kept: self.kept.clone(),
                 role: self.role.clone(),
                 control: self.control.clone(),
                 source: place.number,
@@ -148,6 +153,8 @@ impl HandOver {
 /// The transfer of one server's history.
 struct Transfer {
     side: SyncSender<HistoryRequest>,
+    /// The last entry whose history this server has appended.
+    kept: watch::Receiver<u64>,
     role: watch::Receiver<Role>,
     control: Sender<Message>,
     /// The number of the sending server.
@@ -164,6 +171,7 @@ impl Transfer {
             match part {
                 SnapshotPart::Facts(facts) => {
                     (index, may_lead) = (facts.index, facts.tree_absent.is_empty());
+                    self.wait_until_kept(index)?;
                     ask(&self.side, FillStep::Begin(facts))?;
                 }
                 SnapshotPart::Record(..) | SnapshotPart::Hashes(_) => {
@@ -185,6 +193,17 @@ impl Transfer {
         Ok(index)
     }
 
+    /// A record of a later entry would be stored twice: by the backfill, and when this server applies the entry.
+    fn wait_until_kept(&self, index: u64) -> Result<(), NodeError> {
+        let mut kept = self.kept.clone();
+        let waiting =
+            async { tokio::time::timeout(APPLY_TIMEOUT, kept.wait_for(|kept| *kept >= index)).await };
+        match tokio::runtime::Handle::current().block_on(waiting) {
+            Ok(kept) => kept.map(drop).map_err(|_| NodeError::ThreadEnded("history")),
+            Err(elapsed) => Err(NodeError::io("catch up with", "the log")(elapsed.into())),
+        }
+    }
+
     /// Only the leader answers clients, and this server cannot answer questions about ended jobs yet.
     fn transfer_leadership(&self) {
         tracing::info!(server = self.source, "transferring leadership to a server that has all history");
@@ -197,6 +216,18 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn transfer_waits_for_the_entries_of_the_other_server() {
+        let (keep, kept) = watch::channel(6);
+        let (side, _) = std::sync::mpsc::sync_channel(1);
+        let transfer =
+            Transfer { side, kept, role: watch::channel(Role::default()).1, control: channel().0, source: 2 };
+        drop(keep);
+        let results =
+            tokio::task::spawn_blocking(move || [6, 7].map(|index| transfer.wait_until_kept(index).is_ok()));
+        assert_eq!(results.await.unwrap(), [true, false], "entry 7 is never applied");
+    }
 
     #[test]
     fn leader_without_history_repeats_the_transfer_with_growing_pauses() {

@@ -73,6 +73,23 @@ fn checkpoint_with_log_restores_same_state_as_log_alone() {
 }
 
 #[test]
+fn log_is_truncated_although_every_run_is_too_short_for_a_checkpoint() {
+    let mut cluster = Cluster::new(1);
+    cluster.propose(1, bootstrap());
+    cluster.checkpoint_bytes = 2_000;
+    for count in 1..100 {
+        cluster.propose(1, submit(count));
+        // As at a stop.
+        cluster.replica(1).request_checkpoint();
+        cluster.elapse(1);
+        cluster.kill(1);
+        cluster.start(1);
+    }
+    let entries = cluster.servers[&1].disk.lock().unwrap().log.len();
+    assert!((10..70).contains(&entries), "{entries} of about 200 entries are left");
+}
+
+#[test]
 fn the_leader_places_waiting_tasks_by_itself() {
     let mut cluster = Cluster::new(1);
     cluster.propose(1, bootstrap());

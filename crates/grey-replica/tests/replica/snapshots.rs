@@ -186,7 +186,8 @@ fn snapshot_not_durable_before_kill_is_installed_again() {
     cluster.servers.get_mut(&behind).unwrap().hold_disk = true;
     cluster.elapse(2_000);
     assert_eq!(cluster.servers[&behind].installed, 0, "nothing is applied before it is durable");
-    assert!(cluster.replica(behind).state().applied_index() < 30);
+    assert!((1..30).contains(&cluster.replica(behind).state().applied_index()));
+    assert!(!cluster.replica(behind).request_checkpoint(), "the old state would overwrite the snapshot");
     cluster.kill(behind);
     cluster.start(behind);
     cluster.elapse(12_000);

@@ -62,6 +62,20 @@ fn records(storage: &Storage) -> BTreeMap<u64, (u32, Vec<u8>)> {
 }
 
 #[test]
+fn scan_returns_a_record_of_two_segments_once() {
+    let mut storage = open(&ForgetfulDisk::default());
+    for _ in 0..2 {
+        append(&mut storage, 1..30, &mut Choices::new(1));
+    }
+    let reader = storage.side.history.reader();
+    for limit in [7, 100] {
+        let found = reader.scan(key(0), key(99), limit, false).unwrap();
+        let keys: Vec<u64> = found.iter().map(|(key, _)| key.key).collect();
+        assert_eq!(keys, (1..30).take(limit).collect::<Vec<u64>>());
+    }
+}
+
+#[test]
 fn removed_segments_stay_gone_and_other_records_stay_complete() {
     let disk = ForgetfulDisk::default();
     let mut choices = Choices::new(1);
