@@ -19,7 +19,7 @@ use rustix::pipe::PipeFlags;
 use rustix::process::Signal;
 
 use crate::capture::{Brought, Capture, Taken};
-use crate::clock::{monotonic_ns, timespec};
+use crate::clock::{in_ns, monotonic_ns, timespec};
 use crate::collect::{Collected, Refusal, collect};
 use crate::confine::NETWORK_REFUSED;
 use crate::confiner::{Confined, Confiner, Sees};
@@ -614,7 +614,7 @@ impl<'a> Running<'a> {
                 let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
                 return (outcome, self.explain_failure(stage, error, position));
             }
-            Some(Report::Probed(_) | Report::Started | Report::LeaseEnded) | None => {
+            Some(Report::Probed(_) | Report::Started | Report::LeaseEnded | Report::MainEnded) | None => {
                 let message = "the attempt's guard ended without reporting the program's exit";
                 return (Outcome::Infrastructure, message.to_owned());
             }
@@ -712,8 +712,8 @@ impl<'a> Running<'a> {
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
     fn collect_rest(&self, message: &mut String) -> Vec<CapturedFile> {
         let why = match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
-            Ok(Collected { files, left_out, is_over_limit, .. }) => {
-                message.extend(is_over_limit.then(|| format!("; {left_out}")));
+            Ok(Collected { files, left_out, .. }) => {
+                message.extend((!left_out.is_empty()).then(|| format!("; {left_out}")));
                 return files;
             }
             Err(Refusal::Refused(why)) => why,
@@ -761,10 +761,6 @@ fn is_own_end(outcome: Outcome) -> bool {
     )
 }
 
-fn in_ns(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
 /// The lack of a resource that kept the program from starting, if the guard reported one.
 fn lacked(last: Report) -> Option<io::Error> {
     match last {
@@ -774,7 +770,7 @@ fn lacked(last: Report) -> Option<io::Error> {
             let error = io::Error::from_raw_os_error(error);
             (is_shortage(&error) && error.kind() != io::ErrorKind::OutOfMemory).then_some(error)
         }
-        Report::Probed(_) | Report::Started | Report::Ended(..) | Report::LeaseEnded => None,
+        _ => None,
     }
 }
 

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
+pub(crate) fn in_ns(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
 fn nanoseconds(time: Timespec) -> u64 {
     let seconds = Duration::from_secs(u64::try_from(time.tv_sec).unwrap_or(0));
-    let whole = seconds.saturating_add(Duration::from_nanos(u64::try_from(time.tv_nsec).unwrap_or(0)));
-    u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX)
+    in_ns(seconds.saturating_add(Duration::from_nanos(u64::try_from(time.tv_nsec).unwrap_or(0))))
 }
 
 /// The clock for the times of attempts. It is the same in every process.

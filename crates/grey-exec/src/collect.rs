@@ -15,9 +15,9 @@ use rustix::fs::{AtFlags, Dir, FileType, OFlags};
 
 use crate::directory::{AttemptDirectory, OUT, WORK};
 use crate::output_file::{Base, kind, open, refused, shown, take, unreadable};
-use crate::pattern::Pattern;
+use crate::pattern::{OutOfBudget, Pattern};
 
-/// The maximum of entries below the output directory.
+/// The maximum of entries below the output directory that are read.
 const ENTRIES: usize = 65_536;
 /// The most bytes of a path below the output directory.
 const PATH_BYTES: usize = 4_095;
@@ -43,11 +43,17 @@ impl From<io::Error> for Refusal {
     }
 }
 
+impl From<OutOfBudget> for Refusal {
+    fn from(_: OutOfBudget) -> Refusal {
+        Refusal::Refused("the output patterns take too long to match".to_owned())
+    }
+}
+
 /// The output files of an attempt.
 #[derive(Default)]
 pub(crate) struct Collected {
     pub(crate) files: Vec<CapturedFile>,
-    /// The reason why a pattern has no file.
+    /// The reason why a pattern has no file, or why the search ended early.
     pub(crate) missing: Option<String>,
     /// The entries that match and cannot be taken; empty if there are none.
     pub(crate) left_out: String,
@@ -68,8 +74,15 @@ pub(crate) fn collect(
         Refusal::Refused(format!("the output directory cannot be opened: {}", io::Error::from(error)))
     })?;
     let mut search = Search::new(root, patterns);
-    search.walk()?;
+    let mut cut = search.walk()?;
     search.wanted.sort_unstable_by(|left, right| left.path.cmp(&right.path));
+    if search.wanted.len().saturating_add(search.empty.len()) > OUTPUT_FILES {
+        search.keep_the_first();
+        cut = Some(format!(
+            "more than {OUTPUT_FILES} files match the output patterns, and only {OUTPUT_FILES} are kept; a task can \
+             pack them into an archive"
+        ));
+    }
     let base = Base { root: search.root.as_fd(), path: directory.path.join(OUT), names: &search.names };
     let (mut left_bytes, mut files) = (left_bytes, Vec::with_capacity(search.wanted.len()));
     let mut too_large = Vec::new();
@@ -89,11 +102,11 @@ pub(crate) fn collect(
         }
     }
     let is_over_limit = !too_large.is_empty();
-    search.left_out.splice(..0, too_large);
+    search.left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
     files.extend(search.empty.iter().map(|path| directory_mark(path)));
     files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
-    let missing =
-        search.found.iter().position(|found| !found).map(|number| search.missing(number, directory));
+    let without_file = search.found.iter().position(|found| !found);
+    let missing = cut.or_else(|| without_file.map(|number| search.missing(number, directory)));
     Ok(Collected { files, missing, left_out: left_out(&search.left_out), is_over_limit })
 }
 
@@ -152,8 +165,10 @@ struct Search {
 /// A directory whose entries are still to be read.
 struct Waiting {
     path: Vec<u8>,
-    /// Whether a pattern names it, so that everything below it is taken.
-    is_whole: bool,
+    /// The position of the first pattern that names it or a directory above it. Everything below it is taken then.
+    named_by: Option<usize>,
+    /// Whether a pattern can match below it. Other directories are read last, only to count the names of files.
+    may_match: bool,
 }
 
 impl Search {
@@ -171,9 +186,11 @@ impl Search {
         }
     }
 
-    fn walk(&mut self) -> Result<(), Refusal> {
-        let mut waiting = VecDeque::from([Waiting { path: Vec::new(), is_whole: false }]);
-        while let Some(Waiting { path, is_whole }) = waiting.pop_front() {
+    /// Returns the reason if it ends before it has seen every entry that can match.
+    fn walk(&mut self) -> Result<Option<String>, Refusal> {
+        let mut waiting = VecDeque::from([Waiting { path: Vec::new(), named_by: None, may_match: true }]);
+        let mut last = Vec::new();
+        while let Some(Waiting { path, named_by, may_match }) = waiting.pop_front().or_else(|| last.pop()) {
             let name = if path.is_empty() { b"." } else { path.as_slice() };
             let opened = open(self.root.as_fd(), name, OFlags::DIRECTORY).and_then(|directory| {
                 let entries = Dir::read_from(&directory)?;
@@ -197,7 +214,12 @@ impl Search {
                 is_empty = false;
                 self.entries = self.entries.saturating_add(1);
                 if self.entries > ENTRIES {
-                    return Err(Refusal::Refused(format!("more than {ENTRIES} entries lie below GREY_OUT")));
+                    return Ok(may_match.then(|| {
+                        format!(
+                            "the output patterns cover more than {ENTRIES} entries of $GREY_OUT, and only these are \
+                             searched; write other files to the working directory"
+                        )
+                    }));
                 }
                 let mut below = path.clone();
                 if !below.is_empty() {
@@ -216,31 +238,49 @@ impl Search {
                     kind => kind,
                 };
                 if kind == FileType::Directory {
-                    let is_whole = self.is_named(&below) || is_whole;
-                    waiting.push_back(Waiting { path: below, is_whole });
+                    let named_by = self.named_by(&below).into_iter().chain(named_by).min();
+                    let may_match = named_by.is_some() || self.may_match_below(&below)?;
+                    let directory = Waiting { path: below, named_by, may_match };
+                    if may_match {
+                        waiting.push_back(directory)
+                    } else {
+                        last.push(directory)
+                    }
                     continue;
                 }
                 let names = self.names.entry(entry.ino()).or_insert(0);
                 *names = names.saturating_add(1);
-                let patterns = self.matching(&below)?;
-                if is_whole || !patterns.is_empty() {
-                    self.want(Wanted { path: below, kind, patterns })?;
+                let mut patterns = self.matching(&below)?;
+                patterns.extend(named_by);
+                if !patterns.is_empty() {
+                    self.wanted.push(Wanted { path: below, kind, patterns });
                 }
             }
-            if is_empty && !path.is_empty() && (is_whole || self.takes_directories(&path)?) {
+            if is_empty && !path.is_empty() && (named_by.is_some() || self.takes_directories(&path)?) {
                 self.empty.push(path);
-                self.check_number()?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
-    /// Whether a pattern is the path of this directory. The directory itself is then an output.
-    fn is_named(&mut self, path: &[u8]) -> bool {
-        let mut named = false;
-        for (pattern, found) in self.patterns.iter().zip(&mut self.found) {
+    fn may_match_below(&mut self, directory: &[u8]) -> Result<bool, Refusal> {
+        let start = [directory, b"/"].concat();
+        for pattern in &self.patterns {
+            if pattern.text().as_bytes().starts_with(&start)
+                || pattern.may_begin_with(&start, &mut self.steps_left)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The position of the first pattern that is the path of this directory. The directory itself is then an output.
+    fn named_by(&mut self, path: &[u8]) -> Option<usize> {
+        let mut named = None;
+        for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
             if pattern.text().as_bytes() == path {
-                (named, *found) = (true, true);
+                (named, *found) = (named.or(Some(number)), true);
             }
         }
         named
@@ -266,10 +306,7 @@ impl Search {
         let mut matching = Vec::new();
         for (number, pattern) in self.patterns.iter().enumerate() {
             // A name may contain the characters of patterns.
-            let matched = pattern.text().as_bytes() == path
-                || pattern
-                    .matches(path, &mut self.steps_left)
-                    .map_err(|_| Refusal::Refused("the output patterns take too long to match".to_owned()))?;
+            let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;
             if matched {
                 matching.push(number);
             }
@@ -277,18 +314,11 @@ impl Search {
         Ok(matching)
     }
 
-    fn want(&mut self, wanted: Wanted) -> Result<(), Refusal> {
-        self.wanted.push(wanted);
-        self.check_number()
-    }
-
-    fn check_number(&self) -> Result<(), Refusal> {
-        if self.wanted.len().saturating_add(self.empty.len()) > OUTPUT_FILES {
-            return Err(Refusal::Refused(format!(
-                "more than {OUTPUT_FILES} files match the output patterns; a task can pack them into an archive"
-            )));
-        }
-        Ok(())
+    /// Keeps [`OUTPUT_FILES`] entries. Files of earlier patterns go first, so a large directory costs no named file.
+    fn keep_the_first(&mut self) {
+        self.wanted.sort_by_key(|wanted| wanted.patterns.iter().min().copied());
+        self.wanted.truncate(OUTPUT_FILES);
+        self.empty.truncate(OUTPUT_FILES.saturating_sub(self.wanted.len()));
     }
 
     /// Notes an entry that cannot be taken. Other errors remain errors.

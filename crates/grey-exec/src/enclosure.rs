@@ -21,13 +21,35 @@ const MAX_DISK_INTERVAL: Duration = Duration::from_secs(10);
 const DISK_PART: u32 = 10;
 /// The nesting of directories that attempts measure at the same time.
 const SHALLOW_DEPTH: usize = 8;
+/// A task whose last measurement took longer than this waits for its turn.
+const LONG_MEASUREMENT: Duration = Duration::from_millis(20);
+
+/// Measures the files of a task, and returns the time that it took. Few files need no turn: the thread also stores the
+/// task's output, and must not wait for the measurements of large tasks.
+fn measure_in_turn(
+    turn: &Mutex<()>,
+    is_large: bool,
+    measure: impl Fn(usize) -> io::Result<DiskUse>,
+) -> (io::Result<DiskUse>, Duration) {
+    let timed = |depth| {
+        let begun = Instant::now();
+        (measure(depth), begun.elapsed())
+    };
+    match (!is_large).then(|| timed(SHALLOW_DEPTH)) {
+        None | Some((Ok(DiskUse::TooDeep), _)) => {
+            let _turn = turn.lock();
+            timed(DEPTH)
+        }
+        Some(measured) => measured,
+    }
+}
 
 /// The control groups of a worker, and the caps of tasks that name none.
 pub(crate) struct Limits {
     groups: Groups,
     defaults: TaskLimits,
     resources: Resources,
-    /// Held during a measurement of files, so that many tasks together do not slow down the disk.
+    /// Held during a measurement of many files, so that many tasks together do not slow down the disk.
     measuring: Mutex<()>,
 }
 
@@ -78,6 +100,8 @@ pub(crate) struct Enclosed<'a> {
     limits: &'a Limits,
     enclosure: Enclosure,
     measure_at: Instant,
+    /// Whether the last measurement was long.
+    is_large: bool,
     /// Whether the attempt goes on under the next worker.
     is_left: bool,
     /// The counters of its group, once all of its processes have ended.
@@ -90,6 +114,7 @@ impl<'a> Enclosed<'a> {
             limits,
             enclosure,
             measure_at: Instant::now() + MIN_DISK_INTERVAL,
+            is_large: false,
             is_left: false,
             after: None,
         }
@@ -122,12 +147,13 @@ impl<'a> Enclosed<'a> {
         if !self.measure_in().is_zero() {
             return None;
         }
-        let _measuring = self.limits.measuring.lock();
-        let begun = Instant::now();
-        let processes = self.limits.groups.processes(&self.enclosure.group).unwrap_or_default();
         let cap_bytes = self.enclosure.disk_bytes;
-        let found = measure(directory, &processes, cap_bytes, DEPTH);
-        let pause = begun.elapsed().saturating_mul(DISK_PART).clamp(MIN_DISK_INTERVAL, MAX_DISK_INTERVAL);
+        let (found, took) = measure_in_turn(&self.limits.measuring, self.is_large, |depth| {
+            let processes = self.limits.groups.processes(&self.enclosure.group).unwrap_or_default();
+            measure(directory, &processes, cap_bytes, depth)
+        });
+        self.is_large = took > LONG_MEASUREMENT;
+        let pause = took.saturating_mul(DISK_PART).clamp(MIN_DISK_INTERVAL, MAX_DISK_INTERVAL);
         self.measure_at = Instant::now() + pause;
         match found {
             Ok(found) => found.objection(cap_bytes).map(|what| self.explain_disk(&what)),
@@ -141,13 +167,9 @@ impl<'a> Enclosed<'a> {
     /// Measures the files of an attempt that has ended, which may be sooner than the next measurement.
     pub(crate) fn check_disk_at_end(&self, directory: BorrowedFd<'_>) -> Option<String> {
         let cap_bytes = self.enclosure.disk_bytes;
-        // Few descriptors need no lock, so that a short task does not wait for the measurement of a large one.
-        let mut found = measure(directory, &[], cap_bytes, SHALLOW_DEPTH).ok()?;
-        if found == DiskUse::TooDeep {
-            let _measuring = self.limits.measuring.lock();
-            found = measure(directory, &[], cap_bytes, DEPTH).ok()?;
-        }
-        found.objection(cap_bytes).map(|what| self.explain_disk(&what))
+        let measure = |depth| measure(directory, &[], cap_bytes, depth);
+        let (found, _) = measure_in_turn(&self.limits.measuring, false, measure);
+        found.ok()?.objection(cap_bytes).map(|what| self.explain_disk(&what))
     }
 
     /// The message for a task that is over its disk cap.
@@ -209,6 +231,18 @@ fn shown(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_large_or_deep_directories_are_measured_in_turn() {
+        for (is_large, depth, has_turn) in [(false, 1, false), (true, 1, true), (false, 9, true)] {
+            let turn = Mutex::new(());
+            let (found, _) = measure_in_turn(&turn, is_large, |most| match depth > most {
+                true => Ok(DiskUse::TooDeep),
+                false => Err(io::Error::other(turn.try_lock().is_err().to_string())),
+            });
+            assert_eq!(found.unwrap_err().to_string(), has_turn.to_string());
+        }
+    }
 
     #[test]
     fn sizes_are_shown_in_whole_units() {

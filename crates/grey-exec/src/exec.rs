@@ -173,7 +173,7 @@ fn explain(report: Report) -> ExecNews {
         Report::NotStarted(NotStarted::NotFound, error) => refused(127, "the program was not found", error),
         Report::NotStarted(_, error) => refused(126, "the program cannot be executed", error),
         Report::Failed(_, error, _) => refused(125, "the program cannot be started", error),
-        Report::Probed(_) | Report::LeaseEnded => ExecNews::Gone,
+        Report::Probed(_) | Report::LeaseEnded | Report::MainEnded => ExecNews::Gone,
     }
 }
 

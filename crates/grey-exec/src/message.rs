@@ -32,6 +32,12 @@ pub(crate) struct Clock {
     pub(crate) timeout_ms: u64,
 }
 
+impl Clock {
+    pub(crate) fn time_out_ns(self) -> u64 {
+        self.started_ns.saturating_add(self.timeout_ms.saturating_mul(1_000_000))
+    }
+}
+
 /// Why an attempt was stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Halted {

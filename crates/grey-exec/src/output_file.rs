@@ -125,7 +125,10 @@ pub(crate) fn take(
     check_kind(path, FileType::from_raw_mode(stat.st_mode))?;
     let names = base.names.get(&stat.st_ino).copied().unwrap_or(0);
     if stat.st_nlink != 1 && u128::from(stat.st_nlink) != u128::from(names) {
-        return Err(refused(path, "is a hard link, and has another name outside of $GREY_OUT"));
+        return Err(refused(
+            path,
+            "is a hard link, and has another name outside of $GREY_OUT (`cp` makes a copy)",
+        ));
     }
     if u64::try_from(stat.st_size).unwrap_or(u64::MAX) > *left_bytes {
         return Ok(None);

@@ -80,6 +80,15 @@ impl Pattern {
 
     /// Whether the whole of `path` matches. Each examined step costs 1 of `budget`.
     pub(crate) fn matches(&self, path: &[u8], budget: &mut u64) -> Result<bool, OutOfBudget> {
+        Ok(self.states_after(path, budget)?.list.contains(&self.steps.len()))
+    }
+
+    /// Whether a path that begins with `start` can match.
+    pub(crate) fn may_begin_with(&self, start: &[u8], budget: &mut u64) -> Result<bool, OutOfBudget> {
+        Ok(!self.states_after(start, budget)?.list.is_empty())
+    }
+
+    fn states_after(&self, path: &[u8], budget: &mut u64) -> Result<States, OutOfBudget> {
         let mut current = States::new(self.steps.len());
         let mut following = States::new(self.steps.len());
         self.enter(&mut current, 0);
@@ -94,7 +103,7 @@ impl Pattern {
             }
             std::mem::swap(&mut current, &mut following);
         }
-        Ok(current.list.contains(&self.steps.len()))
+        Ok(current)
     }
 
     /// Adds a state and those that can be reached from it without a character.

@@ -329,6 +329,8 @@ pub(crate) enum Report {
     /// The lease ended, and every process was killed and reaped. This report is final. Shims do not forward it, but
     /// send workers [`crate::message::Halted::LeaseEnded`].
     LeaseEnded,
+    /// The main process has ended by itself, and the guard waits for others. Shims do not forward it.
+    MainEnded,
 }
 
 /// The length of an encoded report. A write of this length is never mixed with another one.
@@ -352,6 +354,7 @@ impl Report {
             Report::Ended(status, used) => (5, status, used.cpu_time_us, used.peak_memory_bytes),
             Report::Failed(stage, error, position) => (6, error, stage.number(), position),
             Report::LeaseEnded => (7, 0, 0, 0),
+            Report::MainEnded => (8, 0, 0, 0),
         };
         let mut bytes = [0; REPORT_BYTES];
         let fields = std::iter::once(tag)
@@ -386,6 +389,7 @@ impl Report {
             5 => Report::Ended(small, used),
             6 => Report::Failed(Stage::of(first)?, small, second),
             7 => Report::LeaseEnded,
+            8 => Report::MainEnded,
             _ => return None,
         })
     }

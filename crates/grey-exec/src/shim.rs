@@ -18,7 +18,7 @@ use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
-use crate::clock::{monotonic_ns, timespec};
+use crate::clock::{in_ns, monotonic_ns, timespec};
 use crate::datagram::{self, Got, Sent};
 use crate::guard::{self, Owner, Request};
 use crate::lease::{Lease, boot_timer, set_timer};
@@ -83,6 +83,8 @@ struct Held {
     /// `None` if the shim ends with its worker.
     kept: Option<Kept>,
     is_started: bool,
+    /// Whether the main process has ended before any stop, so that the timeout does not apply.
+    is_in_time: bool,
     last: Option<Report>,
     halted: Option<Halted>,
     /// When the timeout or the grace period ends, in nanoseconds of the monotonic clock.
@@ -432,6 +434,7 @@ impl<'a> Shim<'a> {
             inbox: Vec::new(),
             kept: None,
             is_started: false,
+            is_in_time: false,
             last: None,
             halted: None,
             due_ns: None,
@@ -456,7 +459,7 @@ impl<'a> Shim<'a> {
             Some(guard) => {
                 self.by_guard.insert(guard, attempt);
                 self.by_number.insert(number, attempt);
-                held.due_ns = Some(time_out_ns(clock));
+                held.due_ns = Some(clock.time_out_ns());
                 self.due.extend(held.due_ns.map(|at_ns| (at_ns, attempt)));
                 held.listen_ns = Some(monotonic_ns().saturating_add(in_ns(REPORT_START_AFTER)));
                 self.to_listen.extend(held.listen_ns.map(|at_ns| (at_ns, attempt)));
@@ -499,7 +502,7 @@ impl<'a> Shim<'a> {
         held.clock.timeout_ms = timeout_ms;
         // `due_ns` of an attempt that is being stopped is the end of its grace period.
         if held.halted.is_none() && held.last.is_none() {
-            let at_ns = time_out_ns(held.clock);
+            let at_ns = held.clock.time_out_ns();
             self.set_due(attempt, Some(at_ns));
         }
     }
@@ -551,7 +554,8 @@ impl<'a> Shim<'a> {
             self.hear_guard(number);
         }
         let Some(held) = self.held.get_mut(&attempt) else { return };
-        let Some(guard) = held.guard.filter(|_| held.last.is_none()) else { return };
+        let has_ended = held.last.is_some() || (held.is_in_time && why == Halted::TimedOut);
+        let Some(guard) = held.guard.filter(|_| !has_ended) else { return };
         let first = held.halted.is_none();
         held.halted.get_or_insert(why);
         if gently {
@@ -737,6 +741,7 @@ impl Held {
                 self.inbox.drain(..REPORT_BYTES);
                 match report {
                     Some(Report::Started) => self.is_started = true,
+                    Some(Report::MainEnded) => self.is_in_time = self.halted.is_none(),
                     Some(Report::LeaseEnded) => {
                         self.halted.get_or_insert(Halted::LeaseEnded);
                         return false;
@@ -789,12 +794,4 @@ fn control(channel: Option<&OwnedFd>, byte: u8) {
 fn kill(guard: Pid) {
     // The child was not reaped, so the pid still belongs to it, even if it has ended.
     let _ = rustix::process::kill_process(guard, Signal::KILL);
-}
-
-fn in_ns(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
-fn time_out_ns(clock: Clock) -> u64 {
-    clock.started_ns.saturating_add(clock.timeout_ms.saturating_mul(1_000_000))
 }

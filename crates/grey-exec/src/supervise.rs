@@ -3,8 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 use rustix::process::{Pid, Signal, WaitOptions};
@@ -16,6 +17,11 @@ use crate::lease::{Lease, set_timer};
 use crate::plan::{CONTROL_EXEC, CONTROL_TERMINATE, Fence, Plan, Report, Stage};
 use crate::program::{self, StartError};
 use crate::system::{self, Forked, SingleThread};
+
+/// The time that other processes get after the end of the main one. A filter such as `> >(gzip)` still has data then.
+const STRAGGLER_TIME: Duration = Duration::from_secs(1);
+/// The interval of checks for stragglers. The end of a grandchild sends this process no signal.
+const STRAGGLER_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// Runs the plan's program. Returns after every descendant is gone and reaped, and the end is reported.
 pub(crate) fn supervise(
@@ -67,7 +73,7 @@ struct Watched<'a> {
 impl Watched<'_> {
     fn watch(mut self, signals: &OwnedFd, channel: &OwnedFd) -> Result<(), Failure> {
         let (mut failure, mut is_over) = (None, false);
-        let (has_gateway, mut is_killed) = (self.gateway.is_some(), false);
+        let (has_gateway, mut is_killed, mut is_terminated) = (self.gateway.is_some(), false, false);
         // A task whose gateway was killed for lack of memory would wait for its network until its timeout.
         while self.status.is_none() && failure.is_none() && self.gateway.is_some() == has_gateway {
             // The program may have run from here on, so errors are not reported as a failed start.
@@ -82,6 +88,7 @@ impl Watched<'_> {
             if spoken.control {
                 let order = exec::receive(channel);
                 is_killed |= kills(order.0);
+                is_terminated |= order.0 == CONTROL_TERMINATE;
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
@@ -97,7 +104,10 @@ impl Watched<'_> {
             }
         }
         if self.status.is_some() && failure.is_none() && !is_killed {
-            self.drain_gateway(signals, channel).map_err(Failure::at(Stage::Descendants))?;
+            let failed = || Failure::at(Stage::Descendants);
+            if self.wait_for_stragglers(signals, channel, is_terminated).map_err(failed())? {
+                self.drain_gateway(signals, channel).map_err(failed())?;
+            }
         }
         self.kill_everything().map_err(Failure::at(Stage::Descendants))?;
         if is_over {
@@ -127,24 +137,63 @@ impl Watched<'_> {
             let _ = rustix::process::kill_process(pid, Signal::KILL);
         }
         gateway.drain();
-        while self.gateway.is_some() {
-            let waited_for = [Some(signals), Some(channel), self.timer.as_ref()];
-            let mut descriptors: Vec<_> = waited_for
-                .iter()
-                .flatten()
-                .map(|descriptor| PollFd::new(*descriptor, PollFlags::IN))
-                .collect();
-            match poll(&mut descriptors, None) {
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-            let has_order = descriptors.get(1).is_some_and(|descriptor| !descriptor.revents().is_empty());
-            if (has_order && kills(exec::receive(channel).0)) || self.lease_is_over()? {
+        while self.gateway.is_some() && self.wait_after_end(signals, channel, None)? {}
+        Ok(())
+    }
+
+    /// Waits for the processes that outlive the main one. After a `SIGTERM`, its process group gets the whole grace
+    /// time, because a shell ends at once while its program saves its work. Returns false if the attempt must end now.
+    fn wait_for_stragglers(
+        &mut self,
+        signals: &OwnedFd,
+        channel: &OwnedFd,
+        is_terminated: bool,
+    ) -> io::Result<bool> {
+        if !self.has_stragglers()? {
+            return Ok(true);
+        }
+        send(channel, Report::MainEnded);
+        let began = Instant::now();
+        while self.has_stragglers()? {
+            let has_grace = is_terminated && rustix::process::test_kill_process_group(self.main).is_ok();
+            if !has_grace && began.elapsed() >= STRAGGLER_TIME {
                 break;
             }
-            self.reap(signals)?;
+            if !self.wait_after_end(signals, channel, Some(&STRAGGLER_INTERVAL))? {
+                return Ok(false);
+            }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    fn has_stragglers(&mut self) -> io::Result<bool> {
+        if self.reap_the_last(WaitOptions::NOHANG)? {
+            return Ok(false);
+        }
+        let Some(gateway) = &self.gateway else { return Ok(true) };
+        Ok(parents_by_process()?.into_keys().any(|pid| ![Pid::INIT, gateway.pid].contains(&pid)))
+    }
+
+    /// Waits for the next event after the end of the main process. Returns false if the attempt must end now.
+    fn wait_after_end(
+        &mut self,
+        signals: &OwnedFd,
+        channel: &OwnedFd,
+        timeout: Option<&Timespec>,
+    ) -> io::Result<bool> {
+        let waited_for = [Some(signals), Some(channel), self.timer.as_ref()];
+        let mut descriptors: Vec<_> =
+            waited_for.iter().flatten().map(|descriptor| PollFd::new(*descriptor, PollFlags::IN)).collect();
+        match poll(&mut descriptors, timeout) {
+            Ok(_) | Err(Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let has_order = descriptors.get(1).is_some_and(|descriptor| !descriptor.revents().is_empty());
+        if (has_order && kills(exec::receive(channel).0)) || self.lease_is_over()? {
+            return Ok(false);
+        }
+        self.reap(signals)?;
+        Ok(true)
     }
 
     fn wait(&self, signals: &OwnedFd, channel: &OwnedFd) -> io::Result<Spoken> {

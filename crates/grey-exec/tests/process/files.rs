@@ -14,6 +14,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("missing_output_is_refused_only_after_success", missing_output_is_refused_only_after_success),
     ("output_files_count_against_the_limit", output_files_count_against_the_limit),
     ("output_files_have_maximum_number", output_files_have_maximum_number),
+    ("large_directory_beside_the_outputs_costs_no_file", large_directory_beside_the_outputs_costs_no_file),
     ("capture_ignores_links_out_of_work_directory", capture_ignores_links_out_of_work_directory),
     ("release_removes_the_directory", release_removes_the_directory),
 ];
@@ -137,11 +138,30 @@ fn output_files_count_against_the_limit() {
 
 fn output_files_have_maximum_number() {
     let rig = Rig::new();
-    for (count, outcome) in [(1_024, Outcome::Exited(0)), (1_025, Outcome::OutputRefused)] {
-        let mut wanted = script(&format!(r#"cd "$GREY_OUT"; seq {count} | xargs touch"#));
-        wanted.outputs = vec!["*".to_owned()];
+    for (count, status, outcome) in
+        [(1_023, 0, Outcome::Exited(0)), (1_024, 0, Outcome::OutputRefused), (1_024, 5, Outcome::Exited(5))]
+    {
+        let mut wanted =
+            script(&format!(r#"cd "$GREY_OUT"; mkdir z; seq {count} | xargs touch z/z; exit {status}"#));
+        wanted.outputs = vec!["z".to_owned(), "*".to_owned()];
         let executed = rig.run(wanted);
-        assert_eq!(executed.outcome, outcome, "{}", executed.message);
+        assert_eq!((executed.outcome, executed.files.len()), (outcome, 1_024), "{}", executed.message);
+        assert_eq!(executed.files[1_023].path, b"z/z");
+        assert_eq!(executed.message.contains("only 1024 are kept"), count == 1_024, "{}", executed.message);
+    }
+}
+
+fn large_directory_beside_the_outputs_costs_no_file() {
+    let rig = Rig::new();
+    for (pattern, outcome) in [("b/*.txt", Outcome::Exited(0)), ("**/*.txt", Outcome::OutputRefused)] {
+        // Hard links are the cheapest entries.
+        let mut wanted = script(
+            r#"cd "$GREY_OUT"; mkdir -p b a/a/0; touch b/r.txt; cd a/a; (cd 0; seq 1000 | xargs touch)
+            for n in $(seq 66); do cp -rl 0 $n; done"#,
+        );
+        wanted.outputs = vec![pattern.to_owned()];
+        let executed = rig.run(wanted);
+        assert_eq!((executed.outcome, executed.files.len()), (outcome, 1), "{}", executed.message);
     }
 }
 

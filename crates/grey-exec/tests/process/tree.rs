@@ -17,6 +17,9 @@ pub(crate) const TESTS: &[Test] = &[
     ("task_gets_sigterm_at_timeout", task_gets_sigterm_at_timeout),
     ("files_of_stopped_task_are_kept", files_of_stopped_task_are_kept),
     ("task_option_sets_stop_grace", task_option_sets_stop_grace),
+    ("program_below_a_shell_gets_the_stop_grace", program_below_a_shell_gets_the_stop_grace),
+    ("filter_in_the_background_may_finish", filter_in_the_background_may_finish),
+    ("wait_for_a_daemon_is_no_timeout", wait_for_a_daemon_is_no_timeout),
     ("cancel_ends_process_tree", cancel_ends_process_tree),
     ("infrastructure_stop_kills_without_grace", infrastructure_stop_kills_without_grace),
     ("detached_daemon_ends_with_attempt", detached_daemon_ends_with_attempt),
@@ -109,6 +112,41 @@ fn task_option_sets_stop_grace() {
             let stopped_ms = begin.elapsed().as_millis() - 300;
             assert!(ends.contains(&stopped_ms), "{level:?}: it stopped after {stopped_ms} ms");
         }
+    }
+}
+
+fn program_below_a_shell_gets_the_stop_grace() {
+    for level in LEVELS {
+        let rig = Rig::with(level, 4);
+        // It saves for longer than any process may outlive a main process that ends by itself.
+        let saving = "trap 'sleep 1.5; echo saved; exit 0' TERM; while :; do sleep 0.01; done";
+        let mut wanted = script(&format!("mkfifo $GREY_OUT/pipe; ({saving}); echo not reached"));
+        wanted.outputs = vec!["*".to_owned()];
+        wanted.timeout_ms = 500;
+        wanted.options.stop_grace_ms = Some(60_000);
+        let begin = Instant::now();
+        let executed = rig.run(wanted);
+        assert_eq!((executed.outcome, text(&executed.stdout).as_str()), (Outcome::TimedOut, "saved\n"));
+        assert!(executed.message.ends_with("`pipe` is a named pipe"), "{}", executed.message);
+        assert!(begin.elapsed() < Duration::from_secs(30), "the grace was waited for in vain");
+    }
+}
+
+fn filter_in_the_background_may_finish() {
+    for level in LEVELS {
+        let rig = Rig::with(level, 4);
+        // The filter reads until the main process has ended.
+        let executed =
+            rig.run(script("mkfifo pipe; (sort; sleep 0.1; echo end) <pipe & exec >pipe; echo b; echo a"));
+        assert_eq!((executed.outcome, text(&executed.stdout).as_str()), (Outcome::Exited(0), "a\nb\nend\n"));
+    }
+}
+
+fn wait_for_a_daemon_is_no_timeout() {
+    for level in LEVELS {
+        let mut wanted = script("sleep 60 &");
+        wanted.timeout_ms = 999;
+        assert_eq!(Rig::with(level, 4).run(wanted).outcome, Outcome::Exited(0));
     }
 }
 
