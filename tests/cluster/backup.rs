@@ -275,6 +275,9 @@ fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
     let job = cluster.json(&["submit", "job.toml"]).unwrap()["job"].as_str().unwrap().to_owned();
     let (client, runtime, mut backup) = (cluster.client(1), crate::support::runtime(), Vec::new());
     let mut body = runtime.block_on(client.download("/v1/cluster/snapshot")).unwrap();
+    // Paused downloads count against the limit of snapshots.
+    let others = [(); 4].map(|()| runtime.block_on(client.download("/v1/cluster/snapshot")));
+    assert_eq!(others.map(|other| other.is_ok()), [true, true, true, false]);
     // When: the job ends before the client reads the backup.
     assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
     while let Some(piece) = runtime.block_on(body.next()).unwrap() {
@@ -283,4 +286,20 @@ fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
     std::fs::write(cluster.path("backup"), backup).unwrap();
     let checked = cluster.json(&["cluster", "snapshot", "--check", "backup"]).unwrap();
     assert_eq!(checked["contents"], 1, "{checked}");
+}
+
+#[test]
+fn restored_lab_cluster_has_its_lab_root() {
+    let cluster = TestCluster::laboratory();
+    let paths = ["lab.snapshot", "s1/root.key"].map(|name| cluster.path(name));
+    let [file, root_key] = paths.each_ref().map(|path| path.to_str().unwrap());
+    assert_eq!(cluster.grey(&["cluster", "snapshot", file]).status, 0);
+    cluster.kill_9("s1");
+    let listen = cluster.address(1).trim_start_matches("https://").to_owned();
+    let mut command = cluster.command(&["cluster", "restore", file, "--root-key", root_key, "--name", "s2"]);
+    command.env("GREY_DATA", cluster.path("s2")).env("GREY_LISTEN", listen);
+    let restored = Ran::of(command.output().unwrap());
+    assert_eq!(restored.status, 0, "{}", restored.errors);
+    let root = grey_trust::from_pem(&std::fs::read_to_string(cluster.path("s2/ca.pem")).unwrap()).unwrap();
+    assert_eq!(grey_trust::class_of_root(&root), grey_proof::RootClass::Lab);
 }

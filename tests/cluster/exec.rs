@@ -92,3 +92,25 @@ fn exec_names_its_worker_when_that_ends() {
     let ran = finish(exec);
     assert!(ran.status == 125 && ran.errors.contains("the connection to its worker broke"), "{ran:?}");
 }
+
+#[test]
+fn programs_whose_users_do_not_read_delay_no_other_traffic_of_their_worker() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let task = begun(&cluster);
+    let stalled = [1, 2, 3].map(|number| {
+        let script = format!("while head -c 65536 /dev/zero; do echo >>sent{number}; done");
+        let mut exec = cluster.command(&["task", "exec", &task, "--", "sh", "-c", &script]);
+        exec.stdout(Stdio::piped()).spawn().unwrap()
+    });
+    let sent = || cluster.grey(&["task", "exec", &task, "--", "wc", "-c", "sent1", "sent2", "sent3"]);
+    wait_until("all buffers are full", || {
+        let [before, after] = [sent(), sent()];
+        (before.status, after.status) == (0, 0) && before.text == after.text
+    });
+    assert_eq!(cluster.json(&["task", "status", &task]).unwrap()["attempt"], 1);
+    for mut exec in stalled {
+        exec.kill().unwrap();
+        exec.wait().unwrap();
+    }
+}

@@ -146,6 +146,7 @@ enum Link {
 struct InFlight {
     sequence: u64,
     sent_us: u64,
+    started: Vec<AttemptId>,
 }
 
 /// One worker.
@@ -328,9 +329,8 @@ impl Agent {
         }
         self.forget(unknown);
         // Send unanswered reports again, under the same numbers. The cluster recognizes those that it has accepted.
-        let resend: Vec<u64> = self.in_flight.drain(..).map(|report| report.sequence).collect();
-        for sequence in resend {
-            self.send(worker, sequence, Vec::new());
+        for report in core::mem::take(&mut self.in_flight) {
+            self.send(worker, report.sequence, report.started);
         }
     }
 
@@ -645,19 +645,17 @@ impl Agent {
                 self.outbox.accepted(sequence);
             }
             ReportAnswer::NotHeld(attempts) => {
-                self.in_flight.remove(position);
                 self.forget(&attempts);
-                if let Link::Up(worker) = self.link {
-                    self.send(worker, sequence, Vec::new());
-                }
+                self.send_again(position);
             }
-            ReportAnswer::TooEarly => {
-                self.in_flight.remove(position);
-                if let Link::Up(worker) = self.link {
-                    self.send(worker, sequence, Vec::new());
-                }
-            }
+            ReportAnswer::TooEarly => self.send_again(position),
             ReportAnswer::Unregistered => self.link = Link::Down,
+        }
+    }
+
+    fn send_again(&mut self, position: usize) {
+        if let (Some(report), Link::Up(worker)) = (self.in_flight.remove(position), &self.link) {
+            self.send(*worker, report.sequence, report.started);
         }
     }
 
@@ -777,7 +775,7 @@ impl Agent {
         // A statement that cannot be encoded would never be accepted; its attempts are lost when the lease ends.
         let signed = self.sign(sequence, runs).ok().flatten();
         self.announced_slots = self.slots();
-        self.in_flight.push_back(InFlight { sequence, sent_us: self.now_us });
+        self.in_flight.push_back(InFlight { sequence, sent_us: self.now_us, started: started.clone() });
         self.outputs.push_back(Output::Send(FromWorker::Report(Report {
             worker,
             incarnation: self.options.incarnation,

@@ -321,6 +321,8 @@ fn without(run: ReportedRun, unwanted: &BTreeSet<AttemptId>) -> Vec<ReportedRun>
                 one.finished.usage = vec![usage];
                 if let Some(context) = &mut one.context {
                     context.assigned = vec![assigned];
+                    let offset = u32::try_from(offset).unwrap_or(u32::MAX);
+                    context.first_item = context.first_item.map(|first| first.saturating_add(offset));
                 }
                 kept.push(one);
             }
@@ -377,6 +379,16 @@ mod tests {
         assert!(estimated.abs_diff(bytes.len() + 32) < estimated / 10, "{estimated} for {}", bytes.len());
         run.finished.result.stdout = Content::Inline(vec![7; 4_000]);
         assert_eq!(hashed_bytes(&context.tenant, &run.finished.result), estimated + 4_000);
+    }
+
+    #[test]
+    fn parts_of_a_split_run_keep_their_items() {
+        let mut whole = run(11, 4, 4);
+        whole.context.as_mut().unwrap().first_item = Some(7);
+        let parts = without(whole, &[AttemptId { task: TaskId(12), epoch: Epoch(1) }].into());
+        let first =
+            |part: &ReportedRun| (part.finished.tasks.first.0, part.context.as_ref().unwrap().first_item);
+        assert_eq!(parts.iter().map(first).collect::<Vec<_>>(), [(11, Some(7)), (13, Some(9))]);
     }
 
     #[test]

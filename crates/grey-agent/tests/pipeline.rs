@@ -4,6 +4,8 @@
 
 #[path = "pipeline/draining.rs"]
 mod draining;
+#[path = "pipeline/starts.rs"]
+mod starts;
 #[path = "pipeline/versions.rs"]
 mod versions;
 

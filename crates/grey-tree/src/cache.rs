@@ -32,6 +32,7 @@ struct Facts {
 #[derive(Debug)]
 pub struct Tree {
     digest: Digest,
+    size_bytes: u64,
     /// The directory with its files.
     pub root: PathBuf,
     /// The settings of the image, if it is one.
@@ -139,8 +140,14 @@ impl TreeCache {
         // The next process evicts trees in the order of these times.
         let touched = File::options().append(true).open(directory.join(FACTS));
         drop(touched.and_then(|facts| facts.set_modified(SystemTime::now())));
-        let image = kept.facts.image.clone();
-        Some(Tree { digest: *digest, root: directory.join(ROOT), image, state: self.state.clone() })
+        let Facts { size_bytes, image } = kept.facts.clone();
+        Some(Tree {
+            digest: *digest,
+            size_bytes,
+            root: directory.join(ROOT),
+            image,
+            state: self.state.clone(),
+        })
     }
 
     /// Unpacks an archive, unless that was done before. The caller has checked its digest, and unpacks each digest once
@@ -149,13 +156,23 @@ impl TreeCache {
     /// # Errors
     /// [`TreeError::NoRoom`] while other trees in use take the room, and the errors of the archive and the system.
     pub fn unpack(&self, digest: &Digest, archive: &Path) -> Result<Tree, TreeError> {
+        self.unpack_beside(digest, archive, &[])
+    }
+
+    /// Like [`TreeCache::unpack`], for a task that also needs the different trees `others`.
+    ///
+    /// # Errors
+    /// Also [`TreeError::Refused`] if the trees exceed the limit together.
+    pub fn unpack_beside(&self, digest: &Digest, archive: &Path, others: &[Tree]) -> Result<Tree, TreeError> {
         if let Some(tree) = self.get(digest) {
             return Ok(tree);
         }
         let unfinished = self.unfinished();
-        let mut reserved_bytes = 0;
+        let mut reserved_bytes: u64 = 0;
+        let others_bytes = others.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size_bytes));
         let unpacked = self.write(&unfinished, archive, &mut |more| {
-            self.reserve(reserved_bytes, more)?;
+            self.check_size(reserved_bytes.saturating_add(more), others_bytes)?;
+            self.reserve(more)?;
             reserved_bytes += more;
             Ok(())
         });
@@ -214,14 +231,20 @@ impl TreeCache {
         Ok(facts)
     }
 
-    /// Makes room for further bytes of a tree that has `own_bytes` so far.
-    fn reserve(&self, own_bytes: u64, more_bytes: u64) -> Result<(), TreeError> {
-        if own_bytes.saturating_add(more_bytes) > self.limit_bytes {
-            let limit = self.limit_bytes >> 20;
-            return Err(TreeError::Refused(format!(
-                "the unpacked archive is larger than {limit} MiB, which is the limit of this worker for all archives"
-            )));
+    fn check_size(&self, own_bytes: u64, others_bytes: u64) -> Result<(), TreeError> {
+        if own_bytes.saturating_add(others_bytes) <= self.limit_bytes {
+            return Ok(());
         }
+        let subject =
+            if others_bytes == 0 { "the unpacked archive is" } else { "the task's unpacked archives are" };
+        let limit = self.limit_bytes >> 20;
+        Err(TreeError::Refused(format!(
+            "{subject} larger than {limit} MiB, which is the limit of this worker for all archives"
+        )))
+    }
+
+    /// Makes room for further bytes of a tree.
+    fn reserve(&self, more_bytes: u64) -> Result<(), TreeError> {
         loop {
             let mut state = locked(&self.state);
             let kept_bytes: u64 = state.trees.values().map(|kept| kept.facts.size_bytes).sum();

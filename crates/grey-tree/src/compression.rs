@@ -82,7 +82,8 @@ pub(crate) fn is_compressed(head: &[u8]) -> Result<bool, TreeError> {
     };
     match head {
         [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Ok(true),
-        [b'B', b'Z', b'h', ..] => unknown("bzip2"),
+        // A tar archive begins with the name of its first file, which can have the same 3 letters.
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, 0x41 | 0x72, ..] => unknown("bzip2"),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => unknown("xz"),
         [b'P', b'K', 3, 4, ..] => Err(TreeError::Refused("it is a zip file; write a tar archive".to_owned())),
         _ => Ok(false),
@@ -102,9 +103,10 @@ mod tests {
 
     #[test]
     fn other_compressions_are_named() {
-        for (head, name) in [(&b"BZh9"[..], "bzip2"), (b"\xfd7zXZ\0", "xz"), (b"PK\x03\x04", "zip")] {
+        for (head, name) in [(&b"BZh91AY&SY"[..], "bzip2"), (b"\xfd7zXZ\0", "xz"), (b"PK\x03\x04", "zip")] {
             assert!(is_compressed(head).unwrap_err().to_string().contains(name));
         }
         assert!(!is_compressed(b"").unwrap());
+        assert!(!is_compressed(b"BZhang.csv").unwrap());
     }
 }

@@ -404,7 +404,11 @@ fn cache_shares_trees_and_evicts_unused_ones_first() {
     let second = cache.unpack(&b.0, &b.1).unwrap();
     // Then: a third one has room only when another is not in use any more.
     assert!(matches!(cache.unpack(&c.0, &c.1), Err(TreeError::NoRoom)));
-    drop(first);
+    // A task that needs all 3 would wait for ever.
+    let both = [&a.0, &b.0].map(|digest| cache.get(digest).unwrap());
+    let refusal = cache.unpack_beside(&c.0, &c.1, &both).unwrap_err().to_string();
+    assert!(refusal.contains("archives are larger than 8 MiB"), "{refusal}");
+    drop((first, both));
     cache.unpack(&c.0, &c.1).unwrap();
     assert!(cache.get(&a.0).is_none() && cache.get(&b.0).is_some() && cache.get(&c.0).is_some());
     assert_eq!(cache.size().0, 2);

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use grey_api::ErrorCode;
 use grey_core::{Refusals, Requester, TenantId, limits};
 
-/// Groups with a tenant. The rest has room for one group of each code.
+/// Groups with a tenant or a name. The rest has room for one group of each code.
 const TENANT_GROUPS: usize = limits::REFUSALS / 2;
 
 /// Whether a refusal with this code is a security decision, or enforces a limit of a tenant.
@@ -24,10 +24,13 @@ fn is_recorded(code: ErrorCode) -> bool {
     )
 }
 
+/// The tenant, the name of a requester without a tenant, and the code.
+type GroupKey = (Option<TenantId>, String, String);
+
 /// Refused requests since the last record, by tenant and code.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalTally {
-    groups: Mutex<BTreeMap<(Option<TenantId>, String), Refusals>>,
+    groups: Mutex<BTreeMap<GroupKey, Refusals>>,
 }
 
 impl RefusalTally {
@@ -41,10 +44,11 @@ impl RefusalTally {
     /// Counts a refused request. All requests without a valid token are one group.
     pub(crate) fn count_as(&self, mut requester: Requester, action: &str, code: &str) {
         let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut key = (requester.tenant, code.to_owned());
-        if key.0.is_some() && groups.len() >= TENANT_GROUPS && !groups.contains_key(&key) {
+        let name = if requester.tenant.is_none() { requester.name.clone() } else { String::new() };
+        let mut key = (requester.tenant, name, code.to_owned());
+        if groups.len() >= TENANT_GROUPS && !groups.contains_key(&key) {
             // The count of several tenants must not look like that of the last one.
-            (key.0, requester.tenant) = (None, None);
+            (key.0, key.1, requester.tenant) = (None, String::new(), None);
         }
         let group = groups.entry(key).or_insert_with(|| Refusals {
             requester: requester.clone(),
@@ -103,6 +107,17 @@ mod tests {
         ];
         assert_eq!(counts, expected.map(|(tenant, code, count)| (tenant, code.to_owned(), count)));
         assert!(tally.take().is_empty());
+    }
+
+    #[test]
+    fn refusals_of_tokens_without_a_tenant_are_counted_by_name() {
+        let tally = RefusalTally::default();
+        for name in ["auditor", "auditor", "viewer"] {
+            tally.count(requester(name, None), "POST /v1/tokens", ErrorCode::Forbidden);
+        }
+        let counts: Vec<_> =
+            tally.take().into_iter().map(|group| (group.requester.name, group.count)).collect();
+        assert_eq!(counts, [("auditor".to_owned(), 2), ("viewer".to_owned(), 1)]);
     }
 
     #[test]

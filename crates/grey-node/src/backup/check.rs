@@ -6,12 +6,13 @@ use std::io::BufReader;
 use std::path::Path;
 
 use grey_core::{StateLoader, WorkRow};
-use grey_proof::{Digest, Envelope, StreamDigest};
+use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::applied_retention::RetentionView;
 use crate::clock::wall_ms;
+use crate::credentials::Signing;
 use crate::error::NodeError;
 use crate::retention::{Gathered, Needed, required_blobs};
 
@@ -31,12 +32,16 @@ pub(crate) struct Header {
     taken_wall_ms: u64,
     /// The certificates of issuing keys that the proofs of its reports need.
     pub(crate) issuers: Vec<Envelope>,
+    /// Whether the cluster has a lab root. Other backups lack the field, so that earlier versions read them.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) lab: bool,
 }
 
 impl Header {
-    pub(crate) fn new(cluster: Digest, server: u64, issuers: Vec<Envelope>) -> Header {
+    pub(crate) fn new(signing: &Signing, server: u64, issuers: Vec<Envelope>) -> Header {
+        let (cluster, lab) = (signing.cluster, signing.root.class == RootClass::Lab);
         let grey = env!("CARGO_PKG_VERSION").to_owned();
-        Header { version: VERSION, grey, cluster, server, taken_wall_ms: wall_ms(), issuers }
+        Header { version: VERSION, grey, cluster, server, taken_wall_ms: wall_ms(), issuers, lab }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

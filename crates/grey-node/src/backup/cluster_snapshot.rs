@@ -37,7 +37,7 @@ impl ClusterSnapshots {
     /// Streams a snapshot as of entry `index` or a later one.
     pub(crate) async fn stream(&self, index: u64) -> Result<Receiver<std::io::Result<Bytes>>, Problem> {
         let taken = self.source.take(index).await?;
-        let header = Header::new(self.prover.signing.cluster, self.server, issuers(&self.prover));
+        let header = Header::new(&self.prover.signing, self.server, issuers(&self.prover));
         let (snapshots, runtime) = (self.clone(), Handle::current());
         Ok(stream(taken, header.encode(), move |frozen, writer| write(&snapshots, frozen, writer, &runtime)))
     }

@@ -2,12 +2,10 @@
 
 mod access;
 mod cluster_blobs;
-mod removal;
 mod replication;
 mod shown_outputs;
 
 pub(crate) use access::BlobAccess;
 pub(crate) use cluster_blobs::{Blobs, BlobsError};
-pub(crate) use removal::until_others_have_blobs;
 pub(crate) use replication::copy;
 pub(crate) use shown_outputs::{OutputPlace, ShownOutputs};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use grey_blob::BlobStore;
 use grey_core::{Command, Entry, Recover, RecoverySource, State};
-use grey_proof::{Digest, SigningKey};
+use grey_proof::{Digest, RootClass, SigningKey};
 use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, Storage, StorageOptions};
 use grey_trust::Authority;
 
@@ -138,7 +138,8 @@ fn write_server(
     let (time_ms, server) = (state.meta().time_ms, state.meta().servers_numbered.saturating_add(1));
     restoring.finish()?;
 
-    let authority = Authority::found(root_key, random()?, wall_ms())?;
+    let class = if header.lab { RootClass::Lab } else { RootClass::Production };
+    let authority = Authority::found_as(class, root_key, random()?, wall_ms())?;
     let [a, b, c, d, e, f, g, h, ..] = random()?;
     let serial = u64::from_le_bytes([a, b, c, d, e, f, g, h]) >> 12;
     let origin =

@@ -331,7 +331,7 @@ async fn serve(
     let plane = Plane {
         cluster,
         streams: streams.clone(),
-        snapshots: snapshots.clone(),
+        snapshots: snapshots.for_servers(),
         control: threads.control.clone(),
         directory: threads.directory.clone(),
         role: threads.role.clone(),

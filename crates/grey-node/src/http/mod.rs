@@ -36,6 +36,7 @@ mod retention;
 mod root_login;
 mod schedules;
 mod secrets;
+mod server_removal;
 mod shared_check;
 mod simulation;
 mod snapshot;

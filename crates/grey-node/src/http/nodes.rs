@@ -15,9 +15,9 @@ use grey_replica::FollowerState;
 
 use super::isolation::full_obstacle;
 use super::reply::{Refusal, json};
+use super::server_removal::until_others_have_blobs;
 use super::tokens::one_of;
 use super::trust;
-use crate::blobs::until_others_have_blobs;
 use crate::followers;
 use crate::node::Node;
 

@@ -30,7 +30,7 @@ async fn has_copied(node: &Node, place: &ServerPlace, admitted: &[u64]) -> Optio
 }
 
 /// Waits until a majority of the answering servers that stay has all blobs.
-pub(crate) async fn until_others_have_blobs(node: &Node, removed: u64, name: &str) -> Result<(), Problem> {
+pub(super) async fn until_others_have_blobs(node: &Node, removed: u64, name: &str) -> Result<(), Problem> {
     let begun = Instant::now();
     loop {
         let directory = node.directory();

@@ -123,11 +123,16 @@ impl Servers {
         if let Some(client) = found {
             return Ok(client);
         }
-        let client = self.dialler.dial(&place.address, Some(place.tls_key)).await?.client;
+        let client = self.unshared(place).await?;
         let mut connected = self.locked();
         connected.retain(|(number, _)| *number != place.number);
         connected.push((place.number, client.clone()));
         Ok(client)
+    }
+
+    /// A new connection, for a call whose reader may pause. Its unread data would fill the window of a shared one.
+    pub(crate) async fn unshared(&self, place: &ServerPlace) -> io::Result<NodePlaneClient<Channel>> {
+        Ok(self.dialler.dial(&place.address, Some(place.tls_key)).await?.client)
     }
 
     fn locked(&self) -> std::sync::MutexGuard<'_, Vec<(u64, NodePlaneClient<Channel>)>> {

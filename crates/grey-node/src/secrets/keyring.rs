@@ -186,7 +186,7 @@ impl Keyring {
 
     /// Asks all other servers for the key.
     async fn ask_others(&self, wanted: Option<Digest>) -> Option<Found> {
-        self.answers(wanted).await.into_iter().next()
+        strictest(self.answers(wanted).await)
     }
 
     /// How many other servers have the key with this id.
@@ -414,6 +414,12 @@ fn keep_earlier(data_dir: &Path, present: Digest) -> Result<(), NodeError> {
 /// Whether a file has the key with this id.
 pub(super) fn is_stored(file: &Path, id: Option<Digest>) -> bool {
     SecretsKey::read(file).is_ok_and(|key| Some(key.id) == id)
+}
+
+/// The answer of a server with the operator's file, if there is one. The others may have the key from a data directory
+/// from which the operator has removed it since.
+fn strictest(answers: Vec<Found>) -> Option<Found> {
+    answers.into_iter().min_by_key(|(_, may_be_stored)| *may_be_stored)
 }
 
 #[cfg(test)]

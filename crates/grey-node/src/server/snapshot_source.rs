@@ -21,7 +21,7 @@ const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces that wait for a slow reader.
 const PIECES_WAITING: usize = 4;
-/// Snapshots that are taken at once: an operator's, a backup, and those for servers that join or lag behind.
+/// Snapshots that users take at once.
 const MAX_SNAPSHOTS: usize = 4;
 /// How long a snapshot is held after its transfer was interrupted, so that the transfer can resume.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,6 +53,11 @@ impl SnapshotSource {
             gate: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
             interrupted: Arc::default(),
         }
+    }
+
+    /// A source with permits of its own for the other servers, so that paused downloads of users do not block them.
+    pub(crate) fn for_servers(&self) -> SnapshotSource {
+        SnapshotSource { gate: Arc::new(Semaphore::new(grey_core::limits::SERVERS)), ..self.clone() }
     }
 
     /// This server's data as of the last checkpoint; `None` before the first one.
@@ -144,6 +149,8 @@ pub(crate) fn stream(
 ) -> Receiver<std::io::Result<Bytes>> {
     let (sender, pieces) = tokio::sync::mpsc::channel(PIECES_WAITING);
     tokio::task::spawn_blocking(move || {
+        // A closure that used only the field `frozen` would not capture the permit.
+        let taken = taken;
         let out = Pieces { sender: sender.clone(), buffer: Vec::with_capacity(PIECE_BYTES) };
         let begun = SnapshotWriter::begin(out, &header).map_err(|error| error.to_string());
         match begun.and_then(|writer| write(&taken.frozen, writer)) {

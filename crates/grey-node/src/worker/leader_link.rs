@@ -13,13 +13,12 @@ use grey_exec::ProcessExecutor;
 use grey_health::{Backoff, BackoffOptions, Chance};
 use grey_proof::Digest;
 use grey_wire::{
-    ExecPiece, ExecRequest, NodePlaneClient, StreamRequest, WorkReply, WorkRequest, decode_to_worker,
-    encode_from_worker, hello, work_request,
+    ExecPiece, ExecRequest, StreamRequest, WorkReply, WorkRequest, decode_to_worker, encode_from_worker,
+    hello, work_request,
 };
 use tokio::sync::mpsc::{Receiver, UnboundedReceiver, channel};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 use super::local_logs::LocalLogs;
 use super::programs::attend;
@@ -203,7 +202,7 @@ pub(crate) async fn follow_renewal_calls(servers: Arc<Servers>, call: watch::Sen
 }
 
 async fn converse(
-    servers: &Servers,
+    servers: &Arc<Servers>,
     cluster: Digest,
     place: &ServerPlace,
     places: &watch::Sender<Vec<ServerPlace>>,
@@ -259,7 +258,7 @@ async fn converse(
                         continue;
                     }
                     Ok(Some(WorkReply { exec_request: Some(ask), .. })) => {
-                        tokio::spawn(run_program(client.clone(), here.programs.clone(), ask));
+                        tokio::spawn(run_program(servers.clone(), place.clone(), here.programs.clone(), ask));
                         continue;
                     }
                     Ok(Some(reply)) => decode_to_worker(&reply),
@@ -315,8 +314,16 @@ fn answer_about_stream(
     });
 }
 
-/// Runs a program inside of an attempt. Its streams have a call of their own, so that they do not delay heartbeats.
-async fn run_program(mut client: NodePlaneClient<Channel>, programs: Arc<ProcessExecutor>, ask: ExecRequest) {
+/// Runs a program inside of an attempt. Its streams have a connection of their own, so that they do not delay
+/// heartbeats.
+async fn run_program(
+    servers: Arc<Servers>,
+    leader: ServerPlace,
+    programs: Arc<ProcessExecutor>,
+    ask: ExecRequest,
+) {
+    // The leader tells the user if no call arrives.
+    let Ok(mut client) = servers.unshared(&leader).await else { return };
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
     let first = ExecPiece { number: ask.number, data: Bytes::new() };
     let output = ReceiverStream::new(output).map(|data| ExecPiece { number: 0, data });

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -101,7 +101,7 @@ async fn run(
     while has_output {
         let before = moved.bytes.load(Ordering::Relaxed);
         has_output = tokio::time::timeout(LAST_OUTPUT_SILENCE, &mut carried).await.is_err()
-            && (moved.bytes.load(Ordering::Relaxed) != before || moved.is_sending.load(Ordering::Relaxed));
+            && (moved.bytes.load(Ordering::Relaxed) != before || moved.sending.load(Ordering::Relaxed) > 0);
     }
     Ok(end)
 }
@@ -133,8 +133,8 @@ async fn next(reports: &AsyncFd<ExecReports>) -> ExecNews {
 #[derive(Default)]
 struct Moved {
     bytes: AtomicU64,
-    /// Whether output waits for the user.
-    is_sending: AtomicBool,
+    /// The number of streams whose output waits for the user.
+    sending: AtomicU8,
 }
 
 /// Sends an output stream until its end.
@@ -157,9 +157,9 @@ async fn carry(
             Err(_) => continue,
         };
         let piece = Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default());
-        moved.is_sending.store(true, Ordering::Relaxed);
+        moved.sending.fetch_add(1, Ordering::Relaxed);
         let sent = output.send(frame(piece).encode()).await;
-        moved.is_sending.store(false, Ordering::Relaxed);
+        moved.sending.fetch_sub(1, Ordering::Relaxed);
         moved.bytes.fetch_add(length as u64, Ordering::Relaxed);
         if sent.is_err() {
             return Ok(());

@@ -1,6 +1,6 @@
 //! Archives and images that tasks see as directories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -25,6 +25,8 @@ pub(crate) struct Trees {
     cache: TreeCache,
     /// Archives that are being unpacked. Other attempts with the same one wait.
     unpacking: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    /// Only 1 task at a time waits for room while it holds trees. 2 such tasks could wait for each other.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl Trees {
@@ -37,7 +39,7 @@ impl Trees {
         };
         let cache = TreeCache::open(&directory, limit_bytes)
             .map_err(|error| NodeError::io("open", directory.display())(std::io::Error::other(error)))?;
-        Ok(Trees { cache, unpacking: Mutex::default() })
+        Ok(Trees { cache, unpacking: Mutex::default(), turn: tokio::sync::Mutex::default() })
     }
 
     /// The lock of an archive.
@@ -49,29 +51,39 @@ impl Trees {
         lock
     }
 
-    /// An archive's tree. It is unpacked if it is missing, after the archive was fetched and verified.
-    async fn get(self: &Arc<Trees>, inputs: &Inputs, blob: &BlobReference) -> Result<Tree, GatherError> {
+    /// Unpacks one of a task's archives, after it was fetched and verified. The task holds its other trees meanwhile.
+    /// Returns false if there is no room and the task may not wait for it.
+    async fn unpack(
+        self: &Arc<Trees>,
+        inputs: &Inputs,
+        blob: &BlobReference,
+        digests: &BTreeSet<Digest>,
+        may_wait: bool,
+    ) -> Result<bool, GatherError> {
         let lock = self.only(blob.digest);
         let _only = lock.lock().await;
+        let others: Arc<[Tree]> = digests.iter().filter_map(|digest| self.cache.get(digest)).collect();
         let mut room = RoomWait::new();
-        loop {
-            if let Some(tree) = self.cache.get(&blob.digest) {
-                return Ok(tree);
-            }
+        while self.cache.get(&blob.digest).is_none() {
             let mut hold = inputs.blobs.local.hold();
             let archive = inputs.path(blob, &mut hold).await?;
-            let (trees, digest) = (self.clone(), blob.digest);
-            let unpacked = tokio::task::spawn_blocking(move || trees.cache.unpack(&digest, &archive)).await;
+            let (trees, digest, others) = (self.clone(), blob.digest, others.clone());
+            let unpacking = move || trees.cache.unpack_beside(&digest, &archive, &others);
+            let unpacked = tokio::task::spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
-                Ok(tree) => return Ok(tree),
+                Ok(_) => break,
                 Err(TreeError::Refused(reason)) => return Err(GatherError::Refused(reason)),
                 Err(error) if error.may_pass() => {
                     waits_for_room(&error);
+                    if !may_wait {
+                        return Ok(false);
+                    }
                     room.wait().await;
                 }
                 Err(error) => return Err(GatherError::Failed(error.to_string())),
             }
         }
+        Ok(true)
     }
 
     /// Adds the trees of an attempt, and the settings of its image that it leaves out.
@@ -80,8 +92,25 @@ impl Trees {
         inputs: &Inputs,
         execution: &mut Execution,
     ) -> Result<(), GatherError> {
-        for wanted in execution.spec.options.trees.clone().unwrap_or_default() {
-            let tree = self.get(inputs, &wanted.blob).await?;
+        let wanted = execution.spec.options.trees.clone().unwrap_or_default();
+        let digests: BTreeSet<Digest> = wanted.iter().map(|wanted| wanted.blob.digest).collect();
+        let mut turn = None;
+        let trees: Vec<Tree> = loop {
+            match wanted
+                .iter()
+                .map(|wanted| self.cache.get(&wanted.blob.digest).ok_or(&wanted.blob))
+                .collect()
+            {
+                Ok(trees) => break trees,
+                Err(missing) => {
+                    let may_wait = digests.len() == 1 || turn.is_some();
+                    if !self.unpack(inputs, missing, &digests, may_wait).await? {
+                        turn = Some(self.turn.lock().await);
+                    }
+                }
+            }
+        };
+        for (wanted, tree) in wanted.into_iter().zip(trees) {
             if wanted.place == IMAGE {
                 complete(execution, tree.image.as_ref())?;
             }
