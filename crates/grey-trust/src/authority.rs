@@ -29,6 +29,9 @@ const BACKDATED_MS: u64 = 5 * 60 * 1_000;
 /// The same for an issuing key: the clocks of the servers may lag behind the machine that certifies it with the root's
 /// key.
 const ISSUER_BACKDATED_MS: u64 = HOUR_MS;
+/// The certificate for proofs of a further issuing key begins this much earlier. It has to cover the attempts that run
+/// while it replaces the last one.
+const MAX_ATTEMPT_MS: u64 = grey_core::limits::TIMEOUT_MS + DAY_MS;
 /// Validity of a P-256 certificate. Each server issues its own, so that a short validity would protect nothing.
 const P256_MS: u64 = 7 * DAY_MS;
 
@@ -75,7 +78,7 @@ fn certify(
     key: &VerifyingKey,
     p256_key: Option<&SubjectPublicKeyInfo>,
     serial: u64,
-    from_ms: u64,
+    (proofs_from_ms, from_ms): (u64, u64),
 ) -> Result<CertifiedIssuer, TrustError> {
     let cluster = root_key.verifying_key().id();
     let not_after_ms = from_ms.saturating_add(ISSUING_MS);
@@ -97,7 +100,7 @@ fn certify(
         public_key: *key,
         tier: Tier::None.name().to_owned(),
         serial,
-        not_before_ms: from_ms,
+        not_before_ms: proofs_from_ms,
         not_after_ms,
     };
     Ok(CertifiedIssuer { issuing: issuing.der().to_vec(), issuer: issuer.sign(root_key)? })
@@ -123,7 +126,13 @@ pub fn certify_issuer(
         return Err(TrustError::ForeignRoot { given: given.id() });
     }
     let p256_key = p256_request.map(p256_key_of_request).transpose()?;
-    certify(root_key, root, key, p256_key.as_ref(), serial, wall_ms.saturating_sub(ISSUER_BACKDATED_MS))
+    let begins = (wall_ms.saturating_sub(MAX_ATTEMPT_MS), wall_ms.saturating_sub(ISSUER_BACKDATED_MS));
+    certify(root_key, root, key, p256_key.as_ref(), serial, begins)
+}
+
+/// The validity of an issuing key's certificate for TLS, from its certificate for proofs.
+pub(crate) fn tls_dates(issuer: &Certificate) -> (u64, u64) {
+    (issuer.not_before_ms.max(issuer.not_after_ms.saturating_sub(ISSUING_MS)), issuer.not_after_ms)
 }
 
 /// Whether at most 1/3 of an issuing key's validity is left, so that the root has to certify another one.
@@ -164,7 +173,7 @@ impl Authority {
         let root = root_params.self_signed(&Signing::new(root_key))?.der().to_vec();
         let key = SigningKey::from_seed(issuing_seed).verifying_key();
         let p256_key = p256_key_of_seed(&issuing_seed)?;
-        let certified = certify(root_key, &root, &key, Some(&p256_key), 1, from_ms)?;
+        let certified = certify(root_key, &root, &key, Some(&p256_key), 1, (from_ms, from_ms))?;
         Authority::of_parts(&cluster, Zeroizing::new(issuing_seed), root, certified)
     }
 
@@ -185,7 +194,7 @@ impl Authority {
         let next = next.map_err(|_| {
             refuse("the root key of this cluster did not certify the requested key".to_owned())
         })?;
-        let Certificate { not_before_ms, not_after_ms, .. } = next.certificate;
+        let (not_before_ms, not_after_ms) = tls_dates(&next.certificate);
         if wall_ms < not_before_ms {
             return Err(refuse(
                 "its certificate is not valid yet; check that the clocks of the servers and of this machine \
@@ -336,7 +345,7 @@ impl Authority {
     /// off. Otherwise both certificates are never valid at the same time, and peers refuse even a server with a pinned
     /// key.
     fn dates(&self, wall_ms: u64, backdated_ms: u64, valid_ms: u64) -> (u64, u64) {
-        let (first_ms, last_ms) = (self.certificate.not_before_ms, self.certificate.not_after_ms);
+        let (first_ms, last_ms) = tls_dates(&self.certificate);
         let from_ms =
             wall_ms.saturating_sub(backdated_ms).min(last_ms.saturating_sub(backdated_ms)).max(first_ms);
         (from_ms, from_ms.saturating_add(backdated_ms).saturating_add(valid_ms).min(last_ms))
@@ -386,6 +395,26 @@ impl Authority {
         serial: u64,
         wall_ms: u64,
     ) -> Result<Envelope, TrustError> {
+        self.issue_proof_after(None, (public_key, role), tier, serial, wall_ms)
+    }
+
+    /// Like [`Authority::issue_proof`], for a node that has the certificate `last`. The new one begins with it, so that
+    /// it covers the attempts that still run. It does not if it may claim more for them than was attested.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn issue_proof_after(
+        &self,
+        last: Option<&Envelope>,
+        (public_key, role): (&VerifyingKey, NodeRole),
+        tier: &str,
+        serial: u64,
+        wall_ms: u64,
+    ) -> Result<Envelope, TrustError> {
+        let last = last.and_then(|last| Certificate::decode(&last.payload).ok());
+        let last = last.filter(|last| last.tier == tier || tier == Tier::Software.name());
+        let begins_ms =
+            wall_ms.saturating_sub(BACKDATED_MS).min(last.map_or(u64::MAX, |last| last.not_before_ms));
         let certificate = Certificate {
             cluster: self.cluster,
             node_id: public_key.id(),
@@ -397,7 +426,7 @@ impl Authority {
             tier: tier.to_owned(),
             serial,
             // A certificate that begins before its issuer's is never valid.
-            not_before_ms: wall_ms.saturating_sub(BACKDATED_MS).max(self.certificate.not_before_ms),
+            not_before_ms: begins_ms.max(self.certificate.not_before_ms),
             not_after_ms: self.certificate.not_after_ms,
         };
         Ok(certificate.sign(&SigningKey::from_seed(*self.issuing_seed))?)

@@ -154,7 +154,7 @@ impl P256Issuer {
         // A version without P-256 certificates has certified the issuing key. All servers make the same certificate
         // here, and clients trust it until the next issuing key.
         let (cluster, serial) = (short(&certificate.cluster), certificate.serial);
-        let dates = (certificate.not_before_ms, certificate.not_after_ms);
+        let dates = crate::authority::tls_dates(certificate);
         let root = authority_params(&format!("Grey cluster {cluster} P-256 root {serial}"), false, dates)?;
         let root = root.self_signed(&key)?.der().to_vec();
         Ok(P256Issuer { key, path: vec![root] })

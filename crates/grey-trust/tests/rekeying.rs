@@ -170,3 +170,19 @@ fn root_certificate_states_class_of_cluster() {
     );
     assert_eq!(lab.cluster(), first().cluster());
 }
+
+#[test]
+fn certificate_after_a_rekey_covers_running_attempts_unless_its_tier_has_risen() {
+    let key = SigningKey::from_seed([9; 32]).verifying_key();
+    let last =
+        first().issue_proof(&key, NodeRole::Worker, "measured-tpm", 7, now_ms() - 50 * DAY_MS).unwrap();
+    let next = next_with(NEXT_SEED, certified_at(now_ms())).unwrap();
+    let issuer = Certificate::open(next.issuer(), [&root().verifying_key()]).unwrap();
+    for (tier, days) in [("measured-tpm", 31), ("software", 31), ("hardware", 0)] {
+        let issued =
+            next.issue_proof_after(Some(&last), (&key, NodeRole::Worker), tier, 8, now_ms()).unwrap();
+        let begins_ms = Certificate::open(&issued, [&issuer.public_key]).unwrap().not_before_ms;
+        assert_eq!((now_ms() - begins_ms) / DAY_MS, days, "{tier}");
+        assert!(begins_ms >= issuer.not_before_ms);
+    }
+}

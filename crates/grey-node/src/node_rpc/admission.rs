@@ -416,10 +416,16 @@ impl Admission {
         let last: Option<Envelope> = known.last.as_ref().and_then(|last| serde_json::from_slice(last).ok());
         let issued = self.issuing.with(known.issuer, |authority| {
             let issuer = authority.issuer().clone();
-            match last.filter(|last| authority.vouches_for(last, tier)) {
-                Some(last) => Ok((last, issuer, false)),
+            match last.as_ref().filter(|last| authority.vouches_for(last, tier)) {
+                Some(last) => Ok((last.clone(), issuer, false)),
                 None => {
-                    let made = authority.issue_proof(key, hello.role, tier, serial, wall_ms());
+                    let made = authority.issue_proof_after(
+                        last.as_ref(),
+                        (key, hello.role),
+                        tier,
+                        serial,
+                        wall_ms(),
+                    );
                     made.map(|made| (made, issuer, true))
                 }
             }
