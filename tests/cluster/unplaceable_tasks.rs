@@ -59,3 +59,35 @@ fn status_and_doctor_name_cordoned_and_quarantined_workers() {
     let fairness = cluster.grey(&["tenant", "fairness", "--over", "1h"]).text;
     assert!(!fairness.contains("no tenant had work"), "{fairness}");
 }
+
+#[test]
+fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
+    let cluster = TestCluster::founded(1);
+    std::fs::write(cluster.path("worker.toml"), "[worker]\ntrees_size = '6MiB'\n").unwrap();
+    let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    worker.args(["--device", "gpu=2", "--config"]).arg(cluster.path("worker.toml"));
+    cluster.spawn("w1", worker);
+    let submit = |gpus: u32| {
+        let task = format!("command = ['sleep', '300']\ncpu = '10m'\ndevices = {{ gpu = {gpus} }}");
+        std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    };
+    submit(1);
+    wait_until("the first task runs", || {
+        cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running")
+    });
+    submit(2);
+    submit(1);
+    let explained = cluster.grey(&["task", "explain", "t3"]).text;
+    assert!(explained.contains("reserved for an earlier task"), "{explained}");
+    assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
+    // The worker has room for 2 of these trees.
+    for name in ["a", "b", "c"] {
+        std::fs::create_dir(cluster.path(name)).unwrap();
+        std::fs::write(cluster.path(name).join("file"), name.repeat(2 << 20)).unwrap();
+    }
+    let run = ["run", "--tree", "/opt/a=a", "--tree", "/opt/b=b"];
+    let refused = cluster.grey(&[&run[..], &["--tree", "/opt/c=c", "--", "true"]].concat());
+    assert!(refused.errors.contains("archives are larger than 6 MiB"), "{refused:?}");
+    assert_eq!(cluster.grey(&[&run[..], &["--", "true"]].concat()).status, 0);
+}

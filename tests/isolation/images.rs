@@ -105,6 +105,11 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
             assert!(ran.text.contains(part), "{part}: {}", ran.text);
         }
         assert_eq!(std::fs::read_to_string(Path::new(&to).join("kept")).unwrap(), "an input\n");
+        // Then: with a network, it has the resolvers of a task without an image.
+        machine.text(&["tenant", "network", "default", "host"]);
+        let resolvers = ["--network", "host", "--", "cat", "/etc/resolv.conf"];
+        let without_image = machine.grey(&[&["run", "--sandbox", "full"], &resolvers[..]].concat());
+        assert_eq!((run(&resolvers).text, without_image.status), (without_image.text, 0));
         // Then: the image was unpacked once, and survives the worker.
         let unpacked = trees(machine);
         assert_eq!(unpacked.len(), 1);

@@ -149,3 +149,15 @@ fn silent_receiver_delays_no_other_and_a_killed_cluster_sends_the_rest() {
         jobs.len() == 20
     });
 }
+
+#[test]
+fn idle_local_cluster_ends_only_after_the_retries_of_its_webhook() {
+    let receiver = Receiver::new(0, &[500, 500, 200]);
+    let address = format!("http://127.0.0.1:{}", receiver.port());
+    let home = allowing(&address);
+    assert_eq!(home.grey(&["run", "--notify", &address, "--", "true"]).status, 0);
+    assert_eq!(home.grey(&["down"]).status, 0);
+    let mut local = home.command(&["__local", "--idle-exit-ms", "1"]);
+    let ended = Ran::of(local.env("GREY_WEBHOOK_ALLOW", &address).output().unwrap());
+    assert_eq!((ended.status, receiver.received().len()), (0, 3), "{}", ended.errors);
+}

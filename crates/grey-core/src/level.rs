@@ -144,6 +144,9 @@ pub(crate) const EXPIRED_TOKENS_LEVEL: u16 = 27;
 /// The deletion of a job's content ends its charge also after a change of the retention times.
 pub(crate) const DELETED_CHARGE_LEVEL: u16 = 27;
 
+/// A job that its limit of failures stops does not end before the last failure.
+pub(crate) const STOPPED_JOB_TIME_LEVEL: u16 = 27;
+
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {

@@ -251,6 +251,11 @@ impl State {
         self.webhooks.rows.get(&job)
     }
 
+    /// Whether a delivery is due now or later.
+    pub fn has_pending_webhooks(&self) -> bool {
+        self.webhooks.due_count > 0
+    }
+
     /// Deliveries that are due at a wall clock, at most `most` for each host of a tenant. They begin with the first tenant
     /// after `after`.
     pub fn due_webhooks(

@@ -665,8 +665,8 @@ impl<'a> Running<'a> {
 
     fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
         let program = self.execution.spec.command.first().map_or("", String::as_str);
-        let has_image = self.execution.spec.options.trees.iter().flatten().any(|tree| tree.place == "/");
-        let message = start_fault::explain(&self.directory.path.join(WORK), has_image, program, why, error);
+        let trees = &self.execution.surroundings.trees;
+        let message = start_fault::explain(&self.directory.path.join(WORK), trees, program, why, error);
         match why {
             NotStarted::NotFound => (Outcome::CommandNotFound, message),
             NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),

@@ -19,9 +19,10 @@ use crate::system;
 
 /// The most bytes of a file with accounts.
 const ACCOUNTS_BYTES: u64 = 256 * 1024;
-/// The entries of every private root that a task with an image has, too: its accounts, names of hosts, and the topology
-/// of the machine. The image has everything else.
-const KEPT: [&str; 4] = ["/etc/passwd", "/etc/group", "/etc/hosts", "/sys/devices/system"];
+/// The entries of every private root that a task with an image has, too: its accounts, names of hosts, resolvers, and
+/// the topology of the machine. The image has everything else.
+const KEPT: [&str; 5] =
+    ["/etc/passwd", "/etc/group", "/etc/hosts", "/etc/resolv.conf", "/sys/devices/system"];
 /// The kernel asks to try again when a directory above was renamed meanwhile.
 const MAX_TRIES: usize = 64;
 
@@ -138,7 +139,7 @@ pub(crate) fn adapted(entries: Vec<Entry>, files: &Path) -> io::Result<Vec<Entry
     let mut adapted: Vec<Entry> = kept
         .map(|entry| match entry.content {
             // Programs look for accounts of the image, such as that of a web server.
-            EntryContent::File(own) if !entry.path.ends_with("hosts") => {
+            EntryContent::File(own) if entry.path.ends_with("passwd") || entry.path.ends_with("group") => {
                 let content = [own, image.read(&entry.path)].concat();
                 Entry { path: entry.path, content: EntryContent::File(content) }
             }

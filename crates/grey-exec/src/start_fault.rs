@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use grey_agent::ShownTree;
 use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 
@@ -30,12 +31,23 @@ fn forbids_programs(directory: &Path) -> bool {
 }
 
 /// The cause and its remedy. `work` is the attempt's working directory.
-pub(crate) fn explain(work: &Path, has_image: bool, program: &str, why: NotStarted, error: i32) -> String {
+pub(crate) fn explain(
+    work: &Path,
+    trees: &[ShownTree],
+    program: &str,
+    why: NotStarted,
+    error: i32,
+) -> String {
+    let (images, archives): (Vec<_>, Vec<_>) = trees.iter().partition(|tree| tree.place == Path::new("/"));
+    let has_image = !images.is_empty();
     let source = if has_image { "the task's image" } else { "this worker" };
     let name = program.get(..program.floor_char_boundary(NAME_BYTES)).unwrap_or_default();
     // A name without a slash was found on the search path.
     let is_of_image = has_image && program.starts_with('/');
-    let path = (program.contains('/') && !is_of_image).then(|| work.join(program));
+    let in_archive = archives
+        .iter()
+        .find_map(|tree| Some(tree.files.join(Path::new(program).strip_prefix(&tree.place).ok()?)));
+    let path = in_archive.or_else(|| (program.contains('/') && !is_of_image).then(|| work.join(program)));
     let line = path.as_deref().and_then(interpreter);
     let cause = match (why, line) {
         (NotStarted::NotFound, _) => return format!("the program `{name}` was not found"),
@@ -100,10 +112,14 @@ mod tests {
             ("./other", NotStarted::NotExecutable, Errno::NOEXEC.raw_os_error(), "no script"),
             ("absent", NotStarted::NotFound, missing, "the program `absent` was not found"),
         ] {
-            let text = explain(root.path(), false, program, why, error);
+            let text = explain(root.path(), &[], program, why, error);
             assert!(text.contains(expected), "{program}: {text}");
         }
-        let text = explain(root.path(), true, "/tool", NotStarted::NoInterpreter, missing);
+        let at = |place: &str| [ShownTree { files: root.path().to_owned(), place: place.into() }];
+        let text =
+            explain(Path::new("/work"), &at("/opt/a"), "/opt/a/windows", NotStarted::NoInterpreter, missing);
+        assert!(text.contains("Windows line ends"), "{text}");
+        let text = explain(root.path(), &at("/"), "/tool", NotStarted::NoInterpreter, missing);
         assert!(text.contains("the task's image does not have"), "{text}");
     }
 }

@@ -7,6 +7,7 @@ use crate::command::Placement;
 use crate::effect::{Assignment, Effect, Event, EventKind};
 use crate::history::{FlowRecord, HistoryRecord, JobRecord, LostAttempt};
 use crate::ids::{Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId};
+use crate::level::STOPPED_JOB_TIME_LEVEL;
 use crate::limits;
 use crate::rows::{Counts, Group, Job, LiveTask, Phase, Tenant, Worker};
 use crate::spec::Resources;
@@ -294,6 +295,13 @@ impl Application<'_> {
         }
         self.settle_flow(job)?;
         let Some(row) = self.rows.jobs.get(&job).cloned() else { return Ok(()) };
+        if row.counts.live() == 0
+            && row.stopping > 0
+            && self.rows.meta.feature_level >= STOPPED_JOB_TIME_LEVEL
+        {
+            // The job ends with the stop of its last attempt, for which the worker may report no time.
+            self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(wall_ms);
+        }
         if row.counts.live() > 0 || row.stopping > 0 {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use grey_core::{
 };
 use grey_proof::Digest;
 
-use crate::support::{TENANT, applied, finished, founded, register, report, spec, submit};
+use crate::support::{TENANT, applied, finished, founded, founded_at_newest, register, report, spec, submit};
 
 const JOB: JobId = JobId(1);
 
@@ -172,6 +172,26 @@ fn job_is_cancelled_beyond_its_failure_limit() {
     assert_eq!(stopped, 2);
     finish(&mut state, 3, 2, Outcome::Cancelled);
     assert!(state.jobs().is_empty());
+}
+
+#[test]
+fn job_that_its_failure_limit_stops_does_not_end_before_the_failure() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 100, vec![]));
+    let flow = FlowSubmission { max_failures: Some(0), ..FlowSubmission::default() };
+    let once =
+        grey_core::TaskSpec { retries: grey_core::Retries { failure: 0, infrastructure: 0 }, ..spec("a") };
+    applied(&mut state, Command::Submit(grey_core::Submit { flow, ..submit(vec![(once, 2)]) }))
+        .answer
+        .unwrap();
+    assert_eq!(place(&mut state), [1, 2]);
+    finish(&mut state, 1, 1, Outcome::Exited(1));
+    let ended_at_ms =
+        finish(&mut state, 2, 1, Outcome::Cancelled).into_iter().find_map(|effect| match effect {
+            Effect::History(HistoryRecord::Job(_, record)) => Some(record.ended_at_ms),
+            _ => None,
+        });
+    assert_eq!(ended_at_ms, Some(5_007));
 }
 
 #[test]

@@ -94,6 +94,10 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         }
         return "every worker is lost; `grey node list` shows them".to_owned();
     }
+    if any(&|worker| worker.suits(spec) && has_room(worker, spec)) {
+        return "every worker that could run it is full, or is reserved for an earlier task that needs more room"
+            .to_owned();
+    }
     if any(&|worker| worker.suits(spec)) {
         return "every worker that could run it is full".to_owned();
     }
@@ -147,6 +151,17 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         }
     }
     "no single worker meets all its requirements".to_owned()
+}
+
+fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
+    let is_free = |needed: &grey_core::Devices| {
+        let mut kinds = worker.devices.iter().filter(|kind| kind.name == needed.name);
+        kinds.any(|kind| kind.charged.saturating_add(needed.count.into()) <= kind.count.into())
+    };
+    let needed = worker.charged.checked_add(&spec.resources);
+    worker.held < worker.usable_slots()
+        && needed.is_some_and(|needed| needed.fits(&worker.capacity))
+        && spec.devices.iter().all(is_free)
 }
 
 /// Why no worker that could run a task takes any; `None` if one does, or if there is no such worker.

@@ -198,10 +198,6 @@ pub(crate) async fn deliver_webhooks(node: Weak<Node>) {
                 requests.spawn(send(node.clone(), due));
             }
         }
-        if !in_flight.jobs.is_empty() {
-            // An idle local cluster does not end before its deliveries.
-            strong.activity.touch();
-        }
     }
 }
 

@@ -51,18 +51,20 @@ impl Trees {
         lock
     }
 
-    /// Unpacks one of a task's archives, after it was fetched and verified. The task holds its other trees meanwhile.
+    /// Unpacks one of a task's archives, after it was fetched and verified. The task holds the trees `earlier` of its
+    /// list meanwhile. Later ones may be evicted, so that the result does not depend on the cache.
+    ///
     /// Returns false if there is no room and the task may not wait for it.
     async fn unpack(
         self: &Arc<Trees>,
         inputs: &Inputs,
         blob: &BlobReference,
-        digests: &BTreeSet<Digest>,
+        earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
         let lock = self.only(blob.digest);
         let _only = lock.lock().await;
-        let others: Arc<[Tree]> = digests.iter().filter_map(|digest| self.cache.get(digest)).collect();
+        let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
         let mut room = RoomWait::new();
         while self.cache.get(&blob.digest).is_none() {
             let mut hold = inputs.blobs.local.hold();
@@ -93,7 +95,6 @@ impl Trees {
         execution: &mut Execution,
     ) -> Result<(), GatherError> {
         let wanted = execution.spec.options.trees.clone().unwrap_or_default();
-        let digests: BTreeSet<Digest> = wanted.iter().map(|wanted| wanted.blob.digest).collect();
         let mut turn = None;
         let trees: Vec<Tree> = loop {
             match wanted
@@ -103,8 +104,11 @@ impl Trees {
             {
                 Ok(trees) => break trees,
                 Err(missing) => {
-                    let may_wait = digests.len() == 1 || turn.is_some();
-                    if !self.unpack(inputs, missing, &digests, may_wait).await? {
+                    let digests = wanted.iter().map(|wanted| wanted.blob.digest);
+                    let earlier: BTreeSet<Digest> =
+                        digests.take_while(|digest| *digest != missing.digest).collect();
+                    let may_wait = earlier.is_empty() || turn.is_some();
+                    if !self.unpack(inputs, missing, &earlier, may_wait).await? {
                         turn = Some(self.turn.lock().await);
                     }
                 }
