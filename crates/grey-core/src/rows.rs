@@ -29,7 +29,7 @@ pub struct Meta {
     /// Cluster time of the last applied entry, in milliseconds.
     pub time_ms: u64,
     /// Wall clock of the server that received the latest submission, cancel or command with a requester, milliseconds
-    /// since 1970. No placement depends on it.
+    /// since 1970, or the time of a later result that has stopped a job. No placement depends on it.
     pub wall_ms: u64,
     /// Jobs submitted so far.
     pub jobs_submitted: u64,

@@ -44,9 +44,11 @@ pub(crate) fn explain(
     let name = program.get(..program.floor_char_boundary(NAME_BYTES)).unwrap_or_default();
     // A name without a slash was found on the search path.
     let is_of_image = has_image && program.starts_with('/');
-    let in_archive = archives
-        .iter()
-        .find_map(|tree| Some(tree.files.join(Path::new(program).strip_prefix(&tree.place).ok()?)));
+    let in_archive = archives.iter().find_map(|tree| {
+        let path = tree.files.join(Path::new(program).strip_prefix(&tree.place).ok()?);
+        // A link that leaves the archive leads to another file in the task than on the worker.
+        path.canonicalize().ok().filter(|real| real.starts_with(&tree.files))
+    });
     let path = in_archive.or_else(|| (program.contains('/') && !is_of_image).then(|| work.join(program)));
     let line = path.as_deref().and_then(interpreter);
     let cause = match (why, line) {
@@ -115,7 +117,8 @@ mod tests {
             let text = explain(root.path(), &[], program, why, error);
             assert!(text.contains(expected), "{program}: {text}");
         }
-        let at = |place: &str| [ShownTree { files: root.path().to_owned(), place: place.into() }];
+        let at =
+            |place: &str| [ShownTree { files: root.path().canonicalize().unwrap(), place: place.into() }];
         let text =
             explain(Path::new("/work"), &at("/opt/a"), "/opt/a/windows", NotStarted::NoInterpreter, missing);
         assert!(text.contains("Windows line ends"), "{text}");

@@ -101,25 +101,25 @@ pub(crate) async fn wait_for_end(
     let mut gone = core::pin::pin!(until_directory_is_gone(&node.data_dir));
     loop {
         tokio::select! {
-                    error = &mut gone => return Err(error),
-                    () = node.shutdown.notified() => return Ok(()),
-                    () = ended.notified() => return Ok(()),
-                    _ = terminated.recv() => return Ok(()),
-                    _ = interrupted.recv() => return Ok(()),
-                    _ = look.tick() => {
-                        node.disk.look();
-                        if idle_exit.is_some_and(|longest| node.activity.idle() >= longest) {
-                            // Live jobs, schedules and webhooks keep a node running, even without requests.
-                            let is_idle = |replica: &Replica| {
-                                let state = replica.state();
-        state.jobs().is_empty() && !state.has_active_schedules() && !state.has_pending_webhooks()
-                            };
-                            match node.control.read_linearizable(is_idle).await {
-                                Ok(true) => return Ok(()),
-                                _ => node.activity.touch(),
-                            }
-                        }
+            error = &mut gone => return Err(error),
+            () = node.shutdown.notified() => return Ok(()),
+            () = ended.notified() => return Ok(()),
+            _ = terminated.recv() => return Ok(()),
+            _ = interrupted.recv() => return Ok(()),
+            _ = look.tick() => {
+                node.disk.look();
+                if idle_exit.is_some_and(|longest| node.activity.idle() >= longest) {
+                    // Live jobs, schedules and webhooks keep a node running, even without requests.
+                    let is_idle = |replica: &Replica| {
+                        let state = replica.state();
+                        state.jobs().is_empty() && !state.has_active_schedules() && !state.has_pending_webhooks()
+                    };
+                    match node.control.read_linearizable(is_idle).await {
+                        Ok(true) => return Ok(()),
+                        _ => node.activity.touch(),
                     }
                 }
+            }
+        }
     }
 }

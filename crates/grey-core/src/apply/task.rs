@@ -298,6 +298,7 @@ impl Application<'_> {
         if row.counts.live() == 0
             && row.stopping > 0
             && self.rows.meta.feature_level >= STOPPED_JOB_TIME_LEVEL
+            && grey_proof::utc(wall_ms).is_some()
         {
             // The job ends with the stop of its last attempt, for which the worker may report no time.
             self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(wall_ms);

@@ -118,19 +118,24 @@ impl Trees {
             if wanted.place == IMAGE {
                 complete(execution, tree.image.as_ref())?;
             }
-            let (files, place) = (tree.root.clone(), PathBuf::from(wanted.place));
-            execution.surroundings.trees.push(ShownTree { files, place });
-            execution.held.push(Arc::new(tree));
+            add(execution, tree, wanted.place);
         }
         Ok(())
     }
 
     /// Keeps the trees of an attempt that runs already.
     pub(crate) fn hold(&self, execution: &mut Execution) {
-        let wanted = execution.spec.options.trees.iter().flatten();
-        let trees: Vec<Tree> = wanted.filter_map(|wanted| self.cache.get(&wanted.blob.digest)).collect();
-        execution.held.extend(trees.into_iter().map(|tree| Arc::new(tree) as Arc<_>));
+        for wanted in execution.spec.options.trees.clone().unwrap_or_default() {
+            if let Some(tree) = self.cache.get(&wanted.blob.digest) {
+                add(execution, tree, wanted.place);
+            }
+        }
     }
+}
+
+fn add(execution: &mut Execution, tree: Tree, place: String) {
+    execution.surroundings.trees.push(ShownTree { files: tree.root.clone(), place: PathBuf::from(place) });
+    execution.held.push(Arc::new(tree));
 }
 
 /// Fills in what a task leaves to its image.
