@@ -37,7 +37,7 @@ pub enum WorkRow {
 }
 
 impl WorkRow {
-    /// Decodes one row of a checkpoint, so that no whole state has to be in memory. `None` for other rows.
+    /// Decodes 1 row of a checkpoint without loading the state. Returns `None` for a row of another table.
     #[must_use]
     pub fn decode(row: &[u8], value: &[u8]) -> Option<WorkRow> {
         match *row.first()? {

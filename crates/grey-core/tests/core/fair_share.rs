@@ -428,17 +428,23 @@ fn prefetched_tasks_move_to_a_worker_that_has_room() {
     assert_eq!(cluster.workers[1].running.len(), 4);
 }
 
+/// `late` submits its queue 5 min after `steady`. Both get half of the next 100 s.
+#[track_caller]
+fn assert_equal_shares_after_arrival(mut cluster: Cluster, steady: TenantId, late: TenantId) {
+    cluster.submit(steady, task(1), 20_000);
+    cluster.run(300_000);
+    let before = cluster.used[&steady];
+    cluster.submit(late, task(1), 20_000);
+    cluster.run(400_000);
+    let (first, second) = (cluster.used[&steady] - before, cluster.used[&late]);
+    assert_near(first * 1_000 / (first + second), 500, 20);
+}
+
 #[test]
 fn a_tenant_that_returns_gets_no_credit_for_its_pause() {
     let mut cluster = Cluster::new(&[2]);
     let (steady, pausing) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
-    cluster.submit(steady, task(1), 20_000);
-    cluster.run(300_000);
-    let before = cluster.used[&steady];
-    cluster.submit(pausing, task(1), 20_000);
-    cluster.run(400_000);
-    let (first, second) = (cluster.used[&steady] - before, cluster.used[&pausing]);
-    assert_near(first * 1_000 / (first + second), 500, 20);
+    assert_equal_shares_after_arrival(cluster, steady, pausing);
 }
 
 #[test]
@@ -449,13 +455,7 @@ fn newcomer_gets_no_credit_from_a_tenant_that_does_not_wait_for_room() {
         let bystander = cluster.add_tenant(1, 1_000_000);
         let (steady, newcomer) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
         cluster.submit(bystander, TaskSpec { timeout_ms: 2_000_000, ..task(size) }, 1);
-        cluster.submit(steady, task(1), 20_000);
-        cluster.run(100_000);
-        let before = cluster.used[&steady];
-        cluster.submit(newcomer, task(1), 20_000);
-        cluster.run(150_000);
-        let (first, second) = (cluster.used[&steady] - before, cluster.used[&newcomer]);
-        assert_near(first * 1_000 / (first + second), 500, 20);
+        assert_equal_shares_after_arrival(cluster, steady, newcomer);
     }
 }
 
@@ -464,13 +464,7 @@ fn tenant_gets_no_credit_while_its_only_task_fits_no_worker() {
     let mut cluster = Cluster::new(&[2]);
     let (steady, stuck) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
     cluster.submit(stuck, task(99), 1);
-    cluster.submit(steady, task(1), 20_000);
-    cluster.run(100_000);
-    let before = cluster.used[&steady];
-    cluster.submit(stuck, task(1), 20_000);
-    cluster.run(150_000);
-    let (first, second) = (cluster.used[&steady] - before, cluster.used[&stuck]);
-    assert_near(first * 1_000 / (first + second), 500, 20);
+    assert_equal_shares_after_arrival(cluster, steady, stuck);
 }
 
 #[test]
