@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import enum
 import functools
@@ -168,3 +169,22 @@ def test_fields_of_a_dataclass_have_no_default_that_they_lack_here(executor):
 def test_cache_around_an_imported_function_travels(executor):
     for cached in (functools.cache(math.factorial), functools.cache(functools.partial(pow, exp=1))):
         assert executor.submit(cached, 2).result(60) == 2
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python 3.11 introduced exception groups")
+def test_members_of_an_exception_group_keep_their_types_and_messages(executor):
+    class StatusError(Exception):
+        def __init__(self, host, status):
+            super().__init__(f"{host} answered {status}")
+
+    def fail():
+        inner = builtins.ExceptionGroup("inner", [StatusError("a", 500)])
+        outer = builtins.ExceptionGroup("outer", [ValueError("plain"), inner])
+        outer.add_note("noted")
+        raise outer
+
+    found = executor.submit(fail).exception(60)
+    assert (type(found), found.message, found.__notes__) == (builtins.ExceptionGroup, "outer", ["noted"])
+    plain, inner = found.exceptions
+    members = [(type(member), str(member)) for member in (plain, *inner.exceptions)]
+    assert members == [(ValueError, "plain"), (StatusError, "a answered 500")]

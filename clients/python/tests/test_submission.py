@@ -9,7 +9,7 @@ import time
 import pytest
 
 import grey
-from grey import transport
+from grey import submission
 
 # A call with retries has a task of its own.
 SINGLY = grey.Options(cpu="1m", retries=1)
@@ -42,12 +42,10 @@ def refuse(monkeypatch, client, method, errors):
     ("tenant", "quota"),
     [("bursts", {"rate": {"burst_tasks": 5, "tasks_per_second": 20}}), ("queues", {"queued_tasks": 5})],
 )
-def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, monkeypatch, tenant, quota):
+def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, tenant, quota):
     own.create_tenant({"name": tenant})
     own.set_tenant_quota(tenant, quota)
     own.tenant = tenant
-    # The executor gets each refusal, as it does after the client's own retries.
-    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0)
     with grey.Executor(own, options=SINGLY) as executor:
         assert list(executor.map(abs, range(12), timeout=40)) == list(range(12))
     assert sum(job["tasks"] for job in own.jobs(tenant=tenant)) == 12
@@ -79,6 +77,26 @@ def test_wait_for_a_quota_has_no_deadline_and_ends_with_a_cancel(own, monkeypatc
     executor.abort()
     assert call.cancelled()
     assert time.monotonic() - begun < 10
+
+
+def test_abort_does_not_wait_for_room_in_a_full_queue(own, monkeypatch):
+    own.create_tenant({"name": "full"})
+    own.set_tenant_quota("full", {"queued_tasks": 1})
+    own.tenant = "full"
+    filler = own.submit({"command": ["true"], "devices": {"missing": 1}})
+    is_refused, wait_while = threading.Event(), submission.wait_while
+
+    def noting(*arguments):
+        is_refused.set()
+        return wait_while(*arguments)
+
+    monkeypatch.setattr(submission, "wait_while", noting)
+    executor = grey.Executor(own, options=SINGLY)
+    call = executor.submit(abs, 1)
+    assert is_refused.wait(30)
+    executor.abort()
+    assert call.cancelled()
+    own.cancel_job(filler["job"])
 
 
 @pytest.mark.parametrize("method", ["submit", "ended_tasks"])

@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 
@@ -318,7 +319,8 @@ def test_submission_that_broke_waits_for_an_unreachable_cluster(server, client, 
 def test_submission_ends_as_unreachable_only_if_it_had_no_effect(server, client, monkeypatch, answer, error):
     server.answers = [answer]
     unreachable_after_a_request(server, client, monkeypatch, 10_000)
-    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.2)
+    # Only the other errors wait for the deadline, and a slow first answer must not use it up.
+    monkeypatch.setattr(transport, "RETRY_DEADLINE", 60 if error is grey.UnreachableError else 0.2)
     with pytest.raises(error):
         client.submit({"command": ["true"]})
 
@@ -341,15 +343,14 @@ def test_refusal_before_the_end_of_an_upload_is_raised_at_once(server, client, m
 
 @pytest.mark.parametrize("second", [BROKEN_BODY, (200, {}, b":\n\n")], ids=["broken", "closed"])
 def test_events_outlast_short_breaks_of_a_quiet_stream(server, client, monkeypatch, second):
-    read = grey.client.server_sent
+    read, clock = grey.client.server_sent, [1.0]
 
     def quiet(response):
-        time.sleep(0.15 if len(server.requests) == 2 else 0)
+        clock[0] += 2 * transport.RETRY_DEADLINE if len(server.requests) == 2 else 0
         return read(response)
 
     monkeypatch.setattr("grey.client.server_sent", quiet)
-    for name, seconds in {"HELD_AFTER": 0.1, "RETRY_DEADLINE": 0.14, "RECONNECT_WAIT": 0}.items():
-        monkeypatch.setattr(grey.client, name, seconds)
+    monkeypatch.setattr(grey.client, "time", SimpleNamespace(monotonic=lambda: clock[0], sleep=lambda _: None))
     server.answers = [BROKEN_BODY, second, BROKEN_BODY, (200, {}, b"event: job_ended\nid: 2.1\ndata: {}\n\n")]
     assert [event["kind"] for event in client.events("j1")] == ["job_ended"]
 

@@ -8,6 +8,7 @@ import uuid
 from typing import TYPE_CHECKING, TypeVar
 
 from .errors import BrokenConnectionError, RefusedError, UnreachableError
+from .transport import retried_by_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -72,7 +73,8 @@ class Submitter:
         while True:
             submit = functools.partial(self._client.submit, self.requests(tasks), name=name, labels=labels, key=key)
             try:
-                return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
+                with retried_by_caller(QUOTA_CODES):
+                    return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
             except RefusedError as error:
                 if not (resends_left and error.message.endswith("was not sent")):
                     raise

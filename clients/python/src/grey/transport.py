@@ -12,6 +12,7 @@ import socket
 import ssl
 import threading
 import time
+from contextvars import ContextVar
 from typing import IO, TYPE_CHECKING, Any, cast
 from urllib.parse import quote, urlencode
 
@@ -45,6 +46,7 @@ CLOSED_BY_SERVER = (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.
 # A proxy answers so while a server restarts, and after its own time limit.
 OF_PROXIES = frozenset({502, 503, 504})
 RETRIED_REFUSALS = frozenset({"overloaded", "rate_exceeded", "queue_full", "unavailable"})
+_callers_codes = ContextVar[frozenset[str]]("grey_callers_codes", default=frozenset())
 
 
 class BrokenBodyError(BrokenConnectionError):
@@ -53,6 +55,16 @@ class BrokenBodyError(BrokenConnectionError):
 
 class DeadlineError(TimeoutError):
     """The caller's deadline has passed during the retries of a request."""
+
+
+@contextlib.contextmanager
+def retried_by_caller(codes: frozenset[str]) -> Iterator[None]:
+    """Raise these refusals at once in this thread, for a caller that may give up before `RETRY_DEADLINE`."""
+    before = _callers_codes.set(codes)
+    try:
+        yield
+    finally:
+        _callers_codes.reset(before)
 
 
 def target_of(path: str, query: Mapping[str, object]) -> str:
@@ -287,7 +299,7 @@ class Transport:
             except RefusedError as error:
                 asked = error.retry_after
                 retried = error.code in RETRIED_REFUSALS or (repeatable and error.code == "outcome_unknown")
-                if asked is None or not retried:
+                if asked is None or not retried or error.code in _callers_codes.get():
                     raise
                 wait = asked + random.uniform(0, ceiling)
                 if time.monotonic() - begun + wait > RETRY_DEADLINE:

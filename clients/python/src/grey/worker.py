@@ -479,6 +479,10 @@ def identities(error: BaseException) -> list[int]:
 def loadable(error: BaseException) -> object:
     """An exception in a form that is loaded as it is. `pickle` calls its constructor with the message alone."""
     kind, state = type(error), state_of(error)
+    if sys.version_info >= (3, 11) and isinstance(error, BaseExceptionGroup):  # noqa: F821 - 3.11 introduced it
+        members = [loadable(member) for member in error.exceptions]
+        if any(isinstance(member, Reduced) for member in members):
+            return Reduced((BaseExceptionGroup.__new__, (kind, error.message, members), vars(error)))  # noqa: F821
     try:
         reduced: Any = error.__reduce__()
         rebuilt = reduced[0](*reduced[1])
