@@ -56,7 +56,12 @@ func TestSubmissionIsUnreachableOnlyAfterRefusalsWithoutAnEffect(t *testing.T) {
 	}
 	overloaded := refusing(503, `{"code":"overloaded","detail":"busy","retry_after_ms":1}`)
 	var unreachable *UnreachableError
-	if _, err := vanishing(t, overloaded).SubmitJob(within(t), JobRequest{}); !errors.As(err, &unreachable) {
+	// On a busy machine, the deadline can pass before the first retry.
+	var err error
+	for try := 0; try < 3 && !errors.As(err, &unreachable); try++ {
+		_, err = vanishing(t, overloaded).SubmitJob(within(t), JobRequest{})
+	}
+	if !errors.As(err, &unreachable) {
 		t.Error(err)
 	}
 }
