@@ -120,6 +120,20 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
 }
 
 #[test]
+fn path_through_the_root_of_an_image_stays_in_the_image() {
+    as_each_user(|machine| {
+        let file = machine.file("app.tar", &image(&json!({ "WorkingDir": "/" }))).display().to_string();
+        let outside = machine.file("outside", b"").display().to_string();
+        let script = format!(
+            "cat app/note /bin/../app/note /../app/note; test -e /bin/..{outside} && echo the machine
+             while read -r _ _ _ _ place _; do [ $place != / ] || echo root; done </proc/self/mountinfo"
+        );
+        let ran = machine.grey(&["run", "--image", &file, "--", "/bin/sh", "-c", &script]);
+        assert_eq!(ran.text, "from the image\n".repeat(3) + "root\n", "{}", ran.errors);
+    });
+}
+
+#[test]
 fn directories_and_archives_appear_at_their_paths() {
     as_each_user(|machine| {
         let data = machine.path("data-set");

@@ -324,6 +324,11 @@ impl Root {
         rustix::process::fchdir(&root)?;
         rustix::process::pivot_root(".", ".")?;
         unmount(".", UnmountFlags::DETACH)?;
+        // With an image, 2 mounts cover the new root: the old one and `self.mount`. `..` leads to the topmost that is left.
+        let own_device = rustix::fs::fstat(&root)?.st_dev;
+        while rustix::fs::stat("..")?.st_dev != own_device {
+            unmount(".", UnmountFlags::DETACH)?;
+        }
         Ok(rustix::process::chdir("/")?)
     }
 }
