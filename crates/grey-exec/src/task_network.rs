@@ -26,7 +26,7 @@ pub(crate) const PREFIX_V6: u8 = 64;
 /// The addresses at which the gateway answers for the machine's resolvers. The C library asks 3 at most.
 const RESOLVER_ADDRESSES: [Ipv4Addr; 3] =
     [GATEWAY_V4, Ipv4Addr::new(192, 0, 0, 3), Ipv4Addr::new(192, 0, 0, 4)];
-const RESOLVER_PORT: u16 = 53;
+pub(crate) const RESOLVER_PORT: u16 = 53;
 
 const RESOLVER_FILE: &str = "/etc/resolv.conf";
 const HOSTS_FILE: &str = "/etc/hosts";

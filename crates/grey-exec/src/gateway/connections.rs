@@ -3,26 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::time::Duration;
 
 use rustix::event::PollFlags;
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, Shutdown, SocketType};
+use rustix::net::SocketType;
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet};
-use smoltcp::socket::tcp::{self, SocketBuffer, State};
 use smoltcp::time::Instant;
 use smoltcp::wire::{HardwareAddress, IpCidr, IpListenEndpoint};
 
 use super::device::Device;
 use super::packet::{Packet, Refusal, Transport};
+use super::pipe::{Pipe, prepare_outside, task_socket};
 use super::{Exits, Flow};
 use crate::clock::monotonic_ns;
 use crate::task_network::{GATEWAY_V4, GATEWAY_V6, PREFIX_V4, PREFIX_V6};
 
 /// The most connections at the same time. More than that are refused.
 const MAX_CONNECTIONS: usize = 1_024;
-/// The most bytes that wait in each direction of a connection. Memory is used only as they come.
-const BUFFER_BYTES: usize = 128 * 1024;
 /// Rounds in which each connection sends a packet to the task, before others get a turn.
 const ROUNDS_PER_TURN: usize = 16;
 
@@ -32,22 +28,12 @@ struct Connection {
 }
 
 enum Stage {
-    /// The request of the task waits for the connection outside.
-    Connecting(Vec<u8>),
-    Connected(Pipe),
-}
-
-/// Both halves of a connection.
-struct Pipe {
-    socket: SocketHandle,
-    /// Whether nothing more comes from outside.
-    outside_has_ended: bool,
-    /// Whether the task has closed its half.
-    task_has_closed: bool,
-    /// Whether the end of the task's half was passed on.
-    task_has_ended: bool,
-    /// Whether the TCP stack has no more use for it than a last packet.
-    is_over: bool,
+    /// The request of the task waits for the connection outside. `asked` is the time of its last repetition.
+    Connecting {
+        request: Vec<u8>,
+        asked: Instant,
+    },
+    Connected(SocketHandle, Pipe),
 }
 
 pub(super) struct Connections {
@@ -58,10 +44,6 @@ pub(super) struct Connections {
 
 fn now() -> Instant {
     Instant::from_micros(i64::try_from(monotonic_ns() / 1_000).unwrap_or(i64::MAX))
-}
-
-fn buffer() -> SocketBuffer<'static> {
-    SocketBuffer::new(vec![0; BUFFER_BYTES])
 }
 
 impl Connections {
@@ -80,17 +62,22 @@ impl Connections {
         Connections { interface, sockets: SocketSet::new(Vec::new()), flows: BTreeMap::new() }
     }
 
-    /// The time until the TCP stack has something to repeat.
+    /// The time until the TCP stack has something to repeat, or a reset is due.
     pub(super) fn next_in_ns(&mut self) -> Option<u64> {
-        let delay = self.interface.poll_delay(now(), &self.sockets)?;
+        let now = now();
+        let resets = self.flows.values().filter_map(|connection| match &connection.stage {
+            Stage::Connecting { .. } => None,
+            Stage::Connected(_, pipe) => Some(pipe.reset_at()?.max(now) - now),
+        });
+        let delay = resets.chain(self.interface.poll_delay(now, &self.sockets)).min()?;
         Some(delay.total_micros().saturating_mul(1_000))
     }
 
     /// Whether the sockets outside have all data of the task. The kernel delivers it without this process.
     pub(super) fn are_drained(&self) -> bool {
         self.flows.values().all(|connection| match &connection.stage {
-            Stage::Connecting(_) => true,
-            Stage::Connected(pipe) => pipe.task_has_ended,
+            Stage::Connecting { .. } => true,
+            Stage::Connected(_, pipe) => pipe.is_drained(),
         })
     }
 
@@ -99,8 +86,8 @@ impl Connections {
         let sockets = &self.sockets;
         self.flows.iter().filter_map(move |(flow, connection)| {
             let flags = match &connection.stage {
-                Stage::Connecting(_) => PollFlags::OUT,
-                Stage::Connected(pipe) => pipe.awaited(sockets.get(pipe.socket)),
+                Stage::Connecting { .. } => PollFlags::OUT,
+                Stage::Connected(socket, pipe) => pipe.awaited(sockets.get(*socket)),
             };
             let watched = ((Transport::Tcp, *flow), connection.outside.as_fd(), flags);
             (!flags.is_empty()).then_some(watched)
@@ -109,24 +96,36 @@ impl Connections {
 
     /// Handles a packet of the task.
     pub(super) fn take(&mut self, device: &mut Device, exits: &Exits<'_>, packet: &Packet<'_>) {
-        match self.flows.get(&packet.flow).map(|connection| &connection.stage) {
+        let has_room = packet.begins && !self.flows.contains_key(&packet.flow) && self.make_room();
+        match self.flows.get_mut(&packet.flow).map(|connection| &mut connection.stage) {
             // The task repeats its request.
-            Some(Stage::Connecting(_)) if packet.begins => return,
-            None if packet.begins && self.flows.len() < MAX_CONNECTIONS => {
-                match exits.connect(packet.flow.remote, SocketType::STREAM) {
-                    Ok(outside) => {
-                        let stage = Stage::Connecting(packet.bytes.to_vec());
-                        self.flows.insert(packet.flow, Connection { outside, stage });
-                        return;
-                    }
-                    Err(Refusal::NoPort) => {}
-                    Err(why) => return packet.refuse(why).iter().for_each(|answer| device.write(answer)),
+            Some(Stage::Connecting { asked, .. }) if packet.begins => return *asked = now(),
+            None if has_room => match exits.connect(packet.flow.remote, SocketType::STREAM) {
+                Ok(outside) => {
+                    let stage = Stage::Connecting { request: packet.bytes.to_vec(), asked: now() };
+                    self.flows.insert(packet.flow, Connection { outside, stage });
+                    return;
                 }
-            }
+                Err(Refusal::NoPort) => {}
+                Err(why) => return packet.refuse(why).iter().for_each(|answer| device.write(answer)),
+            },
             _ => {}
         }
         // Without a connection, the TCP stack refuses the packet.
         self.pass(device, packet.bytes);
+    }
+
+    /// Returns whether another connection fits. The task tells nobody when it gives up a request, so the oldest one
+    /// gives way. A task that still waits repeats it.
+    fn make_room(&mut self) -> bool {
+        if self.flows.len() < MAX_CONNECTIONS {
+            return true;
+        }
+        let requests = self.flows.iter().filter_map(|(flow, connection)| match connection.stage {
+            Stage::Connecting { asked, .. } => Some((asked, *flow)),
+            Stage::Connected(..) => None,
+        });
+        requests.min().is_some_and(|(_, oldest)| self.flows.remove(&oldest).is_some())
     }
 
     fn pass(&mut self, device: &mut Device, bytes: &[u8]) {
@@ -138,15 +137,16 @@ impl Connections {
     pub(super) fn step(&mut self, device: &mut Device, ready: &BTreeSet<(Transport, Flow)>) {
         let is_ready = |flow: &Flow| ready.contains(&(Transport::Tcp, *flow));
         let connecting =
-            |(_, connection): &(&Flow, &Connection)| matches!(connection.stage, Stage::Connecting(_));
+            |(_, connection): &(&Flow, &Connection)| matches!(connection.stage, Stage::Connecting { .. });
         let decided: Vec<Flow> =
             self.flows.iter().filter(connecting).map(|(flow, _)| *flow).filter(&is_ready).collect();
         for flow in decided {
             self.decide(device, flow);
         }
+        let begun = now();
         for (flow, connection) in &mut self.flows {
-            if let Stage::Connected(pipe) = &mut connection.stage {
-                pipe.step(self.sockets.get_mut(pipe.socket), &connection.outside, is_ready(flow));
+            if let Stage::Connected(socket, pipe) = &mut connection.stage {
+                pipe.step(self.sockets.get_mut(*socket), &connection.outside, is_ready(flow), begun);
             }
         }
         for _ in 0..ROUNDS_PER_TURN {
@@ -157,7 +157,7 @@ impl Connections {
         }
         let sockets = &mut self.sockets;
         self.flows.retain(|_, connection| match &connection.stage {
-            Stage::Connected(Pipe { socket, is_over: true, .. }) => {
+            Stage::Connected(socket, pipe) if pipe.is_over => {
                 sockets.remove(*socket);
                 false
             }
@@ -167,29 +167,21 @@ impl Connections {
 
     /// Answers the request of the task once the connection outside is made or refused.
     fn decide(&mut self, device: &mut Device, flow: Flow) {
-        let Some(Connection { outside, stage: Stage::Connecting(request) }) = self.flows.remove(&flow) else {
+        let Some(Connection { outside, stage: Stage::Connecting { request, .. } }) = self.flows.remove(&flow)
+        else {
             return;
         };
         match rustix::net::sockopt::socket_error(&outside).unwrap_or_else(Err) {
             Ok(()) => {
-                // Until the task ends its half, a close must reset the connection: a part must not look whole.
-                let _ = rustix::net::sockopt::set_socket_linger(&outside, Some(Duration::ZERO));
-                let mut socket = tcp::Socket::new(buffer(), buffer());
-                socket.set_nagle_enabled(false);
-                socket.set_ack_delay(None);
+                // Linux has these options for every TCP socket.
+                let _ = prepare_outside(&outside);
+                let mut socket = task_socket();
                 let endpoint =
                     IpListenEndpoint { addr: Some(flow.remote.ip().into()), port: flow.remote.port() };
                 // It fails for port 0 only, to which nothing connects.
                 let _ = socket.listen(endpoint);
-                let socket = self.sockets.add(socket);
-                let pipe = Pipe {
-                    socket,
-                    outside_has_ended: false,
-                    task_has_closed: false,
-                    task_has_ended: false,
-                    is_over: false,
-                };
-                self.flows.insert(flow, Connection { outside, stage: Stage::Connected(pipe) });
+                let stage = Stage::Connected(self.sockets.add(socket), Pipe::default());
+                self.flows.insert(flow, Connection { outside, stage });
                 self.pass(device, &request);
             }
             Err(error) => match Refusal::of(error) {
@@ -197,74 +189,5 @@ impl Connections {
                 why => super::packet::refuse(&request, why).iter().for_each(|answer| device.write(answer)),
             },
         }
-    }
-}
-
-impl Pipe {
-    /// The news from outside that this connection can use.
-    fn awaited(&self, socket: &tcp::Socket<'_>) -> PollFlags {
-        let mut flags = PollFlags::empty();
-        flags.set(PollFlags::IN, !self.outside_has_ended && socket.can_send());
-        flags.set(PollFlags::OUT, socket.can_recv());
-        flags
-    }
-
-    fn step(&mut self, socket: &mut tcp::Socket<'_>, outside: &OwnedFd, is_ready: bool) {
-        self.task_has_closed |=
-            matches!(socket.state(), State::CloseWait | State::Closing | State::LastAck | State::TimeWait);
-        let is_broken =
-            !self.send_outside(socket, outside) || (is_ready && !self.send_to_task(socket, outside));
-        if is_broken {
-            // The task gets a reset.
-            socket.abort();
-        }
-        // The connection to the task can be over while its last data waits for the socket outside.
-        let has_rest = self.task_has_closed && !self.task_has_ended && !is_broken;
-        self.is_over = !has_rest && matches!(socket.state(), State::Closed | State::TimeWait | State::Listen);
-    }
-
-    /// Passes on data of the task. Returns false if the connection outside is broken.
-    fn send_outside(&mut self, socket: &mut tcp::Socket<'_>, outside: &OwnedFd) -> bool {
-        while socket.can_recv() {
-            let sent = socket.recv(|data| {
-                match rustix::net::send(outside, data, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
-                    Ok(length) => (length, Ok(())),
-                    Err(error) => (0, Err(error)),
-                }
-            });
-            match sent {
-                Ok(Ok(()) | Err(Errno::INTR)) => {}
-                Ok(Err(Errno::AGAIN)) => return true,
-                _ => return false,
-            }
-        }
-        if self.task_has_closed && !self.task_has_ended {
-            self.task_has_ended = true;
-            let _ = rustix::net::sockopt::set_socket_linger(outside, None);
-            // An error means that the other side is gone, which reading shows as well.
-            let _ = rustix::net::shutdown(outside, Shutdown::Write);
-        }
-        true
-    }
-
-    /// Passes on data from outside. Returns false if the connection there is broken.
-    fn send_to_task(&mut self, socket: &mut tcp::Socket<'_>, outside: &OwnedFd) -> bool {
-        while !self.outside_has_ended && socket.can_send() {
-            let received =
-                socket.send(|room| match rustix::net::recv(outside, &mut *room, RecvFlags::DONTWAIT) {
-                    Ok((length, _)) => (length, Ok(length)),
-                    Err(error) => (0, Err(error)),
-                });
-            match received {
-                Ok(Ok(0)) => {
-                    self.outside_has_ended = true;
-                    socket.close();
-                }
-                Ok(Ok(_) | Err(Errno::INTR)) => {}
-                Ok(Err(Errno::AGAIN)) => return true,
-                _ => return false,
-            }
-        }
-        true
     }
 }

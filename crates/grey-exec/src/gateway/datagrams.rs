@@ -10,8 +10,10 @@ use rustix::net::{RecvFlags, SendFlags, SocketType};
 use super::device::Device;
 use super::packet::{self, Packet, Refusal, Transport};
 use super::{Exits, Flow, PACKET_BYTES};
+use crate::task_network::RESOLVER_PORT;
 
-/// The most pairs of addresses. A further one replaces the one that was silent the longest.
+/// The most pairs of addresses. A further one replaces a finished DNS lookup, or else the one that was silent the
+/// longest.
 const MAX_EXCHANGES: usize = 512;
 /// How long an answer may take.
 const SILENCE_NS: u64 = 60_000_000_000;
@@ -24,6 +26,8 @@ struct Exchange {
     outside: OwnedFd,
     /// When the last datagram passed, in nanoseconds of the monotonic clock.
     used_ns: u64,
+    /// Whether the last datagram came from outside.
+    is_answered: bool,
 }
 
 #[derive(Default)]
@@ -55,13 +59,13 @@ impl Datagrams {
             match exits.connect(packet.flow.remote, SocketType::DGRAM) {
                 Ok(outside) => {
                     self.make_room();
-                    self.0.insert(packet.flow, Exchange { outside, used_ns: now_ns });
+                    self.0.insert(packet.flow, Exchange { outside, used_ns: now_ns, is_answered: false });
                 }
                 Err(why) => return packet.refuse(why).iter().for_each(|answer| device.write(answer)),
             }
         }
         let Some(exchange) = self.0.get_mut(&packet.flow) else { return };
-        exchange.used_ns = now_ns;
+        (exchange.used_ns, exchange.is_answered) = (now_ns, false);
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
         match rustix::net::send(&exchange.outside, packet.payload, flags) {
             // A datagram that does not fit is lost, as on any network.
@@ -74,7 +78,10 @@ impl Datagrams {
         if self.0.len() < MAX_EXCHANGES {
             return;
         }
-        let silent = self.0.iter().min_by_key(|(_, exchange)| exchange.used_ns).map(|(flow, _)| *flow);
+        let worth = |(flow, exchange): &(&Flow, &Exchange)| {
+            (!exchange.is_answered || flow.remote.port() != RESOLVER_PORT, exchange.used_ns)
+        };
+        let silent = self.0.iter().min_by_key(worth).map(|(flow, _)| *flow);
         silent.map(|flow| self.0.remove(&flow));
     }
 
@@ -83,7 +90,7 @@ impl Datagrams {
         let mut buffer = Vec::new();
         for (_, flow) in ready.iter().filter(|(transport, _)| *transport == Transport::Udp) {
             let Some(exchange) = self.0.get_mut(flow) else { continue };
-            exchange.used_ns = now_ns;
+            (exchange.used_ns, exchange.is_answered) = (now_ns, true);
             buffer.resize(PACKET_BYTES.saturating_sub(HEADER_BYTES), 0);
             for _ in 0..DATAGRAMS_PER_TURN {
                 match rustix::net::recv(
@@ -107,5 +114,28 @@ impl Datagrams {
             }
         }
         self.0.retain(|_, exchange| now_ns.saturating_sub(exchange.used_ns) < SILENCE_NS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+
+    #[test]
+    fn finished_lookup_gives_way_before_an_older_exchange() {
+        let flow = |port, remote| Flow {
+            task: ([192, 0, 0, 2], port).into(),
+            remote: ([192, 0, 0, 1], remote).into(),
+        };
+        let mut datagrams = Datagrams::default();
+        for number in 0..u16::try_from(MAX_EXCHANGES).unwrap() {
+            let outside = std::fs::File::open("/dev/null").unwrap().into();
+            let exchange = Exchange { outside, used_ns: number.into(), is_answered: number != 1 };
+            datagrams.0.insert(flow(number, if number == 0 { 123 } else { RESOLVER_PORT }), exchange);
+        }
+        datagrams.make_room();
+        let first_ports: Vec<u16> = datagrams.0.keys().take(3).map(|flow| flow.task.port()).collect();
+        assert_eq!(first_ports, [0, 1, 3]);
     }
 }

@@ -9,6 +9,7 @@ mod connections;
 mod datagrams;
 mod device;
 mod packet;
+mod pipe;
 
 use std::collections::BTreeSet;
 use std::fs::File;

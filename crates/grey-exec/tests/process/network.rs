@@ -28,6 +28,8 @@ const HERE: &str = "198.51.100.1";
 const THERE: &str = "198.51.100.2";
 /// A second address of the servers, which no rule allows.
 const FORBIDDEN: &str = "203.0.113.2";
+/// An address whose packets the servers drop.
+const SILENT: &str = "198.51.100.3";
 const ECHO: u16 = 7;
 const CLOSED: u16 = 9;
 /// A slow reader, which tells the next connection how many bytes it got.
@@ -89,6 +91,7 @@ impl Neighbour {
         ip(&format!("address add {HERE}/24 dev here"));
         ip("link set here up");
         ip(&format!("route add {FORBIDDEN}/32 dev here"));
+        ip(&format!("neighbour add {SILENT} lladdr 02:00:00:00:00:03 dev here"));
         child.stdin.as_mut().unwrap().write_all(b"go\n").unwrap();
         hear("ready");
         Neighbour(child)
@@ -314,6 +317,12 @@ fn task(arguments: &[String]) {
     assert_eq!(refused(resolver, ECHO), HostUnreachable);
     assert_eq!(asked(FORBIDDEN.parse().unwrap(), ECHO, 1).unwrap_err().kind(), HostUnreachable);
     assert_eq!(refused("127.0.0.1", LISTENING), ConnectionRefused);
+    // Requests that the task has given up leave room for others.
+    let silent = SocketAddr::new(SILENT.parse().unwrap(), ECHO);
+    for _ in 0..1_100 {
+        TcpStream::connect_timeout(&silent, Duration::from_micros(500)).unwrap_err();
+    }
+    exchange(1);
     // The gateway has the task's user, and the task cannot see it.
     let is_process = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());
     let names =
