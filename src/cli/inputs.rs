@@ -312,14 +312,13 @@ impl Inputs {
             let (size_bytes, digest) = self.add_source(path)?;
             return Ok(BlobRequest { digest, size_bytes });
         }
-        let mut copied = (0, String::new());
-        let file = unnamed(|file| {
-            archives::pack(path, file)?;
-            file.rewind()?;
-            copied = digest_of(file, |_| Ok(()))?;
-            Ok(())
-        })?;
-        let (size_bytes, digest) = copied;
+        let mut file = unnamed(|_| Ok(()))?;
+        archives::pack(path, &mut file)?;
+        let (size_bytes, digest) = file
+            .rewind()
+            .and_then(|()| digest_of(&mut file, |_| Ok(())))
+            .and_then(|read| file.rewind().map(|()| read))
+            .map_err(|error| CliError::io("read the temporary archive of", path.display(), &error))?;
         self.sources.insert(digest.clone(), (Source::Spooled(file), size_bytes));
         Ok(BlobRequest { digest, size_bytes })
     }

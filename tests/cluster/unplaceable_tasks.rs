@@ -90,4 +90,39 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let refused = cluster.grey(&[&run[..], &["--tree", "/opt/c=c", "--", "true"]].concat());
     assert!(refused.errors.contains("archives are larger than 6 MiB"), "{refused:?}");
     assert_eq!(cluster.grey(&[&run[..], &["--", "true"]].concat()).status, 0);
+    // Neither of 2 tasks may hold a tree while it waits for the room that the other one holds.
+    std::fs::create_dir(cluster.path("d")).unwrap();
+    std::fs::write(cluster.path("d/file"), "d".repeat(2 << 20)).unwrap();
+    let both = [["/opt/1=a", "/opt/2=c"], ["/opt/1=b", "/opt/2=d"]].map(|[first, second]| {
+        let mut run =
+            cluster.command(&["run", "--cpu", "10m", "--tree", first, "--tree", second, "--", "true"]);
+        run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    });
+    for ran in both.map(finish) {
+        assert_eq!(ran.status, 0, "{ran:?}");
+    }
+    assert!(!cluster.said("w1").contains("the disk is full"), "{}", cluster.said("w1"));
+}
+
+#[test]
+fn cancel_during_the_unpacking_of_an_archive_fails_no_other_task() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let mut archive = tar::Builder::new(File::create(cluster.path("many.tar")).unwrap());
+    for number in 0..10_000 {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        archive.append_data(&mut header, number.to_string(), std::io::empty()).unwrap();
+    }
+    archive.finish().unwrap();
+    let task = "command = ['true']\ncpu = '10m'\nretries = { infrastructure = 0 }\ntrees = { '/opt/a' = 'many.tar' }";
+    std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    wait_until("the worker unpacks", || {
+        std::fs::read_dir(cluster.path("w1/trees")).is_ok_and(|mut trees| trees.next().is_some())
+    });
+    cluster.grey(&["job", "cancel", "j1"]);
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    let waited = cluster.grey(&["job", "wait", "j2"]);
+    assert_eq!(waited.status, 0, "{waited:?}");
 }

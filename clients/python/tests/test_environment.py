@@ -16,7 +16,7 @@ from conftest import run
 from helper_module import seen
 
 import grey
-from grey import bundle, environment, tasks
+from grey import archives, bundle, environment, tasks
 from grey.complete_packages import CompletePackages
 
 PROGRAM = """
@@ -150,6 +150,9 @@ def test_calls_see_archives_and_secrets(client, tmp_path):
     (tmp_path / "set/empty").mkdir(parents=True)
     (tmp_path / "set/one.txt").write_text("1")
     subprocess.run(["tar", "-C", tmp_path / "set", "-czf", tmp_path / "packed.tar.gz", "."], check=True)
+    links = {"here": ".", "above": str(tmp_path), "in-task": "/opt/set/one.txt"}
+    for name, target in links.items():
+        (tmp_path / "set" / name).symlink_to(target)
     assert run("secret", "set", "WORD", input="open sesame").returncode == 0
     options = grey.Options(
         environment="local",
@@ -160,10 +163,20 @@ def test_calls_see_archives_and_secrets(client, tmp_path):
     with grey.Executor(client, options=options) as executor:
         found = executor.submit(seen, ["/opt/set/one.txt", "/opt/packed/one.txt", str(tmp_path)], "WORD").result(60)
         assert executor.submit(os.listdir, "/opt/set/empty").result(60) == []
+        assert {name: executor.submit(os.readlink, f"/opt/set/{name}").result(60) for name in links} == links
         for name in ("python", "python3"):
             child = [name, "-c", "import sys, pytest; print(sys.version)"]
             assert executor.submit(subprocess.check_output, child, text=True).result(60).strip() == sys.version
     assert found == (["1", "1", None], "open sesame")
+
+
+def test_files_of_an_environment_are_not_repeated_through_a_loop_of_links(tmp_path):
+    for name, other in (("a", "b"), ("b", "a")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "file").touch()
+        (tmp_path / name / "own").symlink_to(".")
+        (tmp_path / name / "other").symlink_to(f"../{other}")
+    assert sorted(dict(archives.files_below(tmp_path))) == ["a/file", "a/other/file", "b/file", "b/other/file"]
 
 
 def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):

@@ -12,13 +12,15 @@ use tar::{Archive, Header};
 
 use crate::allowance::Allowance;
 use crate::compression::{decompressed, is_compressed};
-use crate::error::{LongHeader, TreeError};
+use crate::error::{Excess, TreeError};
 use crate::image::{self, ImageSettings};
 use crate::members::Members;
 use crate::unpack::Target;
 
 /// The most bytes that the headers of one entry may take: long names, and attributes that are ignored.
 const HEADER_BYTES: u64 = 1024 * 1024;
+/// The bytes that tell an empty archive from a file that begins with zeros. An ISO image has 32 KiB of them.
+const BEGINNING_BYTES: u64 = 64 * 1024;
 /// The longest path of an entry, in bytes and in parts.
 const MAX_PATH_BYTES: usize = 4_095;
 pub(crate) const MAX_DEPTH: usize = 128;
@@ -62,7 +64,7 @@ impl<R: Read> Read for Metered<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let left = self.meter.0.get();
         if left == 0 && !into.is_empty() {
-            return Err(io::Error::other(LongHeader));
+            return Err(io::Error::other(Excess::Header));
         }
         let most = usize::try_from(left).unwrap_or(usize::MAX).min(into.len());
         let read = self.inner.read(into.get_mut(..most).unwrap_or_default())?;
@@ -108,15 +110,19 @@ pub(crate) fn plain_path(path: &[u8]) -> Result<PathBuf, TreeError> {
     Ok(plain)
 }
 
-/// Refuses an empty file, which the parser accepts, and names a volume label, which the parser takes for damage.
+/// Refuses files that the parser takes for an empty archive, and names a volume label, which it takes for damage.
 fn check_beginning(reader: impl Read) -> Result<(), TreeError> {
-    let mut header = Vec::new();
-    reader.take(size_of::<Header>() as u64).read_to_end(&mut header).map_err(TreeError::parser)?;
-    if header.is_empty() {
+    let mut beginning = Vec::new();
+    reader.take(BEGINNING_BYTES).read_to_end(&mut beginning).map_err(TreeError::parser)?;
+    if beginning.is_empty() {
         return Err(TreeError::Refused("the archive is an empty file".to_owned()));
     }
+    // Images of disks begin with zeros.
+    if beginning.iter().position(|byte| *byte != 0).is_some_and(|first| first >= size_of::<Header>()) {
+        return Err(TreeError::parser(io::ErrorKind::InvalidData.into()));
+    }
     let is_label = |header: &Header| header.entry_type().as_byte() == b'V' && header.cksum().is_ok();
-    if header.len() == size_of::<Header>() && is_label(Header::from_byte_slice(&header)) {
+    if beginning.get(..size_of::<Header>()).map(Header::from_byte_slice).is_some_and(is_label) {
         return Err(TreeError::Refused(
             "the archive has a volume label; write it without `--label`".to_owned(),
         ));
@@ -169,38 +175,26 @@ pub fn unpack_archive(
     };
     let members = Members::of(&file)?;
     let image = members.as_ref().map(image::find).transpose()?.flatten();
-    let settings = match members.zip(image) {
-        Some((members, image)) => {
-            for (number, name) in image.layers.iter().enumerate() {
-                let layer = members.get(name).ok_or_else(|| {
-                    TreeError::Refused(format!(
-                        "the image lacks its layer `{name}`; save it again with all layers"
-                    ))
-                })?;
-                let mut layer = Hashed(decompressed(layer)?, StreamDigest::new());
-                target.unpack(&mut layer, true, &mut allowance)?;
-                if image
-                    .digests
-                    .get(number)
-                    .copied()
-                    .flatten()
-                    .is_some_and(|listed| listed != layer.1.finish().1)
-                {
-                    let reason = format!(
-                        "the layer `{name}` of the image is damaged: it has another digest; save it again"
-                    );
-                    return Err(TreeError::Refused(reason));
-                }
-            }
-            Some(image.settings)
-        }
-        None => {
-            target.unpack(decompressed(open()?)?, false, &mut allowance)?;
-            None
-        }
+    let Some((members, image)) = members.zip(image) else {
+        drop(file);
+        allowance.give_back(temporary_bytes);
+        target.unpack(decompressed(open()?)?, false, &mut allowance)?;
+        return Ok((allowance.used_bytes(), None));
     };
+    for (number, name) in image.layers.iter().enumerate() {
+        let layer = members.get(name).ok_or_else(|| {
+            TreeError::Refused(format!("the image lacks its layer `{name}`; save it again with all layers"))
+        })?;
+        let mut layer = Hashed(decompressed(layer)?, StreamDigest::new());
+        target.unpack(&mut layer, true, &mut allowance)?;
+        if image.digests.get(number).copied().flatten().is_some_and(|listed| listed != layer.1.finish().1) {
+            let reason =
+                format!("the layer `{name}` of the image is damaged: it has another digest; save it again");
+            return Err(TreeError::Refused(reason));
+        }
+    }
     allowance.give_back(temporary_bytes);
-    Ok((allowance.used_bytes(), settings))
+    Ok((allowance.used_bytes(), Some(image.settings)))
 }
 
 /// A file that is gone when it is closed.

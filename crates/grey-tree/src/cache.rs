@@ -20,6 +20,8 @@ const ROOT: &str = "root";
 const FACTS: &str = "tree.json";
 /// The prefix of directories that are being written or removed.
 const UNFINISHED: &str = ".unfinished-";
+/// The most refusals that are remembered.
+const MAX_REFUSED: usize = 256;
 
 /// The facts about a tree beside its files. Fields are only added.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,6 +53,8 @@ struct Kept {
 #[derive(Debug, Default)]
 struct State {
     trees: BTreeMap<Digest, Kept>,
+    /// Reasons of refusals, so that the tasks of an array do not each unpack their archive in vain.
+    refused: BTreeMap<Digest, String>,
     /// Room for trees that are being unpacked.
     unfinished_bytes: u64,
     uses: u64,
@@ -91,7 +95,8 @@ fn find(directory: &Path) -> io::Result<Vec<(SystemTime, Digest, Facts)>> {
         });
         match (digest, facts) {
             (Some(digest), Ok((used, facts))) => found.push((used, digest, facts)),
-            _ => std::fs::remove_dir_all(&path)?,
+            _ if path.is_dir() => std::fs::remove_dir_all(&path)?,
+            _ => std::fs::remove_file(&path)?,
         }
     }
     found.sort_by_key(|(used, digest, _)| (*used, *digest));
@@ -167,6 +172,9 @@ impl TreeCache {
         if let Some(tree) = self.get(digest) {
             return Ok(tree);
         }
+        if let Some(reason) = locked(&self.state).refused.get(digest) {
+            return Err(TreeError::Refused(reason.clone()));
+        }
         let unfinished = self.unfinished();
         let mut reserved_bytes: u64 = 0;
         let others_bytes = others.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size_bytes));
@@ -190,6 +198,13 @@ impl TreeCache {
                 self.get(digest).ok_or(TreeError::NoRoom)
             }
             Err(error) => {
+                // Beside other trees, the same archive may fit.
+                if let (TreeError::Refused(reason), []) = (&error, others) {
+                    if state.refused.len() >= MAX_REFUSED {
+                        state.refused.clear();
+                    }
+                    state.refused.insert(*digest, reason.clone());
+                }
                 drop(state);
                 // The next start removes what is left.
                 drop(std::fs::remove_dir_all(&unfinished));

@@ -1,23 +1,44 @@
 //! Reads gzip and zstd, and compares their checksums.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 
 use flate2::bufread::GzDecoder;
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 
-use crate::error::TreeError;
+use crate::error::{Excess, TreeError};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 /// The first byte of a gzip member, and of a Zstandard frame.
 const GZIP: u8 = 0x1f;
 const ZSTANDARD: u8 = 0x28;
+/// The largest window of a Zstandard frame, as for `zstd -d`. The decoder keeps a whole window in the worker's memory.
+const MAX_WINDOW_BYTES: u64 = 128 * 1024 * 1024;
 
 /// Gzip members or Zstandard frames, one after another.
 enum Frames<R: BufRead> {
     Between(R),
     Gzip(Box<GzDecoder<R>>),
-    Zstandard(Box<StreamingDecoder<R, FrameDecoder>>),
+    Zstandard(Box<StreamingDecoder<Chain<Cursor<Vec<u8>>, R>, FrameDecoder>>),
     Over,
+}
+
+/// Reads the header of a Zstandard frame up to its window size, and checks that size (RFC 8878, section 3.1.1.1).
+fn bounded_header(source: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut start = [0; 5];
+    source.read_exact(&mut start)?;
+    let [.., flags] = start;
+    let is_single_segment = flags & 0x20 != 0;
+    // A single segment has the size of its content as its window.
+    let (dictionary_bytes, size_bytes) =
+        if is_single_segment { ((1 << (flags & 3)) / 2, 1 << (flags >> 6)) } else { (0, 1) };
+    let mut rest = vec![0; dictionary_bytes + size_bytes];
+    source.read_exact(&mut rest)?;
+    let size = rest.iter().skip(dictionary_bytes).rfold(0, |size, byte| size << 8 | u64::from(*byte));
+    let window_bytes = if is_single_segment { size } else { (128 << (size >> 3)) * (8 + (size & 7)) };
+    if window_bytes > MAX_WINDOW_BYTES {
+        return Err(io::Error::other(Excess::Window));
+    }
+    Ok([&start[..], &rest].concat())
 }
 
 impl<R: BufRead> Frames<R> {
@@ -26,7 +47,8 @@ impl<R: BufRead> Frames<R> {
         Ok(match source.fill_buf()?.first() {
             Some(&GZIP) => Frames::Gzip(Box::new(GzDecoder::new(source))),
             Some(&ZSTANDARD) => {
-                Frames::Zstandard(Box::new(StreamingDecoder::new(source).map_err(io::Error::other)?))
+                let frame = Cursor::new(bounded_header(&mut source)?).chain(source);
+                Frames::Zstandard(Box::new(StreamingDecoder::new(frame).map_err(io::Error::other)?))
             }
             // A skippable frame, as `pzstd` writes them (RFC 8878, section 3.1.2).
             Some(0x50..=0x5f) => {
@@ -68,7 +90,7 @@ impl<R: BufRead> Read for Frames<R> {
                     {
                         return Err(io::ErrorKind::InvalidData.into());
                     }
-                    Frames::Between(source)
+                    Frames::Between(source.into_inner().1)
                 }
             };
         }
@@ -100,6 +122,24 @@ pub(crate) fn decompressed<'a>(reader: impl Read + 'a) -> Result<Box<dyn Read + 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zstandard_window_is_bounded() {
+        // After the flags: the exponent and mantissa of a window, or the size of a single segment.
+        for (rest, fits) in [
+            (&[0, 17 << 3][..], true),
+            (&[0, 17 << 3 | 1], false),
+            (&[0, 0xff], false),
+            (&[0x20, 0xff], true),
+            (&[0xa0, 0, 0, 0, 8], true),
+            (&[0xa1, 0, 1, 0, 0, 8], false),
+            (&[0xe0, 0, 0, 0, 0, 1, 0, 0, 0], false),
+        ] {
+            let header = [&[0x28, 0xb5, 0x2f, 0xfd], rest].concat();
+            let error = decompressed(header.as_slice()).unwrap().read(&mut [0]).unwrap_err();
+            assert_eq!(TreeError::parser(error).to_string().contains("--long"), !fits, "{rest:?}");
+        }
+    }
 
     #[test]
     fn other_compressions_are_named() {

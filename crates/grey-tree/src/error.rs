@@ -4,24 +4,33 @@ use std::error::Error;
 use std::fmt::Display;
 use std::io;
 
-/// The headers of an entry exceed `archive::HEADER_BYTES`.
+/// A limit that a reader below the parser enforces.
 #[derive(Debug, thiserror::Error)]
-#[error("the header of an entry is too long")]
-pub(crate) struct LongHeader;
+pub(crate) enum Excess {
+    #[error(
+        "an entry of the archive has a header above 1 MiB, which is too long; give its file a shorter name and fewer \
+         extended attributes"
+    )]
+    Header,
+    #[error(
+        "the archive needs a zstd window above 128 MiB; compress it without `--long`, or with `--long=27`"
+    )]
+    Window,
+}
 
-/// Whether this error, or one that the parser wrapped in it, is a [`LongHeader`].
-fn is_long_header(error: &io::Error) -> bool {
+/// The [`Excess`] that this error is, or that the parser wrapped in it.
+fn excess(error: &io::Error) -> Option<&Excess> {
     let mut next: Option<&(dyn Error + 'static)> = Some(error);
     while let Some(error) = next {
-        if error.is::<LongHeader>() {
-            return true;
+        if let Some(excess) = error.downcast_ref() {
+            return Some(excess);
         }
         next = match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
             Some(inner) => Some(inner),
             None => error.source(),
         };
     }
-    false
+    None
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -57,17 +66,11 @@ impl TreeError {
     /// An error of a parser, which reads from a file. Only its own errors are the archive's fault. Their texts can have
     /// any bytes of the archive, so they are left out.
     pub(crate) fn parser(error: io::Error) -> TreeError {
-        match error.raw_os_error() {
-            Some(_) => TreeError::io("read", "the archive")(error),
-            None if is_long_header(&error) => TreeError::Refused(
-                "an entry of the archive has a header above 1 MiB, which is too long; \
-                 give its file a shorter name and fewer extended attributes"
-                    .to_owned(),
-            ),
-            None => TreeError::Refused(
-                "the archive is damaged, or not a tar archive, which may be compressed with gzip or zstd"
-                    .to_owned(),
-            ),
+        if error.raw_os_error().is_some() {
+            return TreeError::io("read", "the archive")(error);
         }
+        let damaged =
+            "the archive is damaged, or not a tar archive, which may be compressed with gzip or zstd";
+        TreeError::Refused(excess(&error).map_or_else(|| damaged.to_owned(), Excess::to_string))
     }
 }

@@ -8,6 +8,9 @@ use crate::members::Members;
 
 /// The most manifests and lists of manifests that are read.
 const MAX_MANIFESTS: usize = 256;
+/// The media types of an image's configuration. Other artifacts have their own.
+const CONFIG_TYPES: [&str; 2] =
+    ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
 
 /// The settings of an image for its processes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -39,6 +42,8 @@ struct Saved {
 #[derive(Deserialize)]
 struct Descriptor {
     digest: String,
+    #[serde(rename = "mediaType")]
+    media_type: Option<String>,
     platform: Option<Platform>,
 }
 
@@ -54,6 +59,8 @@ struct Manifest {
     manifests: Option<Vec<Descriptor>>,
     config: Option<Descriptor>,
     layers: Option<Vec<Descriptor>>,
+    /// The image that a signature or a list of software describes.
+    subject: Option<Descriptor>,
 }
 
 #[derive(Deserialize)]
@@ -157,6 +164,10 @@ fn listed(
     let too_many = || TreeError::Refused(format!("the archive lists more than {MAX_MANIFESTS} images"));
     *left = left.checked_sub(1).ok_or_else(too_many)?;
     let manifest: Manifest = members.document(name)?.ok_or_else(|| missing(name))?;
+    let config_type = manifest.config.as_ref().and_then(|config| config.media_type.as_deref());
+    if manifest.subject.is_some() || config_type.is_some_and(|found| !CONFIG_TYPES.contains(&found)) {
+        return Ok(());
+    }
     if let (Some(config), Some(layers)) = (manifest.config, manifest.layers) {
         let layers = layers.iter().map(|layer| blob(&layer.digest)).collect::<Result<_, _>>()?;
         let image = (blob(&config.digest)?, layers);
@@ -185,12 +196,10 @@ fn settings(settings: Settings) -> ImageSettings {
     // `ENTRYPOINT [""]` clears the entry point of a base image.
     let words = settings.entrypoint.filter(|words| *words != [""]).into_iter().chain(settings.cmd).flatten();
     // A relative directory lies below the root.
-    let directory = settings.working_dir.as_deref().map(|directory| directory.trim_start_matches('/'));
+    let directory = settings.working_dir.filter(|directory| !directory.is_empty());
     ImageSettings {
         environment: settings.env.into_iter().flatten().filter_map(variable).filter(is_free).collect(),
         command: words.collect(),
-        directory: directory
-            .filter(|directory| !directory.is_empty())
-            .map(|directory| format!("/{directory}")),
+        directory: directory.map(|directory| format!("/{}", directory.trim_start_matches('/'))),
     }
 }

@@ -62,6 +62,12 @@ fn is_pax_sparse<R: Read>(entry: &mut Entry<'_, R>) -> Result<bool, TreeError> {
     Ok(extensions.any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")))
 }
 
+/// The whole seconds of an entry's time in the format `pax`. The header may then have a rounded time, or 0.
+fn pax_time_s<R: Read>(entry: &mut Entry<'_, R>) -> Option<u64> {
+    let time = entry.pax_extensions().ok()??.flatten().find(|extension| extension.key_bytes() == b"mtime")?;
+    time.value().ok()?.split('.').next()?.parse().ok()
+}
+
 /// The path of an open directory.
 fn path_of(directory: &OwnedFd) -> io::Result<PathBuf> {
     std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd()))
@@ -163,6 +169,11 @@ impl Target {
                 | EntryType::Symlink
                 | EntryType::Link
         );
+        if written.is_some() && matches!(kind, EntryType::Char | EntryType::Block | EntryType::Fifo) {
+            // It is left out, and still replaces the entry of a layer below.
+            self.parent = None;
+            return self.open(above).map_or(Ok(()), |parent| remove(&parent, name).map_err(failed(&path)));
+        }
         if !is_kept {
             return Ok(());
         }
@@ -367,7 +378,7 @@ fn add_file<R: Read>(
     let mode = if is_executable { EXECUTABLE_MODE } else { FILE_MODE };
     rustix::fs::fchmod(&file, mode).map_err(failed(path))?;
     // Python ignores its compiled files if the time of their source has changed.
-    let time = entry.header().mtime().ok();
+    let time = pax_time_s(entry).or_else(|| entry.header().mtime().ok());
     if let Some(time) = time.and_then(|time| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(time))) {
         file.set_modified(time).map_err(failed(path))?;
     }

@@ -247,7 +247,13 @@ fn oci(layers: &[Vec<u8>], config: &serde_json::Value) -> Vec<u8> {
     let layers: Vec<_> = layers.iter().map(|layer| blob(layer.clone())).collect();
     let config = blob(config.to_string().into_bytes());
     let manifest = blob(json!({ "config": config, "layers": layers }).to_string().into_bytes());
-    let index = json!({ "manifests": [manifest] }).to_string().into_bytes();
+    // A signature and another artifact are no further images.
+    let empty = blob(b"{}".to_vec());
+    let signature =
+        blob(json!({ "config": empty, "layers": [], "subject": manifest }).to_string().into_bytes());
+    let typed = json!({ "digest": empty["digest"], "mediaType": "application/vnd.oci.empty.v1+json" });
+    let artifact = blob(json!({ "config": typed, "layers": [] }).to_string().into_bytes());
+    let index = json!({ "manifests": [manifest, signature, artifact] }).to_string().into_bytes();
     files.push(("index.json".to_owned(), index));
     let mut archive = Builder::new(Vec::new());
     for (path, content) in &files {
@@ -269,6 +275,7 @@ fn layers_of_an_image_add_replace_and_remove() {
         ("lib", Symlink, "usr/lib"),
         ("etc/kept", Regular, "1"),
         ("etc/gone", Regular, "1"),
+        ("etc/pipe", Regular, "1"),
         ("full/old", Regular, "1"),
         ("full/deep/old", Regular, "1"),
         ("file", Regular, "1"),
@@ -277,6 +284,7 @@ fn layers_of_an_image_add_replace_and_remove() {
     let upper = tar(&[
         ("lib/b.so", Regular, "b"),
         ("etc/.wh.gone", Regular, ""),
+        ("etc/pipe", Fifo, ""),
         ("full/deep/new", Regular, "2"),
         ("full/.wh..wh..opq", Regular, ""),
         ("file/below", Regular, "2"),
@@ -310,6 +318,7 @@ fn layers_of_an_image_add_replace_and_remove() {
             ("usr/lib/b.so", Some("b")),
             ("etc/kept", Some("1")),
             ("etc/gone", None),
+            ("etc/pipe", None),
             ("full/old", None),
             ("full/deep/old", None),
             ("full/deep/new", Some("2")),
@@ -437,4 +446,39 @@ fn cache_unpacks_a_tree_again_after_its_files_were_removed() {
         assert_eq!(std::fs::read_to_string(root().join("a")).unwrap(), "text");
     }
     assert_eq!(cache.size().0, 1);
+}
+
+#[test]
+fn time_of_a_pax_record_replaces_that_of_the_header() {
+    let mut archive = Builder::new(Vec::new());
+    add(&mut archive, "pax", EntryType::XHeader, "", b"22 mtime=1700000000.9\n");
+    add(&mut archive, "file", Regular, "", b"1");
+    let unpacked = Unpacked::of(&archive.into_inner().unwrap());
+    assert_eq!(unpacked.path("file").metadata().unwrap().mtime(), 1_700_000_000);
+}
+
+#[test]
+fn file_that_begins_with_zeros_is_no_empty_archive() {
+    assert!(Unpacked::of(&[0; 10_240]).outcome.is_ok());
+    let disk = [&[0; 32_769][..], b"CD001"].concat();
+    assert!(Unpacked::of(&disk).refusal().contains("not a tar archive"));
+}
+
+#[test]
+fn compressed_archive_with_the_names_of_an_image_needs_its_room_once() {
+    let archive = gzip(&tar(&[("blobs/weights", Regular, &"0".repeat(4 << 20))]));
+    Unpacked::within(&archive, 6 << 20).outcome.unwrap();
+}
+
+#[test]
+fn cache_remembers_a_refusal_and_removes_stray_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let (trees, file) = (directory.path().join("trees"), directory.path().join("file"));
+    std::fs::create_dir(&trees).unwrap();
+    std::fs::write(trees.join("note"), "").unwrap();
+    let cache = TreeCache::open(&trees, 1 << 30).unwrap();
+    std::fs::write(&file, "").unwrap();
+    let first = cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string();
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string(), first);
 }

@@ -5,7 +5,7 @@ use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, IsTerminal};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -69,6 +69,11 @@ pub fn is_open_to_others(facts: &Metadata) -> bool {
 /// Whether its owner may execute a file.
 pub fn is_executable(facts: &Metadata) -> bool {
     facts.permissions().mode() & 0o100 != 0
+}
+
+/// The device and the inode of a file that has several names.
+pub fn hard_link_key(facts: &Metadata) -> Option<(u64, u64)> {
+    (facts.nlink() > 1).then(|| (facts.dev(), facts.ino()))
 }
 
 /// Whether a path names a pipe, which can be read only once.

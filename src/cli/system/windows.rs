@@ -53,6 +53,11 @@ pub fn is_open_to_others(_facts: &Metadata) -> bool {
     false
 }
 
+/// The standard library does not tell the names of a file here.
+pub fn hard_link_key(_facts: &Metadata) -> Option<(u64, u64)> {
+    None
+}
+
 /// No file has an executable bit. Name the interpreter in a task's command.
 pub fn is_executable(_facts: &Metadata) -> bool {
     false

@@ -6,6 +6,7 @@ import contextlib
 import hashlib
 import json
 import os
+import posixpath
 import stat
 import tarfile
 import tempfile
@@ -56,8 +57,8 @@ class HashingFile:
         return Reference(self._hash.hexdigest(), self._size)
 
 
-def pack(entries: Mapping[str, Path], file: IO[bytes]) -> Reference:
-    """Write an archive. Links stay links if they lead to another entry."""
+def pack(entries: Mapping[str, Path], file: IO[bytes], *, keeps_links: bool) -> Reference:
+    """Write an archive. Without `keeps_links`, links stay links only if they lead to another entry."""
     hashing = HashingFile(file)
     opened = cast("IO[bytes]", hashing)
     with tarfile.TarFile(fileobj=opened, mode="w", format=tarfile.GNU_FORMAT, copybufsize=BUFFER_BYTES) as writer:
@@ -65,7 +66,7 @@ def pack(entries: Mapping[str, Path], file: IO[bytes]) -> Reference:
             member = tarfile.TarInfo(name)
             if path.is_symlink():
                 target = os.readlink(path)  # noqa: PTH115 - a path loses `./`
-                if os.path.normpath(os.path.join(os.path.dirname(name), target)) in entries:  # noqa: PTH118, PTH120
+                if keeps_links or posixpath.normpath(posixpath.join(posixpath.dirname(name), target)) in entries:
                     member.type, member.linkname = tarfile.SYMTYPE, target
                     writer.addfile(member)
                     continue
@@ -84,8 +85,13 @@ def pack(entries: Mapping[str, Path], file: IO[bytes]) -> Reference:
     return hashing.reference()
 
 
-def files_below(root: Path, is_wanted: Callable[[str], bool] = lambda _: True) -> Iterator[tuple[str, Path]]:
-    """The regular files below a directory, with their relative names. Directories without files are left out."""
+def files_below(
+    root: Path, is_wanted: Callable[[str], bool] = lambda _: True, followed: tuple[Path, ...] = ()
+) -> Iterator[tuple[str, Path]]:
+    """The regular files below a directory and its links, with their relative names.
+
+    `followed` are the directories of the links that have led here. A link back to one of them would repeat for ever.
+    """
     for directory, names, files in os.walk(root, followlinks=False):
         place = os.path.relpath(directory, root)
         prefix = "" if place == "." else f"{place}/"
@@ -96,25 +102,29 @@ def files_below(root: Path, is_wanted: Callable[[str], bool] = lambda _: True) -
             if is_wanted(prefix + name) and path.is_file():
                 yield prefix + name, path
         for name in sorted(linked):
-            if is_wanted(prefix + name):
-                yield from ((f"{prefix}{name}/{below}", path) for below, path in files_below(Path(directory, name)))
+            link, passed = Path(directory, name), (*followed, Path(directory).resolve())
+            if is_wanted(prefix + name) and not any(one.is_relative_to(link.resolve()) for one in passed):
+                yield from ((f"{prefix}{name}/{below}", path) for below, path in files_below(link, followed=passed))
 
 
-def empty_directories(root: Path) -> Iterator[tuple[str, Path]]:
-    """The empty directories below a directory, with their relative names."""
-    for directory, names, files in os.walk(root):
-        if not names and not files and (place := os.path.relpath(directory, root)) != ".":
-            yield place, Path(directory)
+def entries_below(root: Path) -> Iterator[tuple[str, Path]]:
+    """The files, directories and links below a directory, with their relative names, as `grey` packs them."""
+    for path in root.iterdir():
+        if path.is_symlink() or path.is_file():
+            yield path.name, path
+        elif path.is_dir():
+            yield path.name, path
+            yield from ((f"{path.name}/{name}", below) for name, below in entries_below(path))
 
 
-def fingerprint(entries: Mapping[str, Path]) -> str:
+def fingerprint(entries: Mapping[str, Path], *, keeps_links: bool) -> str:
     """Changes when the files change."""
     found = hashlib.sha256()
     for name, path in sorted(entries.items()):
-        status = path.stat()
-        found.update(
-            f"{name}\0{path}\0{status.st_size}\0{status.st_mtime_ns}\0{status.st_mode}\0".encode(errors="replace")
-        )
+        status = path.lstat() if keeps_links else path.stat()
+        target = path.readlink() if stat.S_ISLNK(status.st_mode) else ""
+        facts = f"{name}\0{path}\0{status.st_size}\0{status.st_mtime_ns}\0{status.st_mode}\0{target}\0"
+        found.update(facts.encode(errors="replace"))
     return found.hexdigest()
 
 
@@ -133,7 +143,7 @@ class Archives:
     def upload_path(self, source: Path) -> Reference:
         """Upload an archive, or a directory as an archive."""
         if source.is_dir():
-            return self.upload(dict(files_below(source)) | dict(empty_directories(source)), str(source))
+            return self.upload(dict(entries_below(source)), str(source), keeps_links=True)
         status = source.stat()
         key = f"{source.absolute()}\0{status.st_size}\0{status.st_mtime_ns}"
         with self._lock:
@@ -141,17 +151,17 @@ class Archives:
                 self._uploaded[key] = self._upload_file(source, key)
             return self._uploaded[key]
 
-    def upload(self, entries: Mapping[str, Path], what: str) -> Reference:
+    def upload(self, entries: Mapping[str, Path], what: str, *, keeps_links: bool = False) -> Reference:
         """Upload an archive of these files."""
         if not entries:
             raise ConfigurationError(f"{what} has no files")
         with self._lock:
-            key = fingerprint(entries)
+            key = fingerprint(entries, keeps_links=keeps_links)
             if key not in self._uploaded:
                 known = known_digests().get(key)
                 if not known or self._client.missing_blobs([known[0]]):
                     with tempfile.TemporaryFile() as file:
-                        known = pack(entries, file)
+                        known = pack(entries, file, keeps_links=keeps_links)
                         file.seek(0)
                         self._client.upload(file)
                     remember(key, known)

@@ -62,21 +62,28 @@ impl Trees {
         earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
-        let lock = self.only(blob.digest);
-        let _only = lock.lock().await;
+        let only = Arc::new(self.only(blob.digest).lock_owned().await);
         let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
-        let mut room = RoomWait::new();
+        let (mut room, mut is_logged) = (RoomWait::new(), false);
         while self.cache.get(&blob.digest).is_none() {
             let mut hold = inputs.blobs.local.hold();
             let archive = inputs.path(blob, &mut hold).await?;
-            let (trees, digest, others) = (self.clone(), blob.digest, others.clone());
-            let unpacking = move || trees.cache.unpack_beside(&digest, &archive, &others);
+            let (trees, digest, others, only) = (self.clone(), blob.digest, others.clone(), only.clone());
+            let unpacking = move || {
+                // The thread goes on after a cancel of this task, and the next task must wait for it.
+                let _held = (only, hold);
+                trees.cache.unpack_beside(&digest, &archive, &others)
+            };
             let unpacked = tokio::task::spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
                 Ok(_) => break,
                 Err(TreeError::Refused(reason)) => return Err(GatherError::Refused(reason)),
                 Err(error) if error.may_pass() => {
-                    waits_for_room(&error);
+                    if !matches!(error, TreeError::NoRoom) {
+                        waits_for_room(&error);
+                    } else if !core::mem::replace(&mut is_logged, true) {
+                        tracing::warn!(%digest, "a task waits, because trees in use take all of `trees_size`");
+                    }
                     if !may_wait {
                         return Ok(false);
                     }
