@@ -448,3 +448,20 @@ fn every_command_of_the_log_has_a_restricted_way_into_it() {
         }
     }
 }
+
+#[test]
+fn offline_appraisal_applies_the_minimum_tier() {
+    let home = support::Home::new();
+    let enclave = Enclave::start(&home.path("enclave"));
+    let (quote, collateral) = enclave.recorded_degraded();
+    std::fs::write(home.path("quote"), quote).unwrap();
+    std::fs::write(home.path("collateral"), collateral).unwrap();
+    for (minimum, status, text) in [("software", 0, "hardware-degraded"), ("hardware", 1, "tier_too_low")] {
+        let sections = enclave.policy(MEASUREMENT);
+        let policy = format!("minimum_tier = '{minimum}'\n[tcb]\nminimum = 'hardening-needed'\n{sections}");
+        std::fs::write(home.path("policy"), policy).unwrap();
+        let ran =
+            home.grey(&["trust", "appraise", "quote", "--collateral", "collateral", "--policy", "policy"]);
+        assert!(ran.status == status && ran.text.contains(text), "{ran:?}");
+    }
+}

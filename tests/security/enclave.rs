@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use grey_attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote};
+use grey_attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote, TcbStatus};
 
 /// The quotes that the enclave returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,6 +58,17 @@ impl Enclave {
             }
         });
         enclave
+    }
+
+    /// A quote and its collateral, as tools of the operator record them, for a platform that needs hardening.
+    pub fn recorded_degraded(&self) -> (Vec<u8>, Vec<u8>) {
+        let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
+        let degraded =
+            LabCollateral { status: TcbStatus::SWHardeningNeeded, ..LabCollateral::new(LabKind::Sgx, now_s) };
+        (
+            self.lab.quote(&LabQuote::new(LabKind::Sgx, [0; 64])).unwrap(),
+            self.lab.collateral(&degraded).unwrap(),
+        )
     }
 
     pub fn behave(&self, behaviour: Behaviour) {

@@ -53,10 +53,19 @@ impl TrustPolicy {
             Some(platform) => (Some(self.verify(platform, &claims, now_s)?), None),
         };
         let tier = verified.as_ref().map_or(Tier::Software, |verified| verified.tier);
+        self.check_tier(tier)?;
+        Ok(Appraisal { tier, claimed, verified, note })
+    }
+
+    /// Checks a tier against `minimum_tier`.
+    ///
+    /// # Errors
+    /// [`Refusal::TierTooLow`].
+    pub fn check_tier(&self, tier: Tier) -> Result<(), Refusal> {
         if tier < self.minimum_tier {
             return Err(Refusal::TierTooLow { found: tier.name(), minimum: self.minimum_tier.name() });
         }
-        Ok(Appraisal { tier, claimed, verified, note })
+        Ok(())
     }
 
     fn verify(

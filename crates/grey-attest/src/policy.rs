@@ -192,13 +192,14 @@ impl TrustPolicy {
     /// Reads a policy that is not in force yet. One that no node can satisfy would stop the cluster.
     ///
     /// # Errors
-    /// As [`TrustPolicy::parse`], if no section gives the minimum tier, and if an advisory could never match.
+    /// As [`TrustPolicy::parse`], if no section gives the minimum tier, and if an advisory or a root could never
+    /// match.
     pub fn parse_new(file: &[u8]) -> Result<TrustPolicy, PolicyError> {
         let policy = TrustPolicy::parse(file)?;
         let mistyped = policy.tcb.rejected_advisories.iter().filter(|id| !is_advisory(id)).map(|id| {
             format!("[tcb] rejected_advisories has {id:?}. Write each ID as Intel does, such as \"INTEL-SA-00615\"")
         });
-        let mistyped: Vec<String> = mistyped.collect();
+        let mistyped: Vec<String> = mistyped.chain(policy.unreadable_roots()).collect();
         if !mistyped.is_empty() {
             return Err(PolicyError::Content(mistyped));
         }
@@ -214,6 +215,26 @@ impl TrustPolicy {
         let problem =
             format!("minimum_tier is {tier}, and no section gives it, so no node could work. Add {sections}");
         Err(PolicyError::Content(vec![problem]))
+    }
+
+    /// The keys with certificates, and their PEM text.
+    fn roots(&self) -> [(&'static str, &str); 3] {
+        [
+            ("[tpm] roots", self.tpm.as_ref().map_or("", |tpm| &tpm.roots)),
+            ("[lab] dcap_roots", self.lab.as_ref().map_or("", |lab| &lab.dcap_roots)),
+            ("[lab] tpm_roots", self.lab.as_ref().map_or("", |lab| &lab.tpm_roots)),
+        ]
+    }
+
+    fn unreadable_roots(&self) -> impl Iterator<Item = String> {
+        self.roots().into_iter().flat_map(|(name, pem)| {
+            certificates(pem).unwrap_or_default().into_iter().zip(1..).filter_map(move |(root, number)| {
+                let error = webpki::anchor_from_trusted_cert(&root).err()?;
+                Some(format!(
+                    "{name}: block {number} is no usable X.509 certificate ({error}). Replace or remove it"
+                ))
+            })
+        })
     }
 
     fn problems(&self) -> Vec<String> {
@@ -271,12 +292,7 @@ impl TrustPolicy {
                     .to_owned(),
             );
         }
-        let roots = [
-            ("[tpm] roots", self.tpm.as_ref().map_or("", |tpm| &tpm.roots)),
-            ("[lab] dcap_roots", self.lab.as_ref().map_or("", |lab| &lab.dcap_roots)),
-            ("[lab] tpm_roots", self.lab.as_ref().map_or("", |lab| &lab.tpm_roots)),
-        ];
-        for (name, pem) in roots {
+        for (name, pem) in self.roots() {
             if let Err(problem) = certificates(pem) {
                 problems.push(format!("{name}: {problem}"));
             }
@@ -410,6 +426,14 @@ mod tests {
             assert!(TrustPolicy::parse_new(format!("{text}{sgx}").as_bytes()).is_ok());
         }
         assert!(TrustPolicy::parse_new(b"").is_ok());
+    }
+
+    #[test]
+    fn new_policy_refuses_a_root_that_is_no_certificate() {
+        let file = b"[tpm]\nroots = '''\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n'''";
+        let error = TrustPolicy::parse_new(file).unwrap_err().to_string();
+        assert!(error.contains("[tpm] roots: block 1 is no usable X.509 certificate"), "{error}");
+        assert!(TrustPolicy::parse(file).is_ok(), "a policy in force stays readable");
     }
 
     #[test]

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_attest::tpm::{RecordedQuote, is_quote, verify_recorded};
-use grey_attest::{DcapEvidence, HexDigest, RootClass, TrustPolicy, Verified, kind_of, verify_dcap};
+use grey_attest::{
+    DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
+};
 use grey_request::text;
 use serde::Serialize;
 
@@ -126,11 +128,16 @@ fn explained(policy: &TrustPolicy) -> Vec<String> {
     if policy.sgx.is_some() || policy.tdx.is_some() {
         let level = serde_json::to_value(policy.tcb.minimum).ok();
         let level = level.as_ref().and_then(|level| level.as_str()).unwrap_or_default();
-        facts.push(format!(
-            "Intel platforms need the TCB level {level}, or out-of-date for at most {} days; below up-to-date they get \
-             the tier hardware-degraded",
-            policy.tcb.grace_days
-        ));
+        facts.push(format!("Intel platforms need at least the TCB level {level}"));
+        if policy.tcb.minimum != TcbLevel::UpToDate {
+            facts.push("Intel platforms below up-to-date get the tier hardware-degraded".to_owned());
+        }
+        if policy.tcb.minimum == TcbLevel::OutOfDate {
+            let days = policy.tcb.grace_days;
+            facts.push(format!(
+                "an out-of-date platform is accepted for {days} days from the date of its own TCB level"
+            ));
+        }
         if !policy.tcb.rejected_advisories.is_empty() {
             let advisories = policy.tcb.rejected_advisories.join(", ");
             facts.push(format!("Intel platforms with one of these advisories are refused: {advisories}"));
@@ -216,7 +223,7 @@ pub fn appraise(arguments: &AppraiseArguments, output: &Output) -> Result<u8, Cl
             verify_dcap(&policy, &DcapEvidence { quote, collateral }, None, now_s)
         }
     };
-    let appraised = match verdict {
+    let appraised = match verdict.and_then(|verified| policy.check_tier(verified.tier).map(|()| verified)) {
         Ok(Verified { tier, root, claims, .. }) => Appraised {
             kind,
             accepted: true,
@@ -282,6 +289,19 @@ mod tests {
         )
         .unwrap();
         assert!(explained(&policy).iter().any(|fact| fact.ends_with("are refused: INTEL-SA-00615")));
+    }
+
+    #[test]
+    fn checked_policy_names_a_grace_period_only_if_it_applies() {
+        for (minimum, applies) in [("up-to-date", false), ("hardening-needed", false), ("out-of-date", true)]
+        {
+            let file = format!(
+                "[tcb]\nminimum = '{minimum}'\ngrace_days = 77\n[sgx]\nsigners = ['{}']",
+                "ab".repeat(32)
+            );
+            let facts = explained(&TrustPolicy::parse_new(file.as_bytes()).unwrap());
+            assert_eq!(facts.iter().any(|fact| fact.contains("77 days")), applies, "{facts:?}");
+        }
     }
 
     #[test]

@@ -49,18 +49,28 @@ pub(super) struct PlatformCheck {
     module: Option<OpenOffer>,
     /// The reason why the server does not challenge the hardware.
     note: Option<String>,
+    /// A defect of the offer. It waits for the node's signature, after which a renewal can record it.
+    defect: Option<Refusal>,
 }
 
 impl PlatformCheck {
     /// Answers a node's offer, which may be empty. Returns the message beside the challenge.
     pub(super) fn begin(in_force: PolicyInForce, offer: &[u8]) -> Result<(PlatformCheck, Vec<u8>), Reject> {
-        let mut check =
-            PlatformCheck { in_force, offered: "software", is_challenged: false, module: None, note: None };
+        let mut check = PlatformCheck {
+            in_force,
+            offered: "software",
+            is_challenged: false,
+            module: None,
+            note: None,
+            defect: None,
+        };
         if offer.is_empty() {
             return Ok((check, Vec::new()));
         }
         let policy = &check.in_force.policy;
-        let answer = match decode_platform::<PlatformOffer>(offer).map_err(|refusal| reject(&refusal))? {
+        let answer = match decode_platform::<PlatformOffer>(offer)
+            .map_err(|refusal| reject(&refusal, &refusal.to_string()))?
+        {
             PlatformOffer::Dcap => {
                 check.offered = "dcap";
                 let is_verified = policy.sgx.is_some() || policy.tdx.is_some();
@@ -82,7 +92,9 @@ impl PlatformCheck {
                     }
                     // A simulated module is no defect of the node. It stays at the tier of its software.
                     Err(refusal @ Refusal::UnknownRoot) => Err(refusal.to_string()),
-                    Err(refusal) => return Err(reject(&refusal)),
+                    Err(refusal) => {
+                        return Ok((PlatformCheck { defect: Some(refusal), ..check }, Vec::new()));
+                    }
                 }
             }
         };
@@ -107,6 +119,10 @@ impl PlatformCheck {
     ) -> (Result<Tier, Reject>, NodeAppraisal) {
         let now_ms = wall_ms();
         let appraised = self.appraise(software, platform, binding, now_ms / 1_000);
+        let is_missing = self.is_challenged && platform.is_empty();
+        let missing = is_missing
+            .then(|| format!("the node did not send the evidence that it offered ({})", self.offered));
+        let note = missing.or(self.note);
         let mut record = NodeAppraisal {
             tier: Tier::None,
             claimed: self.offered.to_owned(),
@@ -122,7 +138,7 @@ impl PlatformCheck {
                 record.tier = appraisal.tier;
                 record.lab = appraisal.is_lab();
                 record.claimed = appraisal.claimed.to_owned();
-                record.note = appraisal.note.or(self.note).unwrap_or_default();
+                record.note = appraisal.note.or(note).unwrap_or_default();
                 if let Some(verified) = appraisal.verified {
                     let claims = verified.claims.into_iter();
                     record.claims = claims.map(|(name, value)| (name.to_owned(), value)).collect();
@@ -132,8 +148,12 @@ impl PlatformCheck {
                 (Ok(record.tier), record)
             }
             Err(refusal) => {
-                record.note = format!("{}: {refusal}", refusal.code());
-                (Err(reject(&refusal)), record)
+                let reason = match (&refusal, note) {
+                    (Refusal::TierTooLow { .. }, Some(cause)) => format!("{refusal}; {cause}"),
+                    _ => refusal.to_string(),
+                };
+                record.note = format!("{}: {reason}", refusal.code());
+                (Err(reject(&refusal, &reason)), record)
             }
         }
     }
@@ -145,6 +165,9 @@ impl PlatformCheck {
         binding: &[u8; 64],
         now_s: u64,
     ) -> Result<Appraisal, Refusal> {
+        if let Some(defect) = &self.defect {
+            return Err(defect.clone());
+        }
         let Evidence::Software { measurement, .. } = software else {
             return Err(Refusal::Malformed("the claim about the software is missing".to_owned()));
         };
@@ -154,15 +177,9 @@ impl PlatformCheck {
             [] => None,
             platform => Some(decode_platform(platform)?),
         };
-        let is_missing = self.is_challenged && evidence.is_none();
         let claims =
             Claims { measurement, platform: evidence.as_ref(), offer: self.module.as_ref(), binding };
-        let mut appraisal = self.in_force.policy.appraise(claims, now_s)?;
-        if is_missing {
-            appraisal.note =
-                Some(format!("the node did not send the evidence that it offered ({})", self.offered));
-        }
-        Ok(appraisal)
+        self.in_force.policy.appraise(claims, now_s)
     }
 }
 
@@ -172,13 +189,53 @@ fn internal(error: NodeError) -> Reject {
 
 /// The answer to a node whose evidence is refused. Nodes of earlier versions know only these codes, so the text names
 /// the exact one.
-fn reject(refusal: &Refusal) -> Reject {
+fn reject(refusal: &Refusal, reason: &str) -> Reject {
     let code = match refusal {
         Refusal::TooLarge { .. } | Refusal::Malformed(_) => RejectCode::Malformed,
         Refusal::NotBound | Refusal::ForeignKey => RejectCode::NotBound,
         Refusal::Measurement { .. } | Refusal::Signer(_) => RejectCode::Measurement,
         _ => RejectCode::NoEvidence,
     };
-    let detail = format!("the server refused the node's evidence ({}): {refusal}", refusal.code());
+    let detail = format!("the server refused the node's evidence ({}): {reason}", refusal.code());
     Reject { code, detail, leader: None }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use grey_attest::TpmPolicy;
+    use grey_attest::tpm::TpmOffer;
+
+    use super::*;
+
+    /// The refusal and the record of a node that offers an unreadable security module.
+    fn refused(policy: TrustPolicy) -> (Reject, NodeAppraisal) {
+        let offer =
+            TpmOffer { endorsement_public: vec![1], endorsement_chain: vec![], attestation_public: vec![] };
+        let offer = encode_platform(&PlatformOffer::Tpm(Box::new(offer)));
+        let (check, challenge) =
+            PlatformCheck::begin(PolicyInForce { policy, digest: Digest::ZERO }, &offer).unwrap();
+        assert!(challenge.is_empty());
+        let software =
+            Evidence::Software { measurement: Digest::ZERO, version: String::new(), signature: vec![] };
+        let (tier, record) = check.finish(&software, &[], &[0; 64]);
+        (tier.unwrap_err(), record)
+    }
+
+    #[test]
+    fn defect_of_an_offer_leaves_a_record_without_a_tier() {
+        let tpm = TpmPolicy { roots: String::new(), registers: Default::default() };
+        let (reject, record) = refused(TrustPolicy { tpm: Some(tpm), ..TrustPolicy::default() });
+        assert_eq!((reject.code, record.tier), (RejectCode::Malformed, Tier::None));
+        assert!(record.note.starts_with("evidence_malformed"), "{}", record.note);
+    }
+
+    #[test]
+    fn tier_that_is_too_low_names_its_cause() {
+        let (reject, record) =
+            refused(TrustPolicy { minimum_tier: Tier::Hardware, ..TrustPolicy::default() });
+        for text in [reject.detail, record.note] {
+            assert!(text.ends_with("at least hardware; the trust policy has no section [tpm]"), "{text}");
+        }
+    }
 }
