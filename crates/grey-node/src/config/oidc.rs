@@ -54,7 +54,7 @@ pub struct OidcProvider {
     pub cli_client_secret: Option<String>,
     /// Further scopes that logins request.
     pub scopes: Vec<String>,
-    /// The audience of accepted ID tokens.
+    /// The audience of accepted ID tokens, beside the clients.
     pub audience: String,
     /// The address at which browsers reach the web page; unset, nobody logs in there.
     pub web_url: Option<String>,
@@ -106,6 +106,12 @@ fn rule(mut section: Section<'_>) -> Option<OidcRule> {
     }
     if let Some((name, _)) = claims.iter().find(|(_, value)| value.trim_end_matches('*').is_empty()) {
         section.wrong("claims", format!("`{name}` accepts every value"));
+    }
+    if let Some((name, _)) = claims.iter().find(|(_, value)| value.trim_end_matches('*').contains('*')) {
+        let problem = format!(
+            "`{name}` has a `*` before its end, where it is no pattern; use a claim with a fixed value"
+        );
+        section.wrong("claims", problem);
     }
     let role = section
         .required("role", "\"submitter\"", |text| Role::from_str(text).map_err(|error| error.to_string()));
@@ -234,6 +240,10 @@ mod tests {
         for (rule, told) in [
             ("", "1 to 1024"),
             ("[[oidc.a.rule]]\nrole = \"operator\"\n", "at least 1 claim"),
+            (
+                "[[oidc.a.rule]]\nclaims = { email = \"*@a.example\" }\nrole = \"operator\"\n",
+                "before its end",
+            ),
             ("[[oidc.a.rule]]\nclaims = { a = \"b\" }\nrole = \"submitter\"\n", "needs `tenant`"),
             (
                 "[[oidc.a.rule]]\nclaims = { a = \"b\" }\nrole = \"operator\"\ntenant = \"x\"\n",

@@ -54,6 +54,7 @@ fn trace_export_needs_valid_url_and_certificate_for_https() {
     }
     for (lines, field) in [
         ("endpoint = \"collector:4317\"", "traces.endpoint"),
+        ("endpoint = \"http://c:431800/v1/traces\"", "traces.endpoint"),
         ("endpoint = \"ftp://c:1\"", "traces.endpoint"),
         ("endpoint = \"http://a:b@c:1\"", "traces.endpoint"),
         ("endpoint = \"\"", "traces.endpoint"),

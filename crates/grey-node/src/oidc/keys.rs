@@ -49,7 +49,10 @@ struct Published {
 /// The published documents of a provider, read when they are needed.
 #[derive(Default)]
 pub(super) struct Documents {
-    published: Mutex<(Option<Published>, Option<Instant>)>,
+    published: Mutex<Option<Published>>,
+    /// The end and the result of the last read. A read holds this lock and not the other one, because a slow provider
+    /// must not delay logins with known keys.
+    last_read: Mutex<Option<(Instant, Result<(), String>)>>,
 }
 
 /// Sends a request to a provider. Only a provider that the operator names by an address of this machine, or as
@@ -108,20 +111,26 @@ impl Documents {
         issuer: &str,
         find: impl Fn(&Published) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        let mut state = self.published.lock().await;
-        let (published, tried) = &mut *state;
-        let known = published.as_ref().filter(|published| published.read.elapsed() < KEYS_TIMEOUT);
-        if let Some(found) = known.and_then(&find) {
+        let known = async || {
+            let published = self.published.lock().await;
+            published.as_ref().filter(|published| published.read.elapsed() < KEYS_TIMEOUT).and_then(&find)
+        };
+        if let Some(found) = known().await {
             return Ok(Some(found));
         }
-        if tried.is_some_and(|tried| tried.elapsed() < READ_INTERVAL) {
-            return match known.filter(|known| Some(known.read) >= *tried) {
-                Some(_) => Ok(None),
-                None => Err("the provider did not answer a moment ago; try again in 10 s".to_owned()),
-            };
+        let mut last_read = self.last_read.lock().await;
+        // Another login may have read them meanwhile.
+        if let Some(found) = known().await {
+            return Ok(Some(found));
         }
-        *tried = Some(Instant::now());
-        let fresh = read(outbound, issuer).await.inspect_err(|reason| {
+        if let Some((_, result)) = last_read.as_ref().filter(|(end, _)| end.elapsed() < READ_INTERVAL) {
+            return result.clone().map(|()| None).map_err(|reason| format!("{reason}; try again in 10 s"));
+        }
+        // This result stays if the sender of the token disconnects.
+        *last_read = Some((Instant::now(), Err("the provider did not answer a moment ago".to_owned())));
+        let fresh = read(outbound, issuer).await;
+        *last_read = Some((Instant::now(), fresh.as_ref().map(drop).map_err(String::clone)));
+        let fresh = fresh.inspect_err(|reason| {
             tracing::warn!(
                 issuer,
                 reason,
@@ -129,7 +138,7 @@ impl Documents {
             );
         })?;
         let found = find(&fresh);
-        *published = Some(fresh);
+        *self.published.lock().await = Some(fresh);
         Ok(found)
     }
 
@@ -160,7 +169,28 @@ impl Documents {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn known_key_is_found_while_the_provider_hangs_and_a_failure_keeps_its_reason() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let (outbound, documents, key) =
+            (Outbound::default(), Documents::default(), VerifyingKey::P256(vec![4]));
+        let endpoints = serde_json::from_str(r#"{"issuer":"","jwks_uri":""}"#).unwrap();
+        let keys = vec![(Some("known".to_owned()), key.clone())];
+        *documents.published.lock().await = Some(Published { endpoints, keys, read: Instant::now() });
+        let meanwhile = async {
+            let _silent = listener.accept().await.unwrap();
+            documents.key(&outbound, &issuer, Some("known")).now_or_never()
+        };
+        let (failed, known) = tokio::join!(documents.key(&outbound, &issuer, Some("new")), meanwhile);
+        assert_eq!(known, Some(Ok(Some(key))));
+        let again = documents.key(&outbound, &issuer, Some("new")).await;
+        assert_eq!(again, Err(format!("{}; try again in 10 s", failed.unwrap_err())));
+    }
 
     #[tokio::test]
     async fn only_an_issuer_at_localhost_leads_to_localhost() {

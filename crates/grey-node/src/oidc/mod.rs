@@ -182,8 +182,8 @@ fn login_nonce(
 
 /// Checks the audience and the times of a token whose issuer and signature are right.
 fn check_claims(claims: &Map<String, Value>, config: &OidcProvider, now_s: u64) -> Result<(), String> {
-    let is_own =
-        |audience: &str| audience == config.audience || Some(audience) == config.cli_client_id.as_deref();
+    let clients = [config.client_id.as_deref(), config.cli_client_id.as_deref()];
+    let is_own = |audience: &str| audience == config.audience || clients.contains(&Some(audience));
     let is_for_grey = match claims.get("aud") {
         Some(Value::String(audience)) => is_own(audience),
         Some(Value::Array(audiences)) => audiences.iter().filter_map(Value::as_str).any(is_own),
@@ -216,5 +216,23 @@ fn check_party(claims: &Map<String, Value>, config: &OidcProvider) -> Result<(),
         None => Err("the ID token has several audiences, and does not name its client in `azp`".to_owned()),
         party if clients.contains(&party) => Ok(()),
         Some(_) => Err("the ID token was made for another client".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+    use crate::config::Configuration;
+
+    #[test]
+    fn tokens_of_the_clients_are_accepted_beside_those_for_the_audience() {
+        let text = "[server]\ndata_dir = '/d'\nlisten = '127.0.0.1'\n[oidc.a]\nissuer = 'https://login.example'\n\
+                    audience = 'jobs'\nclient_id = 'people'\n[[oidc.a.rule]]\nclaims = { a = 'b' }\nrole = 'operator'";
+        let config = text.parse::<Configuration>().unwrap().server().unwrap().oidc.remove(0);
+        for (audience, expected) in [("jobs", true), ("people", true), ("other", false)] {
+            let claims = serde_json::json!({ "aud": audience, "exp": 1_000, "sub": "ada" });
+            assert_eq!(check_claims(claims.as_object().unwrap(), &config, 0).is_ok(), expected, "{audience}");
+        }
     }
 }

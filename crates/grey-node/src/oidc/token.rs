@@ -66,9 +66,11 @@ impl PublishedKey {
         if self.purpose.as_deref().is_some_and(|purpose| purpose != "sig") {
             return None;
         }
-        let part = |part: &Option<String>| decoded(part.as_deref()?);
+        // Some providers pad these texts, and some begin a number with a zero byte (RFC 7518, section 6.3.1.1).
+        let part = |part: &Option<String>| decoded(part.as_deref()?.trim_end_matches('='));
+        let number = |text| Some(part(text)?.into_iter().skip_while(|byte| *byte == 0).collect());
         match (self.kty.as_str(), self.crv.as_deref()) {
-            ("RSA", _) => Some(VerifyingKey::Rsa { n: part(&self.n)?, e: part(&self.e)? }),
+            ("RSA", _) => Some(VerifyingKey::Rsa { n: number(&self.n)?, e: number(&self.e)? }),
             ("EC", Some("P-256")) => {
                 let (x, y) = (part(&self.x)?, part(&self.y)?);
                 let is_point = x.len() == 32 && y.len() == 32;
@@ -156,6 +158,12 @@ mod tests {
         assert!(parts(&message.replace('R', "S")).verify(&key).is_none());
         let other = VerifyingKey::P256(vec![4; 65]);
         assert!(parts(message).verify(&other).is_none());
+    }
+
+    #[test]
+    fn rsa_key_may_have_padding_and_a_leading_zero() {
+        let key: PublishedKey = serde_json::from_str(r#"{"kty":"RSA","n":"AIA=","e":"AQAB"}"#).unwrap();
+        assert_eq!(key.verifying(), Some(VerifyingKey::Rsa { n: vec![0x80], e: vec![1, 0, 1] }));
     }
 
     #[test]
