@@ -79,7 +79,8 @@ jobs:
       - run: deploy/image/push "$VERSION"
         env:
           GREY_REGISTRY: ${{ vars.GREY_REGISTRY }}
-          REGISTRY_TOKEN: ${{ github.token }}
+          # No other registry may get this token.
+          REGISTRY_TOKEN: ${{ startsWith(vars.GREY_REGISTRY, 'ghcr.io/') && github.token || '' }}
           REGISTRY_USER: ${{ github.actor }}
           VERSION: ${{ steps.build.outputs.version }}
       - name: Sign the origin of the images
@@ -112,6 +113,9 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     environment: staging
+    concurrency:
+      group: environment-staging
+      cancel-in-progress: false
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -136,6 +140,9 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     environment: production
+    concurrency:
+      group: environment-production
+      cancel-in-progress: false
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -158,6 +165,9 @@ jobs:
     timeout-minutes: 30
     # An environment of its own, so that nobody has to approve a rollback.
     environment: ${{ inputs.environment }}-rollback
+    concurrency:
+      group: environment-${{ inputs.environment }}
+      cancel-in-progress: true
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:

@@ -63,7 +63,7 @@ services:
       - sh
       - -c
       - >-
-        grey context add compose https://server1:7654 https://server2:7654 https://server3:7654 --use
+        grey context add compose https://server1:7654 https://server2:7654 https://server3:7654 --use --replace
         --ca /founding/ca.pem --token-file /founding/operator.token && exec sleep 1000000
     volumes: ["founding:/founding:ro"]
 

@@ -51,6 +51,10 @@ impl Tree {
             if let Some(parent) = path.parent() {
                 fs::create_dir_all(parent)?;
             }
+            // The package must not depend on the umask.
+            for directory in path.ancestors().skip(1).take_while(|above| above.starts_with(&self.0)) {
+                fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
+            }
             fs::write(&path, content)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(mode))
         };
@@ -140,4 +144,19 @@ pub fn package(binary: Option<&Path>, to: Option<&Path>, time_s: Option<u64>) ->
     let _ = fs::remove_dir_all(&tree.0);
     println!("{}", packed?.display());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_of_a_package_have_one_mode() {
+        let tree = Tree(std::env::temp_dir().join(format!("grey-package-{}", std::process::id())));
+        fs::create_dir_all(tree.0.join("usr")).unwrap();
+        fs::set_permissions(tree.0.join("usr"), fs::Permissions::from_mode(0o700)).unwrap();
+        tree.add("usr/bin/grey", b"", 0o755).unwrap();
+        assert_eq!(tree.0.join("usr").metadata().unwrap().permissions().mode() & 0o777, 0o755);
+        fs::remove_dir_all(tree.0).unwrap();
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::cluster::grey;
-use super::engine::{EDGE, Engine, PREVIOUS_VERSION};
+use super::engine::{Engine, PREVIOUS_VERSION};
 use super::judge::Sample;
 use super::rollout::{Change, Event, Order, Rollout, Step, Tolerance};
 use super::sample::{Labels, Sampler};
@@ -64,7 +64,7 @@ impl Driver<'_> {
             steps,
             Tolerance { delay: MAX_DELAY * self.speed, latency_ms: self.latency_tolerance_ms },
         );
-        let mut sampler = Sampler::new(self.engine, self.version);
+        let mut sampler = Sampler::new(self.engine, self.version)?;
         let begun = Instant::now();
         let mut order = rollout.begin();
         loop {
@@ -109,28 +109,17 @@ pub fn update(engine: &dyn Engine, set: &str, version: &str, from: u32) -> Resul
     engine.update(set, version, from)
 }
 
-/// Takes the update of a set to a version back, if there was one.
-pub fn take_back(
-    engine: &dyn Engine,
-    set: &str,
-    version: &str,
-    wrong_server: Option<&str>,
-) -> Result<(), String> {
-    let (now, before) = (engine.set(set)?, engine.noted(set, PREVIOUS_VERSION)?);
-    // A note may be older than this rollout.
-    let Some(before) =
-        before.filter(|before| now.is_some_and(|now| now.version == version) && before != version)
-    else {
-        return Ok(());
-    };
-    if set == EDGE {
-        // Edge nodes may have been away for many updates, so that the annotation decides, not the history.
-        engine.update(set, &before, 0)?;
-    } else {
-        if let Some(wrong) = wrong_server {
-            grey(engine, &format!("node remove {wrong}"))?;
-        }
-        engine.undo(set, wrong_server)?;
+/// Whether a set was updated to a version, and not taken back. A note may be older than the rollout of this version.
+pub fn was_updated(engine: &dyn Engine, set: &str, version: &str) -> Result<bool, String> {
+    let has_version = engine.set(set)?.is_some_and(|now| now.version == version);
+    Ok(has_version && engine.noted(set, PREVIOUS_VERSION)?.is_some_and(|before| before != version))
+}
+
+/// Takes the update of a set back.
+pub fn take_back(engine: &dyn Engine, set: &str, wrong_server: Option<&str>) -> Result<(), String> {
+    if let Some(wrong) = wrong_server {
+        grey(engine, &format!("node remove {wrong}"))?;
     }
+    engine.undo(set, wrong_server)?;
     engine.note(set, PREVIOUS_VERSION, "")
 }

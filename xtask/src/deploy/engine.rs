@@ -64,7 +64,7 @@ pub trait Engine: Operator {
     fn resize(&self, set: &str, size: u32) -> Result<(), String>;
     /// Replaces nodes by those of another version: all, or the servers from a number on.
     fn update(&self, set: &str, version: &str, from: u32) -> Result<(), String>;
-    /// Takes the last update of a set back, first where a node does not work. A server with a wrong state has left the
+    /// Gives a set its noted earlier version, first where a node does not work. A server with a wrong state has left the
     /// cluster, and starts with an empty disk.
     fn undo(&self, set: &str, wrong_server: Option<&str>) -> Result<(), String>;
     /// Removes a set with its disks. Its workers are drained.

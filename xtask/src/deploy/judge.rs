@@ -138,17 +138,22 @@ impl Judge {
         self.states.values().any(|found| found.len() > 1 && found.iter().any(|one| one.is_new))
     }
 
+    /// On full workers, the probes of both versions fail alike.
+    fn completed_probes(&self) -> u64 {
+        self.new.probes.ended.saturating_sub(self.new.probes.failed)
+    }
+
     /// Whether there are enough measurements to trust the new version.
     pub fn is_sure(&self) -> bool {
         self.samples >= MIN_SAMPLES
-            && self.new.latencies_ms.len() >= MIN_LATENCIES
+            && self.completed_probes() >= MIN_LATENCIES as u64
             && (!self.needs_states || self.has_compared())
     }
 
     /// The missing measurements, for people.
     pub fn missing(&self) -> String {
         let states = if self.needs_states && !self.has_compared() { ", no comparable state" } else { "" };
-        format!("{} samples, {} probes{states}", self.samples, self.new.latencies_ms.len())
+        format!("{} samples, {} completed probes{states}", self.samples, self.completed_probes())
     }
 
     fn compare_states(&mut self, states: &[StateHash]) -> Option<Fault> {

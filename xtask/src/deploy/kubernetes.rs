@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::cluster::wait_for;
-use super::engine::{EDGE, Engine, GREEN_SERVERS, Node, Operator, SERVERS, Set, answer_of, tag_of, with_tag};
+use super::engine::{
+    EDGE, Engine, GREEN_SERVERS, Node, Operator, PREVIOUS_VERSION, SERVERS, Set, answer_of, tag_of, with_tag,
+};
 use crate::process::{output_of, text_of};
 
 /// Selects all pods of Grey in a namespace.
@@ -234,14 +236,14 @@ impl Engine for Kubernetes {
     }
 
     fn undo(&self, set: &str, wrong_server: Option<&str>) -> Result<(), String> {
-        let target = format!("{}/{set}", kind(set));
+        // The revision before may have the same version, for example after `kubectl rollout restart`.
+        let before = self.noted(set, PREVIOUS_VERSION)?.ok_or_else(|| format!("{set} was not updated"))?;
         if kind(set) != "statefulset" {
-            return self.run(&["rollout", "undo", &target]);
+            return self.update(set, &before, 0);
         }
         // Kubernetes would first stop the last server, which may work. So it stops none until the broken ones are back.
         let size = self.set(set)?.map_or(0, |set| set.size);
-        self.hold(set, size)?;
-        self.run(&["rollout", "undo", &target])?;
+        self.update(set, &before, size)?;
         for server in self.nodes()?.into_iter().filter(|node| node.set == set) {
             let is_wrong = wrong_server == Some(server.name.as_str());
             if is_wrong || !server.is_ready {

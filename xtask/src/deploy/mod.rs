@@ -21,7 +21,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use driver::{Driver, Outcome, Strategy};
-use engine::{CANARY, EDGE, Engine, WORKERS, is_tag};
+use engine::{Engine, is_tag};
 use kubernetes::Kubernetes;
 use notify::Notifier;
 use production::Production;
@@ -148,7 +148,7 @@ impl Target<'_> {
             }
             Environment::Production | Environment::Development => {
                 let production = Production::new(engine, version, self.limit)?;
-                (rollout::canary(production.servers()?, production.has_edge()?), Box::new(production))
+                (production.steps()?, Box::new(production))
             }
         };
         self.notifier.tell(&format!("{name}: {version} is on its way"));
@@ -167,23 +167,15 @@ impl Target<'_> {
     /// Takes the last version back.
     fn roll_back(&self) -> Result<Duration, String> {
         let (engine, name) = (self.engine, self.environment.name());
-        let version = match self.environment {
-            Environment::Edge => engine.set(EDGE)?,
-            _ => engine.set(CANARY)?.or(engine.set(WORKERS)?),
-        };
-        let version = version.map(|set| set.version).unwrap_or_default();
-        let production = || {
-            let last = Production::to_take_back(engine, &version, self.limit)?;
-            let last = if self.environment == Environment::Edge { last.on_edge() } else { last };
-            if last.has_earlier()? {
-                Ok(last)
-            } else {
-                Err("there is no earlier version to go back to".to_owned())
-            }
-        };
+        let version;
         let mut strategy: Box<dyn Strategy> = match self.environment {
             Environment::Staging => Box::new(Staging::to_take_back(engine, self.limit)?),
-            _ => Box::new(production()?),
+            environment => {
+                let is_edge = environment == Environment::Edge;
+                version = production::last_version(engine, is_edge)?;
+                let last = Production::to_take_back(engine, &version, self.limit)?;
+                Box::new(if is_edge { last.on_edge() } else { last })
+            }
         };
         let lasted = strategy.roll_back(None);
         self.notifier.tell(&match &lasted {

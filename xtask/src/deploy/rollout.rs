@@ -138,9 +138,13 @@ impl Rollout {
                 self.watched_since = now;
                 let is_edge = step.change == Change::Edge;
                 let tolerance_ms = self.tolerance.latency_ms + if is_edge { EDGE_LATENCY_MS } else { 0 };
-                let has_new_servers =
-                    matches!(step.change, Change::Servers(_) | Change::Green | Change::Switch);
-                self.judge.begin(tolerance_ms, has_new_servers);
+                let compares_states = match step.change {
+                    Change::Servers(_) => {
+                        self.steps.iter().any(|step| matches!(step.change, Change::Servers(2..)))
+                    }
+                    change => matches!(change, Change::Green | Change::Switch),
+                };
+                self.judge.begin(tolerance_ms, compares_states);
                 Order::Sample
             }
             Event::Sampled(sample) => {
@@ -230,6 +234,21 @@ mod tests {
         // A hash without another one of its position proves nothing, and is not enough either.
         assert_eq!(changes.last(), Some(&(Change::Servers(2), 1_020)));
         assert!(matches!(end, Order::RollBack { reason, .. } if reason.contains("no comparable state")));
+    }
+
+    #[test]
+    fn only_server_needs_no_comparable_state() {
+        let (_, end) = run(canary(1, false), |change| Sample { states: Vec::new(), ..healthy(change) });
+        assert_eq!(end, Order::Finish);
+    }
+
+    #[test]
+    fn version_without_a_completed_probe_is_not_trusted() {
+        let full = || work(5, 5, 20_000);
+        let (changes, end) =
+            run(canary(3, false), |change| Sample { new: full(), old: full(), ..healthy(change) });
+        assert_eq!(changes.len(), 1);
+        assert!(matches!(end, Order::RollBack { reason, .. } if reason.ends_with("0 completed probes")));
     }
 
     #[test]

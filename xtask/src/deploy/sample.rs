@@ -15,7 +15,9 @@ const PROBE_LIMIT_S: u64 = 20;
 /// Workers of each version whose metrics are read.
 const MAX_SCRAPED_WORKERS: usize = 3;
 /// Outcomes that are the worker's fault.
-const FAILED_STARTS: [&str; 3] = ["infrastructure", "command_not_found", "command_not_executable"];
+const OF_WORKER: &[&str] = &["infrastructure"];
+/// These can also be a tenant's mistake, so they count only in a comparison with old workers at the same time.
+const FAILED_STARTS: &[&str] = &["infrastructure", "command_not_found", "command_not_executable"];
 
 /// Labels of workers, such as `track=canary`.
 pub type Labels = &'static [(&'static str, &'static str)];
@@ -103,12 +105,12 @@ fn read(output: &str, nodes: &[Node], version: &str) -> Result<Sample, String> {
 }
 
 /// Ended attempts in a worker's metrics.
-fn attempts(metrics: &str) -> Count {
+fn attempts(metrics: &str, failures: &[&str]) -> Count {
     let mut count = Count::default();
     for line in metrics.lines().filter_map(|line| line.strip_prefix("grey_worker_attempts_ended_total{")) {
         let Some((labels, value)) = line.split_once("} ") else { continue };
         let ended = value.split(' ').next().and_then(|value| value.parse().ok()).unwrap_or_default();
-        let is_failed = FAILED_STARTS.iter().any(|outcome| labels.contains(&format!("\"{outcome}\"")));
+        let is_failed = failures.iter().any(|outcome| labels.contains(&format!("\"{outcome}\"")));
         count.add(Count { ended, failed: if is_failed { ended } else { 0 } });
     }
     count
@@ -124,11 +126,22 @@ pub struct Sampler<'a> {
     version: &'a str,
     /// Attempts of each worker at the last sample: metrics count from the start of a process.
     counted: BTreeMap<String, Count>,
+    /// The outcomes that `counted` has as failures.
+    failures: &'static [&'static str],
+    /// Restarts of nodes that had the version before the rollout.
+    earlier_restarts: BTreeMap<String, u32>,
 }
 
 impl<'a> Sampler<'a> {
-    pub fn new(engine: &'a dyn Engine, version: &'a str) -> Sampler<'a> {
-        Sampler { engine, version, counted: BTreeMap::new() }
+    pub fn new(engine: &'a dyn Engine, version: &'a str) -> Result<Sampler<'a>, String> {
+        let earlier = engine.nodes()?.into_iter().filter(|node| node.version == version);
+        let earlier_restarts = earlier.map(|node| (node.name, node.restarts)).collect();
+        Ok(Sampler { engine, version, counted: BTreeMap::new(), failures: FAILED_STARTS, earlier_restarts })
+    }
+
+    /// Restarts of a node since the rollout began.
+    pub fn restarts(&self, node: &Node) -> u32 {
+        node.restarts.saturating_sub(self.earlier_restarts.get(&node.name).copied().unwrap_or(0))
     }
 
     /// Attempts that some workers ended since their last sample. A worker that does not answer counts for nothing here:
@@ -138,7 +151,7 @@ impl<'a> Sampler<'a> {
         let workers = nodes.iter().filter(|node| node.is_ready && !is_server(node));
         for worker in workers.take(MAX_SCRAPED_WORKERS) {
             let Ok(metrics) = self.engine.metrics(&worker.name) else { continue };
-            let now = attempts(&metrics);
+            let now = attempts(&metrics, self.failures);
             if let Some(before) = self.counted.insert(worker.name.clone(), now) {
                 sum.add(Count {
                     ended: now.ended.saturating_sub(before.ended),
@@ -156,9 +169,13 @@ impl<'a> Sampler<'a> {
         let mut sample = read(&output, &nodes, self.version)?;
         let (news, olds): (Vec<&Node>, Vec<&Node>) =
             nodes.iter().partition(|node| node.version == self.version);
-        sample.restarts = news.iter().map(|node| node.restarts).sum();
+        sample.restarts = news.iter().map(|node| self.restarts(node)).sum();
         let diverged = news.iter().find(|node| is_server(node) && node.last_exit == Some(DIVERGED_STATUS));
         sample.diverged = diverged.map(|node| node.name.clone());
+        let failures = if old.is_some() { FAILED_STARTS } else { OF_WORKER };
+        if std::mem::replace(&mut self.failures, failures) != failures {
+            self.counted.clear();
+        }
         sample.new.attempts = self.attempts_of(&news);
         sample.old.attempts = self.attempts_of(&olds);
         Ok(sample)
@@ -206,6 +223,7 @@ mod tests {
             grey_worker_attempts_ended_total{outcome=\"infrastructure\"} 3\n\
             grey_worker_attempts_ended_total{outcome=\"command_not_found\"} 2\n\
             grey_worker_attempts{state=\"running\"} 9\n";
-        assert_eq!(attempts(metrics), Count { ended: 45, failed: 5 });
+        assert_eq!(attempts(metrics, FAILED_STARTS), Count { ended: 45, failed: 5 });
+        assert_eq!(attempts(metrics, OF_WORKER), Count { ended: 45, failed: 3 });
     }
 }

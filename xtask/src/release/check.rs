@@ -116,6 +116,18 @@ fn differences(listed: &[(String, String)], present: &[(String, String)]) -> Vec
     wrong.collect()
 }
 
+/// Files that the provenance does not name. Anybody can add them to the checksums, which have no signature.
+fn without_origin(
+    subjects: &[(String, String)],
+    present: &[(String, String)],
+    is_signed: bool,
+) -> Vec<String> {
+    let own = [CHECKSUMS, if is_signed { SIGNED_PROVENANCE } else { PROVENANCE }];
+    let known: BTreeSet<&str> = subjects.iter().map(|(name, _)| name.as_str()).chain(own).collect();
+    let added = present.iter().filter(|(name, _)| !known.contains(name.as_str()));
+    added.map(|(name, _)| format!("{name} is not in the provenance")).collect()
+}
+
 fn subjects(statement: &Value) -> Vec<(String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let all = statement["subject"].as_array().into_iter().flatten();
@@ -156,7 +168,10 @@ pub fn check(release: &Path, key: Option<&Path>) -> Result<(), String> {
     let added = present.iter().filter(|(name, _)| name != CHECKSUMS && !listed.contains(name));
     findings.extend(added.map(|(name, _)| format!("{name} is not in {CHECKSUMS}")));
     let origin = origin(release, key)?;
-    findings.extend(differences(&origin.as_ref().map(subjects).unwrap_or_default(), &present));
+    if let Some(subjects) = origin.as_ref().map(subjects) {
+        findings.extend(differences(&subjects, &present));
+        findings.extend(without_origin(&subjects, &present, release.join(SIGNED_PROVENANCE).exists()));
+    }
     // The content of changed files tells nothing more.
     refuse(release, &findings)?;
 
@@ -257,6 +272,13 @@ mod tests {
                 "/dev/kmem is neither a file nor a directory",
             ]
         );
+    }
+
+    #[test]
+    fn file_that_the_provenance_lacks_is_named() {
+        let present =
+            ["grey", "added", CHECKSUMS, SIGNED_PROVENANCE].map(|name| (name.to_owned(), String::new()));
+        assert_eq!(without_origin(&present[..1], &present, true), ["added is not in the provenance"]);
     }
 
     #[test]

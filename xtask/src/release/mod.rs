@@ -86,6 +86,20 @@ fn empty_directory(path: &Path) -> Result<(), String> {
     }
 }
 
+/// Removes an earlier release, unless it has an input of this one.
+fn remove_earlier<'a>(release: &Path, inputs: impl IntoIterator<Item = &'a Path>) -> Result<(), String> {
+    let Ok(release) = release.canonicalize() else { return Ok(()) };
+    for input in inputs {
+        if input.canonicalize().is_ok_and(|path| path.starts_with(&release)) {
+            let input = input.display();
+            return Err(format!(
+                "{input} lies in the release that this one replaces: copy it elsewhere, or use --to"
+            ));
+        }
+    }
+    fs::remove_dir_all(&release).map_err(|error| format!("{} cannot be removed: {error}", release.display()))
+}
+
 /// Paths and digests of all files below a directory, in ascending order.
 fn artifacts(release: &Path) -> Result<Vec<Artifact>, String> {
     let (mut found, mut open) = (BTreeMap::new(), vec![release.to_owned()]);
@@ -110,12 +124,17 @@ fn release(
     is_task: bool,
     given: Option<&Path>,
     key: Option<&Path>,
-    to: &Path,
+    to: Option<&Path>,
 ) -> Result<(), String> {
     let source = source::read_source()?;
     if !source.is_clean && given.is_none() {
-        return Err("the checkout has changes that its commit lacks: commit or remove them first".to_owned());
+        return Err("the checkout has changes that its commit lacks: commit or remove them first, and keep a key outside of it".to_owned());
     }
+    let usual = target_directory()?.join("artifacts").join(kind.edition.name());
+    if to.is_none() {
+        remove_earlier(&usual, given.into_iter().chain(key))?;
+    }
+    let to = to.unwrap_or(&usual);
     empty_directory(to)?;
     // The task's command runs in another directory.
     let to = &fs::canonicalize(to).map_err(|error| format!("{} cannot be read: {error}", to.display()))?;
@@ -181,15 +200,7 @@ pub fn run_request(request: &Request) -> Result<(), String> {
             Ok(())
         }
         Request::Release { kind, is_task, binary, key, to } => {
-            let to = match to {
-                Some(to) => to.clone(),
-                None => {
-                    let ours = target_directory()?.join("artifacts").join(kind.edition.name());
-                    let _ = fs::remove_dir_all(&ours);
-                    ours
-                }
-            };
-            release(*kind, *is_task, binary.as_deref(), key.as_deref(), &to)
+            release(*kind, *is_task, binary.as_deref(), key.as_deref(), to.as_deref())
         }
         Request::Check { release, key } => check::check(release, key.as_deref()),
     }
@@ -231,6 +242,9 @@ mod tests {
         empty_directory(&directory).unwrap();
         fs::write(directory.join("letter"), "").unwrap();
         assert!(empty_directory(&directory).unwrap_err().contains("is not empty"));
-        fs::remove_dir_all(directory).unwrap();
+        let letter = directory.join("letter");
+        assert!(remove_earlier(&directory, [letter.as_path()]).is_err() && letter.exists());
+        remove_earlier(&directory, []).unwrap();
+        assert!(!directory.exists());
     }
 }

@@ -2,12 +2,15 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: grey
+# Several clusters can share a Prometheus, each in a namespace of its own.
 spec:
   groups:
     - name: grey
       rules:
         - alert: GreyNoLeader
-          expr: absent(grey_raft_leads == 1)
+          expr: >-
+            (max by (namespace) (grey_raft_leads) or 0 * max by (namespace) (up{pod=~"grey-server-.*"})) == 0
+            or absent(grey_raft_leads)
           for: 30s
           labels: { severity: critical }
           annotations: { summary: "no leader: the cluster accepts and starts no tasks" }
@@ -22,7 +25,7 @@ spec:
           labels: { severity: warning }
           annotations: { summary: "the loss of one more server stops the cluster" }
         - alert: GreyCommitsAreSlow
-          expr: histogram_quantile(0.99, sum by (le) (rate(grey_commit_duration_seconds_bucket[5m]))) > 0.5
+          expr: histogram_quantile(0.99, sum by (namespace, le) (rate(grey_commit_duration_seconds_bucket[5m]))) > 0.5
           for: 10m
           labels: { severity: warning }
           annotations: { summary: "commits are slow; compare grey_store_sync_duration_seconds of the servers" }
@@ -37,27 +40,29 @@ spec:
           labels: { severity: warning }
           annotations: { summary: "{{ $labels.pod }} will soon take no tasks, because its disk is full" }
         - alert: GreyTasksWaitWithoutWorkers
-          expr: sum(grey_tasks{state="pending"}) > 0 and sum(grey_tasks{state="held"}) == 0
+          expr: >-
+            sum by (namespace) (grey_tasks{state="pending"}) > 0
+            and sum by (namespace) (grey_tasks{state="held"}) == 0
           for: 5m
           # One task that no worker can run is enough on an idle cluster.
           labels: { severity: warning }
           annotations: { summary: "tasks wait, and no worker takes any; see `grey top` and `grey task explain`" }
         - alert: GreyAttemptsFailOnWorkers
           expr: >-
-            sum(rate(grey_attempts_ended_total{outcome=~"infrastructure|lost"}[10m]))
-            > 0.05 * sum(rate(grey_attempts_ended_total[10m]))
+            sum by (namespace) (rate(grey_attempts_ended_total{outcome=~"infrastructure|lost"}[10m]))
+            > 0.05 * sum by (namespace) (rate(grey_attempts_ended_total[10m]))
           for: 10m
           labels: { severity: warning }
           annotations: { summary: "workers lose more than 5 % of the attempts" }
         - alert: GreyRequestsFail
           expr: >-
-            sum(rate(grey_http_requests_total{status="5xx"}[5m]))
-            > 0.05 * sum(rate(grey_http_requests_total[5m]))
+            sum by (namespace) (rate(grey_http_requests_total{status="5xx"}[5m]))
+            > 0.05 * sum by (namespace) (rate(grey_http_requests_total[5m]))
           for: 5m
           labels: { severity: warning }
           annotations: { summary: "servers fail more than 5 % of the requests" }
         - alert: GreyIssuingKeyExpires
-          expr: min(grey_authority_expires_seconds > 0) - time() < 14 * 86400
+          expr: min by (namespace) (grey_authority_expires_seconds > 0) - time() < 14 * 86400
           for: 1h
           labels: { severity: warning }
           annotations: { summary: "replace the issuing key with `grey cluster rekey`" }

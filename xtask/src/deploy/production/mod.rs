@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use super::cluster::{for_each, grey, levels, settle};
-use super::driver::{Strategy, take_back, update};
-use super::engine::{
-    CANARY, EDGE, Engine, Node, PREVIOUS_LEVEL, PREVIOUS_VERSION, SERVERS, WHOLE_SIZE, WORKERS,
-};
-use super::rollout::Change;
+use super::driver::{Strategy, take_back, update, was_updated};
+use super::engine::{CANARY, EDGE, Engine, Node, PREVIOUS_LEVEL, SERVERS, WHOLE_SIZE, WORKERS};
+use super::rollout::{self, Change, Step};
 use super::sample::Labels;
 
 const STABLE: Labels = &[("place", "worker"), ("track", "stable")];
@@ -61,26 +59,37 @@ impl<'a> Production<'a> {
         Production { sets: &[EDGE], ..self }
     }
 
-    /// Whether a rollback would change anything.
-    pub fn has_earlier(&self) -> Result<bool, String> {
-        for set in self.sets {
-            if self.engine.set(set)?.is_some() && self.engine.noted(set, PREVIOUS_VERSION)?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(self.engine.set(CANARY)?.is_some())
-    }
-
-    pub fn servers(&self) -> Result<u32, String> {
+    fn servers(&self) -> Result<u32, String> {
         Ok(self.engine.set(SERVERS)?.ok_or("there are no servers")?.size)
     }
 
-    pub fn has_edge(&self) -> Result<bool, String> {
-        Ok(self.engine.set(EDGE)?.is_some_and(|edge| edge.size > 0))
+    /// The steps of the rollout. One that was interrupted goes on with its last step, and a complete one has none.
+    pub fn steps(&self) -> Result<Vec<Step>, String> {
+        let has_edge = self.engine.set(EDGE)?.is_some_and(|edge| edge.size > 0);
+        let mut steps = rollout::canary(self.servers()?, has_edge);
+        if self.engine.set(WORKERS)?.is_some_and(|workers| workers.version == self.version) {
+            let (new, old): (Vec<Node>, Vec<Node>) =
+                self.engine.nodes()?.into_iter().partition(|node| node.version == self.version);
+            let (in_force, understood) = levels(self.engine)?;
+            if old.is_empty() && in_force >= understood {
+                return Ok(Vec::new());
+            }
+            let last = match new.iter().filter(|node| node.set == SERVERS).count() {
+                0 => Change::Workers(100),
+                servers => Change::Servers(servers.try_into().unwrap_or(u32::MAX)),
+            };
+            steps.drain(..steps.iter().position(|step| step.change == last).unwrap_or(0));
+        }
+        Ok(steps)
+    }
+
+    fn limit_of(&self, set: &str, size: u32) -> Duration {
+        // An edge node is drained before its successor starts, and a tenth of them are replaced at a time.
+        if set == EDGE { self.limit * 2 * size.clamp(1, 20) } else { self.limit }
     }
 
     fn settle(&self, set: &str, size: u32, updated: u32) -> Result<(), String> {
-        settle(self.engine, set, size, self.version, updated, self.limit)
+        settle(self.engine, set, size, self.version, updated, self.limit_of(set, size))
     }
 
     fn part(&self, percent: u32) -> Result<(), String> {
@@ -102,12 +111,12 @@ impl<'a> Production<'a> {
         update(self.engine, WORKERS, self.version, 0)?;
         self.engine.resize(WORKERS, self.workers)?;
         self.settle(WORKERS, self.workers, self.workers)?;
-        self.engine.delete(CANARY)
+        self.engine.set(CANARY)?.map_or(Ok(()), |_| self.engine.delete(CANARY))
     }
 
     fn servers_from(&self, count: u32) -> Result<(), String> {
         let size = self.servers()?;
-        if count == 1 {
+        if self.engine.set(SERVERS)?.is_some_and(|servers| servers.version != self.version) {
             let understood = levels(self.engine)?.1.to_string();
             self.engine.note(SERVERS, PREVIOUS_LEVEL, &understood)?;
         }
@@ -115,19 +124,18 @@ impl<'a> Production<'a> {
         self.settle(SERVERS, size, count)
     }
 
-    /// Whether the servers have the new version, and their earlier one does not understand the feature level in force.
+    /// Whether the earlier version of the servers does not understand the feature level in force.
     fn must_servers_stay(&self) -> Result<bool, String> {
-        let is_new = self.engine.set(SERVERS)?.is_some_and(|servers| servers.version == self.version);
         let noted = self.engine.noted(SERVERS, PREVIOUS_LEVEL)?.and_then(|level| level.parse::<u64>().ok());
         match noted {
-            Some(understood) if is_new => Ok(levels(self.engine)?.0 > understood),
-            _ => Ok(false),
+            Some(understood) => Ok(levels(self.engine)?.0 > understood),
+            None => Ok(false),
         }
     }
 
     fn settle_back(&self, set: &str) -> Result<(), String> {
         let Some(now) = self.engine.set(set)? else { return Ok(()) };
-        settle(self.engine, set, now.size, &now.version, now.size, self.limit)
+        settle(self.engine, set, now.size, &now.version, now.size, self.limit_of(set, now.size))
     }
 }
 
@@ -158,46 +166,60 @@ impl Strategy for Production<'_> {
 
     fn roll_back(&mut self, wrong_server: Option<&str>) -> Result<Duration, String> {
         let begun = Instant::now();
-        let is_new_worker = |node: &Node| {
-            node.version == self.version && (node.set == CANARY || self.sets.contains(&node.set.as_str()))
+        let mut updated = Vec::new();
+        for set in self.sets {
+            updated.extend(was_updated(self.engine, set, self.version)?.then_some(*set));
+        }
+        let must_stay = updated.contains(&SERVERS) && self.must_servers_stay()?;
+        updated.retain(|set| !must_stay || *set != SERVERS);
+        let has_canary = self.sets.contains(&WORKERS) && self.engine.set(CANARY)?.is_some();
+        let is_replaced = |node: &Node| {
+            node.version == self.version
+                && ((node.set == CANARY && has_canary) || updated.contains(&node.set.as_str()))
         };
         let nodes = self.engine.nodes()?;
-        let new: Vec<String> = nodes.into_iter().filter(is_new_worker).map(|node| node.name).collect();
+        let new: Vec<String> = nodes.into_iter().filter(is_replaced).map(|node| node.name).collect();
         // From now on the new version gets no tasks. A node that never joined cannot be cordoned, and has none.
         let _ = for_each(self.engine, "node cordon", &new);
-        let has_canary = self.engine.set(CANARY)?.is_some();
-        let mut stays = Ok(());
-        for set in self.sets {
-            if *set == SERVERS && self.must_servers_stay()? {
-                let reason = "their earlier version does not understand the feature level in force";
-                stays = Err(format!("workers went back, and the servers stay: {reason}"));
-                continue;
-            }
-            take_back(self.engine, set, self.version, wrong_server)?;
-            if *set == WORKERS && has_canary {
-                self.engine.resize(WORKERS, self.workers)?;
-            }
+        for set in &updated {
+            take_back(self.engine, set, wrong_server.filter(|_| *set == SERVERS))?;
         }
-        for set in self.sets {
-            self.settle_back(set)?;
+        if has_canary {
+            self.engine.resize(WORKERS, self.workers)?;
         }
+        let mut changed =
+            self.sets.iter().filter(|set| updated.contains(set) || (**set == WORKERS && has_canary));
+        let settled = changed.try_for_each(|set| self.settle_back(set));
         let lasted = begun.elapsed();
+        // The canary is cordoned, and would block the next deployment.
         if has_canary {
             self.engine.delete(CANARY)?;
         }
-        stays.map(|()| lasted)
+        settled?;
+        if must_stay {
+            let reason = "their earlier version does not understand the feature level in force";
+            return Err(format!("workers went back, and the servers stay: {reason}"));
+        }
+        Ok(lasted)
     }
+}
+
+/// The version that a rollback takes back: that of the last rollout, unless it has gone back completely.
+pub fn last_version(engine: &dyn Engine, is_edge_only: bool) -> Result<String, String> {
+    if let Some(canary) = engine.set(CANARY)?.filter(|_| !is_edge_only) {
+        return Ok(canary.version);
+    }
+    let of_workers = engine.set(WORKERS)?.map(|workers| workers.version);
+    for set in if is_edge_only { &[EDGE][..] } else { &[WORKERS, SERVERS, EDGE] } {
+        let Some(now) = engine.set(set)? else { continue };
+        // If the workers went back to the version of this set, its note belongs to an earlier rollout.
+        let is_earlier = !is_edge_only && *set != WORKERS && Some(&now.version) == of_workers.as_ref();
+        if !is_earlier && was_updated(engine, set, &now.version)? {
+            return Ok(now.version);
+        }
+    }
+    Err("there is no earlier version to go back to".to_owned())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn share_of_the_workers_is_at_least_one() {
-        let shares: Vec<u32> = [(10, 10), (10, 50), (3, 10), (3, 50), (1, 10), (25, 10)]
-            .map(|(workers, percent)| share(workers, percent))
-            .to_vec();
-        assert_eq!(shares, [1, 5, 1, 2, 1, 3]);
-    }
-}
+mod tests;
