@@ -233,6 +233,11 @@ impl State {
         Some(RateLimit { tasks_per_second, burst })
     }
 
+    /// The submission rate of a tenant: its own, or else the default. If unset, only the servers' own limits apply.
+    pub fn rate_of(&self, tenant: TenantId) -> Option<RateLimit> {
+        self.quota(tenant).and_then(|row| row.quota.rate).or_else(|| self.default_rate())
+    }
+
     pub(crate) fn check_resource_quotas(&self) -> Result<(), String> {
         for (id, quota) in &self.resource_quotas {
             let is_default = *id == DEFAULT_QUOTA;

@@ -84,7 +84,7 @@ impl Application<'_> {
     fn cancel_live(&mut self, job: JobId, tenant: TenantId, tasks: TaskRange) -> Result<u64, Stop> {
         let found: Vec<TaskId> =
             self.rows.base.live.range(tasks.first..tasks.end()).map(|(task, _)| *task).collect();
-        let mut cancelled = 0;
+        let (mut cancelled, mut stops) = (0, Vec::new());
         for task in found {
             let Some(live) = self.rows.live.get(&task).cloned() else { continue };
             match live.phase {
@@ -100,12 +100,16 @@ impl Application<'_> {
                     if let Some(live) = self.rows.live.get_mut(&task) {
                         live.phase = Phase::Stopping { worker };
                     }
-                    self.effects
-                        .push(Effect::Stop { worker, attempt: AttemptId { task, epoch: live.epoch } });
+                    let stop = Effect::Stop { worker, attempt: AttemptId { task, epoch: live.epoch } };
+                    stops.push((matches!(live.phase, Phase::Running { .. }), stop));
                 }
             }
             cancelled += 1;
         }
+        // Waiting attempts stop first, and the latest of them first. Else they would start in the room of stopped ones.
+        stops.reverse();
+        stops.sort_by_key(|(is_running, _)| *is_running);
+        self.effects.extend(stops.into_iter().map(|(_, stop)| stop));
         Ok(cancelled)
     }
 }

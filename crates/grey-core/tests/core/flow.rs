@@ -195,6 +195,22 @@ fn job_that_its_failure_limit_stops_does_not_end_before_the_failure() {
 }
 
 #[test]
+fn cancel_stops_waiting_attempts_before_running_ones() {
+    let mut state = submitted(&[("a", 4)], FlowSubmission::default());
+    assert_eq!(place(&mut state), [1, 2, 3, 4]);
+    let started = vec![grey_core::AttemptId { task: TaskId(3), epoch: Epoch(1) }];
+    let body = report(&state, WorkerId(1), started, vec![]);
+    applied(&mut state, Command::Report(body)).answer.unwrap();
+    let cancel = grey_core::Cancel { tenant: TENANT, target: grey_core::Target::Job(JOB), wall_ms: 9_000 };
+    let stopped =
+        applied(&mut state, Command::Cancel(cancel)).effects.into_iter().filter_map(|effect| match effect {
+            Effect::Stop { attempt, .. } => Some(attempt.task.0),
+            _ => None,
+        });
+    assert_eq!(stopped.collect::<Vec<_>>(), [4, 2, 1, 3]);
+}
+
+#[test]
 fn invalid_flow_is_refused_whole_with_its_field() {
     let takes = |number| StageSubmission {
         inputs: vec![StageInput { path: "in".to_owned(), sources: vec![Source::Stage(number)] }],

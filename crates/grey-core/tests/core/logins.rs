@@ -1,8 +1,8 @@
 //! Logins by an identity provider: their tokens, their nonces, their audit records and their format.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, Command, CreateLoginToken, Effect, Entry, HistoryRecord, LoginNonce, Rejection,
-    State, TokenRole, TokenRow, limits,
+    AUTOMATION_LEVEL, Answer, Command, CreateJoinToken, CreateLoginToken, Effect, Entry, HistoryRecord,
+    JoinTokenRow, LoginNonce, NodeRole, Rejection, State, TokenRole, TokenRow, limits,
 };
 use grey_proof::Digest;
 
@@ -55,6 +55,42 @@ fn expired_tokens_leave_room_for_a_login() {
     let mut late = login(1, None);
     (late.token.created_wall_ms, late.token.expires_wall_ms) = (5_001, 9_000);
     ask(&mut state, late).unwrap();
+}
+
+#[test]
+fn expired_nonces_leave_room_for_a_login() {
+    let (mut state, _) = founded_at_newest();
+    let at = |wall_ms: u64, nonce_expires_wall_ms| {
+        let mut body = login(0, None);
+        body.token.id = Digest::of(&wall_ms.to_le_bytes());
+        (body.token.created_wall_ms, body.token.expires_wall_ms) = (wall_ms, wall_ms + 1);
+        body.nonce = Some(LoginNonce { digest: body.token.id, expires_wall_ms: nonce_expires_wall_ms });
+        body
+    };
+    for wall_ms in 1..=limits::USED_NONCES as u64 {
+        // `applied` checks the whole state each time.
+        let command = Command::CreateLoginToken(Box::new(at(wall_ms, 100_000)));
+        let (entry, index) = (Entry { time_ms: state.meta().time_ms, command }, state.applied_index() + 1);
+        grey_core::apply(&mut state, 1, index, &entry.encode().unwrap()).unwrap();
+    }
+    let refused = ask(&mut state, at(100_000, 200_000));
+    assert!(matches!(refused, Err(Rejection::QueueFull { .. })), "{refused:?}");
+    ask(&mut state, at(100_001, 200_000)).unwrap();
+}
+
+#[test]
+fn expired_join_tokens_leave_room_for_another() {
+    let (mut state, _) = founded_at_newest();
+    let mut create = |number: usize, created_wall_ms: u64| {
+        let (id, expires_wall_ms) = (Digest::of(&number.to_le_bytes()), created_wall_ms + 1_000);
+        let token = JoinTokenRow { id, role: NodeRole::Worker, expires_wall_ms, created_wall_ms };
+        applied(&mut state, Command::CreateJoinToken(CreateJoinToken { token })).answer
+    };
+    for number in 1..=limits::JOIN_TOKENS {
+        create(number, 1_000).unwrap();
+    }
+    assert!(matches!(create(0, 2_000), Err(Rejection::QueueFull { .. })));
+    create(0, 2_001).unwrap();
 }
 
 #[test]

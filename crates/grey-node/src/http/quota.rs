@@ -31,7 +31,7 @@ pub(super) fn shown(
     let usual = state.resource_quota(None).into_iter().chain(state.resource_quota(Some(id)));
     limits.max_devices = devices(usual);
     limits.max_queued_tasks = Some(own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()));
-    let rate = own.rate.or_else(|| state.default_rate()).or(configured);
+    let rate = state.rate_of(id).or(configured);
     limits.max_tasks_per_second = rate.map(|rate| rate.tasks_per_second);
     limits.max_burst_tasks = rate.map(|rate| rate.burst);
     TenantQuota {

@@ -263,7 +263,7 @@ fn pause(took: Duration, advice: Advice) -> Duration {
 fn most_tasks(state: &grey_core::State, tenant: TenantId, configured: Option<RateLimit>) -> u64 {
     let own = state.quota(tenant).map(|row| row.quota).unwrap_or_default();
     let queued = own.queued_tasks.unwrap_or_else(|| state.default_queued_tasks()).div_ceil(2);
-    let burst = own.rate.or_else(|| state.default_rate()).or(configured).map_or(u64::MAX, |rate| rate.burst);
+    let burst = state.rate_of(tenant).or(configured).map_or(u64::MAX, |rate| rate.burst);
     queued.min(burst).min(limits::ARRAY_TASKS.into())
 }
 
