@@ -39,13 +39,21 @@ fn program_inside_of_a_task_has_its_files_and_leaves_audit_records() {
     assert_eq!((ran.status, ran.stdout.len()), (0, size), "{}", ran.errors);
     let ran = cluster.grey(&["task", "exec", &task, "--", "no-such-program"]);
     assert_eq!(ran.status, 127, "{}", ran.errors);
-    let records = cluster.rows(&["audit", "list", "--limit", "100"]);
-    let ends = records.iter().filter(|record| record["action"] == "task.exec-end");
-    let changes: Vec<&str> = ends.map(|record| record["change"].as_str().unwrap()).collect();
+    let ends = || {
+        let records = cluster.rows(&["audit", "list", "--limit", "100"]);
+        let ends = records.iter().filter(|record| record["action"] == "task.exec-end");
+        let mut changes: Vec<_> = ends.map(|record| record["change"].as_str().unwrap().to_owned()).collect();
+        changes.sort();
+        changes
+    };
+    // The server records the end of a program after it has answered.
+    wait_until("3 ends are recorded", || ends().len() == 3);
     let expected =
-        ["program no-such-program, exit_code 127", "program head, exit_code 0", "program sh, exit_code 5"];
-    assert_eq!(changes, expected);
+        ["program head, exit_code 0", "program no-such-program, exit_code 127", "program sh, exit_code 5"];
+    assert_eq!(ends(), expected);
     assert_eq!(cluster.grey(&["task", "cancel", &task]).status, 0);
+    // A cancelled task runs until its worker has stopped it.
+    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
     let ran = cluster.grey(&["task", "exec", &task, "--", "true"]);
     assert!(ran.status != 0 && ran.errors.contains("does not run"), "{}", ran.errors);
 }

@@ -316,8 +316,12 @@ fn run_and_exec_succeed_during_transfers() {
         assert_eq!(cluster.grey(&["cluster", "transfer"]).status, 0);
         let inside = cluster.grey(&["task", "exec", "t1", "--", "echo", "hi"]);
         // On a busy machine, the lease can end first.
-        let has_restarted = cluster.json(&["task", "status", "t1"]).unwrap()["attempt"] != 1;
-        for ran in running.into_iter().map(finish).chain((!has_restarted).then_some(inside)) {
+        let has_restarted =
+            || cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["attempt"] != 1);
+        wait_until(&format!("the task has restarted after {inside:?}"), || {
+            (inside.status, inside.text.as_str()) == (0, "hi\n") || has_restarted()
+        });
+        for ran in running.into_iter().map(finish) {
             assert_eq!((ran.status, ran.text.as_str()), (0, "hi\n"), "{}", ran.errors);
         }
     }

@@ -238,6 +238,7 @@ fn a_full_disk_is_named_and_destroys_nothing_and_lets_a_job_be_cancelled() {
          timeout 60 sh -c 'until grep -q \"wait for space\" data/grey.log; do sleep 0.05; done' || exit 11
          grey task explain t2 | grep -q 'wait for space' || exit 24
          grey job cancel j2; grey job wait j2; [ $? = 1 ] || exit 12
+         timeout 60 sh -c 'while find data/attempts -size +8M 2> /dev/null | grep -q .; do sleep 0.05; done' || exit 25
          # Large output leaves room to the server.
          grey run -- sh -c 'until [ -e {go} ]; do sleep 0.05; done; seq 900000' > /dev/null 2>&1 &
          held=$!

@@ -122,6 +122,12 @@ mod tests {
         let text =
             explain(Path::new("/work"), &at("/opt/a"), "/opt/a/windows", NotStarted::NoInterpreter, missing);
         assert!(text.contains("Windows line ends"), "{text}");
+        let outside = tempfile::tempdir().unwrap();
+        std::fs::write(outside.path().join("file"), "#!/of/the/worker\n").unwrap();
+        std::os::unix::fs::symlink(outside.path().join("file"), root.path().join("link")).unwrap();
+        let text =
+            explain(Path::new("/work"), &at("/opt/a"), "/opt/a/link", NotStarted::NoInterpreter, missing);
+        assert!(text.contains("interpreter or loader"), "{text}");
         let text = explain(root.path(), &at("/"), "/tool", NotStarted::NoInterpreter, missing);
         assert!(text.contains("the task's image does not have"), "{text}");
     }

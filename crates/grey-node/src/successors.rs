@@ -24,6 +24,7 @@ pub(crate) struct Successors {
 enum Readiness {
     Ready,
     DiskFull,
+    Silent,
     Other,
 }
 
@@ -40,7 +41,8 @@ impl Successors {
             Ok(Err(error)) if error.problem().is_some_and(|problem| problem.code == ErrorCode::DiskFull) => {
                 Readiness::DiskFull
             }
-            _ => Readiness::Other,
+            Ok(Err(_)) => Readiness::Other,
+            Err(_) => Readiness::Silent,
         }
     }
 
@@ -58,7 +60,10 @@ impl Successors {
                 "the disk of another server is full; it stores no further inputs and outputs"
             );
         }
-        *full = that_are(Readiness::DiskFull).collect();
+        // A server that has not answered in time has no more room than before.
+        let still_full: Vec<u64> =
+            that_are(Readiness::Silent).filter(|server| full.contains(server)).collect();
+        *full = that_are(Readiness::DiskFull).chain(still_full).collect();
         that_are(Readiness::Ready).collect()
     }
 

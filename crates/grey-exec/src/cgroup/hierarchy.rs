@@ -195,13 +195,17 @@ impl Hierarchy {
         number(&read(&self.memory(group, "memory.usage_in_bytes", "memory.current"))?)
     }
 
-    /// The highest memory since the last reset; `None` if the kernel does not record it.
-    pub(crate) fn peak_memory_bytes(&self, group: u64) -> io::Result<Option<u64>> {
+    /// The highest memory since the last reset; `None` if it is unknown.
+    pub(crate) fn peak_memory_bytes(&self, group: u64, is_reused: bool) -> io::Result<Option<u64>> {
         if let Some(file) = self.peaks().get(&group) {
             let mut text = [0; 32];
             let length = rustix::io::pread(file, &mut text, 0)?;
             let text = std::str::from_utf8(text.get(..length).unwrap_or_default()).unwrap_or_default();
             return number(text).map(Some);
+        }
+        // In version 2 a reset holds only for one open file, and that was closed with the previous worker.
+        if is_reused && self.is_version_2() {
+            return Ok(None);
         }
         optional(read(&self.memory(group, "memory.max_usage_in_bytes", "memory.peak")))?
             .map(|text| number(&text))

@@ -74,6 +74,12 @@ pub(crate) struct Group {
     pub(crate) before: Counters,
 }
 
+impl Group {
+    fn is_reused(&self) -> bool {
+        self.before.cpu_time_us > 0
+    }
+}
+
 #[derive(Default)]
 struct Pool {
     /// Groups without processes, the latest last. Their counters are those at the end of their last attempt.
@@ -193,7 +199,7 @@ impl Groups {
         Ok(GroupUsage {
             after: now,
             cpu_time_us: now.cpu_time_us.saturating_sub(group.before.cpu_time_us),
-            peak_memory_bytes: self.hierarchy.peak_memory_bytes(group.number)?,
+            peak_memory_bytes: self.hierarchy.peak_memory_bytes(group.number, group.is_reused())?,
             memory_kills: now.memory_kills.saturating_sub(group.before.memory_kills),
         })
     }

@@ -20,7 +20,7 @@ fn fill(group: &Path) {
         ("pids.max", "max\n"),
         ("cpu.max", "max 100000\n"),
         ("cpu.weight", "100\n"),
-        ("cpu.stat", "usage_usec 1000\nuser_usec 600\nsystem_usec 400\n"),
+        ("cpu.stat", "usage_usec 0\nuser_usec 0\nsystem_usec 0\n"),
     ] {
         std::fs::write(group.join(name), text).unwrap();
     }
@@ -86,7 +86,7 @@ fn version_2_group_gets_limits_and_its_usage_is_the_difference() {
     let usage = groups.usage(&group).unwrap();
     let after = Counters { cpu_time_us: 251_000, memory_kills: 3 };
     let expected =
-        GroupUsage { after, cpu_time_us: 250_000, peak_memory_bytes: Some(8_192), memory_kills: 1 };
+        GroupUsage { after, cpu_time_us: 251_000, peak_memory_bytes: Some(8_192), memory_kills: 1 };
     assert_eq!(usage, expected);
     // When: the group is used again, its counters start anew.
     groups.put_back(group).unwrap();
@@ -95,6 +95,18 @@ fn version_2_group_gets_limits_and_its_usage_is_the_difference() {
     assert_eq!(text(path.join("cpu.weight")), "1");
     let usage = groups.usage(&again).unwrap();
     assert_eq!((usage.cpu_time_us, usage.memory_kills), (0, 0));
+}
+
+#[test]
+fn version_2_group_of_an_earlier_worker_does_not_report_the_peak_of_earlier_attempts() {
+    let tree = Tree::new();
+    let groups = tree.open().unwrap();
+    fill(&tree.group(&groups, 1));
+    let peak = |cpu_time_us| {
+        let group = Group { number: 1, caps: CAPS, before: Counters { cpu_time_us, memory_kills: 0 } };
+        groups.usage(&group).unwrap().peak_memory_bytes
+    };
+    assert_eq!((peak(0), peak(500)), (Some(8_192), None));
 }
 
 #[test]

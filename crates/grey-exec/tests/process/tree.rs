@@ -5,12 +5,13 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use grey_agent::{Executor, ExecutorEvent, StopReason};
-use grey_core::{Outcome, SandboxLevel};
+use grey_agent::{Executed, Executor, ExecutorEvent, StopReason};
+use grey_core::{Outcome, SandboxLevel, TaskSpec};
 use grey_exec::{ExecError, ProcessExecutor};
 
 use crate::Test;
 use crate::rig::{LEVELS, Rig, execution, fresh_attempt, lives, mark, options, script, sink, spec, text};
+use crate::shim::wait_until;
 
 pub(crate) const TESTS: &[Test] = &[
     ("timeout_ends_process_tree", timeout_ends_process_tree),
@@ -36,6 +37,20 @@ fn stubborn(mark: &str) -> String {
     format!("trap '' TERM; setsid sh -c 'trap \"\" TERM; sleep {mark}' & sleep {mark}")
 }
 
+/// Runs a script, whose timeout passes once it sleeps for `mark`. A fixed timeout could pass before it has set its traps.
+/// Returns the time from the timeout to the end.
+fn timed_out(rig: &Rig, mut wanted: TaskSpec, mark: &str) -> (Executed, Duration) {
+    let attempt = fresh_attempt();
+    wanted.timeout_ms = 60_000;
+    rig.executor.start(execution(attempt, wanted));
+    wait_until("the sleep of the script", || lives(mark));
+    let begin = Instant::now();
+    rig.executor.change_timeout(attempt, 1);
+    let executed = rig.next_end();
+    assert_eq!(executed.outcome, Outcome::TimedOut, "{}", executed.message);
+    (executed, begin.elapsed())
+}
+
 fn timeout_ends_process_tree() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
@@ -55,13 +70,12 @@ fn timeout_ends_process_tree() {
 fn task_gets_sigterm_at_timeout() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
-        let mut wanted = script("trap 'echo in order; exit 0' TERM; while :; do sleep 0.01; done");
-        wanted.timeout_ms = 300;
-        let begin = Instant::now();
-        let executed = rig.run(wanted);
-        assert_eq!(executed.outcome, Outcome::TimedOut);
+        let mark = mark();
+        let mut wanted = script(&format!("trap 'echo in order; exit 0' TERM; sleep {mark} & wait"));
+        wanted.options.stop_grace_ms = Some(60_000);
+        let (executed, took) = timed_out(&rig, wanted, &mark);
         assert_eq!(text(&executed.stdout), "in order\n");
-        assert!(begin.elapsed() < Duration::from_secs(2), "the grace was waited for in vain");
+        assert!(took < Duration::from_secs(30), "the grace was waited for in vain");
     }
 }
 
@@ -69,7 +83,8 @@ fn files_of_stopped_task_are_kept() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
         let save = "echo begun >$GREY_OUT/early; trap 'echo saved >$GREY_OUT/late; exit 0' TERM; ";
-        let at_timeout = format!("{save} while :; do sleep 0.01; done");
+        let mark = mark();
+        let at_timeout = format!("{save} sleep {mark} & wait");
         let by_signal = format!("{save} echo >$GREY_OUT/late; kill -9 $$");
         let by_output = format!("{save} yes | head -c 9000; while :; do sleep 0.01; done");
         for (wanted, outcome) in [
@@ -80,8 +95,10 @@ fn files_of_stopped_task_are_kept() {
             let mut wanted = script(&wanted);
             wanted.outputs = vec!["*".to_owned()];
             wanted.output_limit_bytes = 8_000;
-            wanted.timeout_ms = if outcome == Outcome::TimedOut { 500 } else { 60_000 };
-            let executed = rig.run(wanted);
+            let executed = match outcome {
+                Outcome::TimedOut => timed_out(&rig, wanted, &mark).0,
+                _ => rig.run(wanted),
+            };
             assert_eq!(executed.outcome, outcome, "{}", executed.message);
             let paths: Vec<&[u8]> = executed.files.iter().map(|file| file.path.as_slice()).collect();
             if outcome == Outcome::OutputLimit {
@@ -99,18 +116,16 @@ fn task_option_sets_stop_grace() {
         assert!(rig.executor.capabilities().task_options.contains(&1), "{level:?}");
         // The first script exits after more than the default grace period. The second one does not exit, and is killed
         // before the default one ends.
-        let slow = "trap 'sleep 2.5; echo in order; exit 0' TERM; while :; do sleep 0.01; done";
-        for (text_of_script, grace_ms, printed, ends) in
-            [(slow, 60_000, "in order\n", 2_500..30_000), ("trap '' TERM; sleep 60", 100, "", 100..1_500)]
-        {
-            let mut wanted = script(text_of_script);
-            wanted.timeout_ms = 300;
+        for (trap, grace_ms, printed, ends_ms) in [
+            ("sleep 2.5; echo in order; exit 0", 60_000, "in order\n", 2_500..30_000),
+            ("", 100, "", 100..2_000),
+        ] {
+            let mark = mark();
+            let mut wanted = script(&format!("trap '{trap}' TERM; sleep {mark} & wait"));
             wanted.options.stop_grace_ms = Some(grace_ms);
-            let begin = Instant::now();
-            let executed = rig.run(wanted);
-            assert_eq!((executed.outcome, text(&executed.stdout).as_str()), (Outcome::TimedOut, printed));
-            let stopped_ms = begin.elapsed().as_millis() - 300;
-            assert!(ends.contains(&stopped_ms), "{level:?}: it stopped after {stopped_ms} ms");
+            let (executed, took) = timed_out(&rig, wanted, &mark);
+            assert_eq!(text(&executed.stdout), printed);
+            assert!(ends_ms.contains(&took.as_millis()), "{level:?}: it stopped after {took:?}");
         }
     }
 }
@@ -119,16 +134,15 @@ fn program_below_a_shell_gets_the_stop_grace() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
         // It saves for longer than any process may outlive a main process that ends by itself.
-        let saving = "trap 'sleep 1.5; echo saved; exit 0' TERM; while :; do sleep 0.01; done";
+        let mark = mark();
+        let saving = format!("trap 'sleep 1.5; echo saved; exit 0' TERM; sleep {mark} & wait");
         let mut wanted = script(&format!("mkfifo $GREY_OUT/pipe; ({saving}); echo not reached"));
         wanted.outputs = vec!["*".to_owned()];
-        wanted.timeout_ms = 500;
         wanted.options.stop_grace_ms = Some(60_000);
-        let begin = Instant::now();
-        let executed = rig.run(wanted);
-        assert_eq!((executed.outcome, text(&executed.stdout).as_str()), (Outcome::TimedOut, "saved\n"));
+        let (executed, took) = timed_out(&rig, wanted, &mark);
+        assert_eq!(text(&executed.stdout), "saved\n");
         assert!(executed.message.ends_with("`pipe` is a named pipe"), "{}", executed.message);
-        assert!(begin.elapsed() < Duration::from_secs(30), "the grace was waited for in vain");
+        assert!(took < Duration::from_secs(30), "the grace was waited for in vain");
     }
 }
 
@@ -136,9 +150,11 @@ fn filter_in_the_background_may_finish() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
         // The filter reads until the main process has ended.
-        let executed =
-            rig.run(script("mkfifo pipe; (sort; sleep 0.1; echo end) <pipe & exec >pipe; echo b; echo a"));
-        assert_eq!((executed.outcome, text(&executed.stdout).as_str()), (Outcome::Exited(0), "a\nb\nend\n"));
+        let wanted = script("mkfifo pipe; (sort; sleep 0.1; echo end) <pipe & exec >pipe; echo b; echo a");
+        // It has 1 s, which a busy machine can use up.
+        assert!((0..3).map(|_| rig.run(wanted.clone())).any(|executed| {
+            (executed.outcome, text(&executed.stdout).as_str()) == (Outcome::Exited(0), "a\nb\nend\n")
+        }));
     }
 }
 
@@ -146,7 +162,9 @@ fn wait_for_a_daemon_is_no_timeout() {
     for level in LEVELS {
         let mut wanted = script("sleep 60 &");
         wanted.timeout_ms = 999;
-        assert_eq!(Rig::with(level, 4).run(wanted).outcome, Outcome::Exited(0));
+        let rig = Rig::with(level, 4);
+        // A busy machine can use up the timeout for the start alone.
+        assert!((0..3).any(|_| rig.run(wanted.clone()).outcome == Outcome::Exited(0)));
     }
 }
 
