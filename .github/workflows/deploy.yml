@@ -162,7 +162,7 @@ jobs:
   rollback:
     if: inputs.rollback && inputs.environment != 'dev'
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 120
     # An environment of its own, so that nobody has to approve a rollback.
     environment: ${{ inputs.environment }}-rollback
     concurrency:

@@ -71,3 +71,27 @@ impl Successors {
         self.full.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+
+    #[tokio::test]
+    async fn silent_server_stays_known_as_full() {
+        let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let root = params.self_signed(&rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap()).unwrap();
+        let successors = Successors::new(Trust::from_pem(root.pem().as_bytes()).unwrap());
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let places = [2, 3].map(|number| ServerPlace {
+            number,
+            address: address.clone(),
+            tls_key: grey_proof::Digest::ZERO,
+        });
+        successors.full().insert(2);
+        assert_eq!(successors.ready(&places).await, [0; 0]);
+        assert_eq!(*successors.full(), BTreeSet::from([2]));
+    }
+}

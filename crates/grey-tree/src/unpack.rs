@@ -39,13 +39,28 @@ pub(crate) struct Target {
     parent: Option<(PathBuf, OwnedFd)>,
 }
 
-/// An error for an entry. Errors of its name or its target come on every worker, so they are the archive's fault.
+/// Errors of an entry's name or target come on every worker, so they are the archive's fault. Others may pass.
+fn is_of_worker(error: &io::Error) -> bool {
+    let of_entry = [Errno::NAMETOOLONG, Errno::NOENT, Errno::INVAL, Errno::ILSEQ, Errno::LOOP, Errno::NOTDIR];
+    Errno::from_io_error(error).is_some_and(|errno| !of_entry.contains(&errno))
+}
+
+/// An error for a hard link. Linux refuses a link to a directory with `PERM`.
+fn link_failed(path: &Path, linked: &Path, error: io::Error) -> TreeError {
+    let (path, linked) = (path.display(), linked.display());
+    if is_of_worker(&error) && Errno::from_io_error(&error) != Some(Errno::PERM) {
+        return TreeError::io("unpack", path)(error);
+    }
+    TreeError::Refused(format!(
+        "`{path}` in the archive is a hard link to `{linked}`, which is no file in it"
+    ))
+}
+
+/// An error for an entry.
 fn failed<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> TreeError {
     move |error| {
         let error = error.into();
-        let of_entry =
-            [Errno::NAMETOOLONG, Errno::NOENT, Errno::INVAL, Errno::ILSEQ, Errno::LOOP, Errno::NOTDIR];
-        if Errno::from_io_error(&error).is_some_and(|errno| !of_entry.contains(&errno)) {
+        if is_of_worker(&error) {
             return TreeError::io("unpack", path.display())(error);
         }
         let shown: String = path.to_string_lossy().chars().take(100).collect();
@@ -190,7 +205,7 @@ impl Target {
             _ => None,
         };
         let linked =
-            linked.map(|linked| self.existing(&linked).map(|parent| (parent, linked))).transpose()?;
+            linked.map(|linked| self.existing(&path, &linked).map(|parent| (parent, linked))).transpose()?;
         let parent = self.directory(above)?;
         match (kind, linked) {
             (EntryType::Directory, _) => add_directory(parent, name).map_err(failed(&path))?,
@@ -202,12 +217,7 @@ impl Target {
             (_, Some((from, linked))) if linked != path => {
                 let file = linked.file_name().unwrap_or_default();
                 let link = || rustix::fs::linkat(&from, file, parent, name, AtFlags::empty());
-                replacing(parent, name, link).map_err(|_| {
-                    let (path, linked) = (path.display(), linked.display());
-                    TreeError::Refused(format!(
-                        "`{path}` in the archive is a hard link to `{linked}`, which is no file in it"
-                    ))
-                })?;
+                replacing(parent, name, link).map_err(|error| link_failed(&path, &linked, error))?;
             }
             (_, Some(_)) => {}
             _ => add_file(parent, name, &path, entry, allowance)?,
@@ -234,14 +244,10 @@ impl Target {
         }
     }
 
-    /// The directory with a file that exists.
-    fn existing(&self, file: &Path) -> Result<OwnedFd, TreeError> {
-        self.open(file.parent().unwrap_or(Path::new(""))).map_err(|_| {
-            TreeError::Refused(format!(
-                "the archive has a hard link to `{}`, which is not in it",
-                file.display()
-            ))
-        })
+    /// The directory with the target of the hard link at `path`.
+    fn existing(&self, path: &Path, linked: &Path) -> Result<OwnedFd, TreeError> {
+        self.open(linked.parent().unwrap_or(Path::new("")))
+            .map_err(|error| link_failed(path, linked, error.into()))
     }
 
     /// Opens a directory, and creates it with those above it if it is missing.
@@ -383,4 +389,18 @@ fn add_file<R: Read>(
         file.set_modified(time).map_err(failed(path))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hard_link_on_a_full_disk_is_not_the_fault_of_the_archive() {
+        let error = |errno: Errno| link_failed(Path::new("a"), Path::new("b"), errno.into());
+        assert!(error(Errno::NOSPC).may_pass());
+        assert!(
+            [Errno::NOENT, Errno::PERM].map(error).iter().all(|error| matches!(error, TreeError::Refused(_)))
+        );
+    }
 }

@@ -109,10 +109,14 @@ pub fn update(engine: &dyn Engine, set: &str, version: &str, from: u32) -> Resul
     engine.update(set, version, from)
 }
 
-/// Whether a set was updated to a version, and not taken back. A note may be older than the rollout of this version.
-pub fn was_updated(engine: &dyn Engine, set: &str, version: &str) -> Result<bool, String> {
-    let has_version = engine.set(set)?.is_some_and(|now| now.version == version);
-    Ok(has_version && engine.noted(set, PREVIOUS_VERSION)?.is_some_and(|before| before != version))
+/// The version of a set's last update, unless it was taken back completely.
+pub fn updated_to(engine: &dyn Engine, set: &str) -> Result<Option<String>, String> {
+    let (Some(now), Some(before)) = (engine.set(set)?, engine.noted(set, PREVIOUS_VERSION)?) else {
+        return Ok(None);
+    };
+    // After an interrupted rollback, only some of its nodes have that version.
+    let of_nodes = engine.nodes()?.into_iter().filter(|node| node.set == set).map(|node| node.version);
+    Ok([now.version].into_iter().chain(of_nodes).find(|version| *version != before))
 }
 
 /// Takes the update of a set back.

@@ -36,10 +36,7 @@ pub(super) fn appraise(policy: &TcbPolicy, facts: &QuoteClaims, now_s: u64) -> R
     }
     let mut grace_until_s = None;
     if level == TcbLevel::OutOfDate {
-        let Some(date_s) = outdated_level_date_s(facts) else {
-            return refuse("its TDX module is out of date, and no grace period applies to that".to_owned());
-        };
-        let end_s = date_s.saturating_add(u64::from(policy.grace_days) * DAY_S);
+        let end_s = outdated_level_date_s(facts).saturating_add(u64::from(policy.grace_days) * DAY_S);
         if end_s < now_s {
             return refuse(format!("its grace period ended at {}", utc(end_s)));
         }
@@ -75,12 +72,12 @@ fn name(level: TcbLevel) -> &'static str {
 }
 
 /// The date of the level of the oldest component that is out of date. An unreadable date counts as 1970.
-fn outdated_level_date_s(facts: &QuoteClaims) -> Option<u64> {
+fn outdated_level_date_s(facts: &QuoteClaims) -> u64 {
     let outdated = |status| matches!(status, TcbStatus::OutOfDate | TcbStatus::OutOfDateConfigurationNeeded);
     let (platform, qe) = (&facts.platform, &facts.qe.tcb_level);
     let platform_s = outdated(platform.tcb_level.tcb_status).then_some(platform.tcb_date_tag);
     let qe_s = outdated(qe.tcb_status).then(|| unix_s(&qe.tcb_date).unwrap_or(0));
-    platform_s.into_iter().chain(qe_s).min()
+    platform_s.into_iter().chain(qe_s).min().unwrap_or(0)
 }
 
 /// The security advisories that affect the platform now, or affected it when the trust domain started.

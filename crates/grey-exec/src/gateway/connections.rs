@@ -12,7 +12,7 @@ use smoltcp::wire::{HardwareAddress, IpCidr, IpListenEndpoint};
 
 use super::device::Device;
 use super::packet::{Packet, Refusal, Transport};
-use super::pipe::{Pipe, prepare_outside, task_socket};
+use super::pipe::{Pipe, prepare_outside, probe_task, task_socket};
 use super::{Exits, Flow};
 use crate::clock::monotonic_ns;
 use crate::task_network::{GATEWAY_V4, GATEWAY_V6, PREFIX_V4, PREFIX_V6};
@@ -71,6 +71,15 @@ impl Connections {
         });
         let delay = resets.chain(self.interface.poll_delay(now, &self.sockets)).min()?;
         Some(delay.total_micros().saturating_mul(1_000))
+    }
+
+    /// Finds the connections of an ended task whose resets the device has lost in a burst.
+    pub(super) fn probe_all(&mut self) {
+        for connection in self.flows.values() {
+            if let Stage::Connected(socket, _) = connection.stage {
+                probe_task(self.sockets.get_mut(socket));
+            }
+        }
     }
 
     /// Whether the sockets outside have all data of the task. The kernel delivers it without this process.

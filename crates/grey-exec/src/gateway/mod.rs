@@ -191,6 +191,7 @@ impl Router<'_> {
             let (ready, is_told) = self.wait(timeout.as_ref(), Some(guard).filter(|_| left_ns.is_none()))?;
             if is_told {
                 drain_until_ns = Some(monotonic_ns().saturating_add(DRAIN_NS));
+                self.connections.probe_all();
             }
             for _ in 0..PACKETS_PER_TURN {
                 let Some(length) = self.device.read(&mut buffer)? else { break };

@@ -44,8 +44,14 @@ pub(super) fn task_socket() -> tcp::Socket<'static> {
     let mut socket = tcp::Socket::new(buffer(), buffer());
     socket.set_nagle_enabled(false);
     socket.set_ack_delay(None);
-    socket.set_keep_alive(Some(TASK_PROBE_INTERVAL.into()));
     socket
+}
+
+/// Begins to probe the task. Each probe wakes the gateway, so open connections of a running task get none.
+pub(super) fn probe_task(socket: &mut tcp::Socket<'_>) {
+    if socket.keep_alive().is_none() {
+        socket.set_keep_alive(Some(TASK_PROBE_INTERVAL.into()));
+    }
 }
 
 /// Sets the options of a connected socket outside.
@@ -95,6 +101,9 @@ impl Pipe {
     ) {
         self.task_has_closed |=
             matches!(socket.state(), State::CloseWait | State::Closing | State::LastAck | State::TimeWait);
+        if self.task_has_closed {
+            probe_task(socket);
+        }
         if !self.is_drained() && self.send_outside(socket, outside).is_err_and(|error| error != Errno::AGAIN)
         {
             self.break_off(now);
@@ -196,7 +205,6 @@ mod tests {
             interface.update_ip_addrs(|addresses| addresses.push(IpCidr::new(address, 8)).unwrap());
             let (mut own, mut task, mut sockets) = (task_socket(), task_socket(), SocketSet::new(Vec::new()));
             own.listen(80).unwrap();
-            task.set_keep_alive(None);
             task.connect(interface.context(), (address, 80), 1_000).unwrap();
             let (own, task, (outside, server)) =
                 (sockets.add(own), sockets.add(task), UnixStream::pair().unwrap());
@@ -255,6 +263,7 @@ mod tests {
     #[test]
     fn connection_ends_once_the_task_has_forgotten_it() {
         let (mut rig, _server) = Rig::new();
+        assert_eq!(rig.interface.poll_delay(rig.now, &rig.sockets), None, "an open connection has no timer");
         rig.task().close();
         rig.pass(Duration::from_secs(60));
         assert!(!rig.pipe.is_over, "the task may still wait for a reply");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::cluster::{for_each, grey, levels, settle};
-use super::driver::{Strategy, take_back, update, was_updated};
+use super::driver::{Strategy, take_back, update, updated_to};
 use super::engine::{CANARY, EDGE, Engine, Node, PREVIOUS_LEVEL, SERVERS, WHOLE_SIZE, WORKERS};
 use super::rollout::{self, Change, Step};
 use super::sample::Labels;
@@ -11,6 +11,8 @@ use super::sample::Labels;
 const STABLE: Labels = &[("place", "worker"), ("track", "stable")];
 const TRYING: Labels = &[("track", "canary")];
 const ON_EDGE: Labels = &[("place", "edge")];
+/// The most replacements of edge nodes in a row that get their full time. The workflow `deploy` has a time limit.
+const MAX_EDGE_ROUNDS: u32 = 3;
 
 pub struct Production<'a> {
     engine: &'a dyn Engine,
@@ -84,8 +86,8 @@ impl<'a> Production<'a> {
     }
 
     fn limit_of(&self, set: &str, size: u32) -> Duration {
-        // An edge node is drained before its successor starts, and a tenth of them are replaced at a time.
-        if set == EDGE { self.limit * 2 * size.clamp(1, 20) } else { self.limit }
+        // An edge node is drained before its successor starts.
+        if set == EDGE { self.limit * 2 * size.clamp(1, MAX_EDGE_ROUNDS) } else { self.limit }
     }
 
     fn settle(&self, set: &str, size: u32, updated: u32) -> Result<(), String> {
@@ -168,7 +170,8 @@ impl Strategy for Production<'_> {
         let begun = Instant::now();
         let mut updated = Vec::new();
         for set in self.sets {
-            updated.extend(was_updated(self.engine, set, self.version)?.then_some(*set));
+            // A note may be older than the rollout of this version.
+            updated.extend((updated_to(self.engine, set)?.as_deref() == Some(self.version)).then_some(*set));
         }
         let must_stay = updated.contains(&SERVERS) && self.must_servers_stay()?;
         updated.retain(|set| !must_stay || *set != SERVERS);
@@ -189,13 +192,12 @@ impl Strategy for Production<'_> {
         }
         let mut changed =
             self.sets.iter().filter(|set| updated.contains(set) || (**set == WORKERS && has_canary));
-        let settled = changed.try_for_each(|set| self.settle_back(set));
+        changed.try_for_each(|set| self.settle_back(set))?;
         let lasted = begun.elapsed();
-        // The canary is cordoned, and would block the next deployment.
+        // Until here, the canary tells a repeated rollback which version to take back.
         if has_canary {
             self.engine.delete(CANARY)?;
         }
-        settled?;
         if must_stay {
             let reason = "their earlier version does not understand the feature level in force";
             return Err(format!("workers went back, and the servers stay: {reason}"));
@@ -211,11 +213,11 @@ pub fn last_version(engine: &dyn Engine, is_edge_only: bool) -> Result<String, S
     }
     let of_workers = engine.set(WORKERS)?.map(|workers| workers.version);
     for set in if is_edge_only { &[EDGE][..] } else { &[WORKERS, SERVERS, EDGE] } {
-        let Some(now) = engine.set(set)? else { continue };
+        let Some(version) = updated_to(engine, set)? else { continue };
         // If the workers went back to the version of this set, its note belongs to an earlier rollout.
-        let is_earlier = !is_edge_only && *set != WORKERS && Some(&now.version) == of_workers.as_ref();
-        if !is_earlier && was_updated(engine, set, &now.version)? {
-            return Ok(now.version);
+        let is_earlier = !is_edge_only && *set != WORKERS && Some(&version) == of_workers.as_ref();
+        if !is_earlier {
+            return Ok(version);
         }
     }
     Err("there is no earlier version to go back to".to_owned())

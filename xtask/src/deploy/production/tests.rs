@@ -11,8 +11,10 @@ use crate::deploy::sample::Sampler;
 
 #[derive(Default)]
 struct Machines {
-    /// Each set, and the number of its first node with the set's version. The others have the noted one.
+    /// Each set, and the number of its first node with the set's version.
     sets: BTreeMap<String, (Set, u32)>,
+    /// The version of the other nodes of a set.
+    replaced: BTreeMap<String, String>,
     notes: BTreeMap<(String, String), String>,
     /// The feature level in force, and the one that all servers understand.
     levels: (u64, u64),
@@ -78,7 +80,7 @@ impl Engine for Memory {
         let (sets, unready_set) = self.with(|machines| (machines.sets.clone(), machines.unready_set));
         let mut nodes = Vec::new();
         for (name, (set, from)) in sets {
-            let before = self.noted(&name, PREVIOUS_VERSION)?.unwrap_or_default();
+            let before = self.with(|machines| machines.replaced.get(&name).cloned()).unwrap_or_default();
             nodes.extend((0..set.size).map(|number| Node {
                 name: format!("{name}-{number}"),
                 set: name.clone(),
@@ -108,7 +110,10 @@ impl Engine for Memory {
     }
 
     fn update(&self, set: &str, version: &str, from: u32) -> Result<(), String> {
-        let size = self.set(set)?.unwrap().size;
+        let Set { size, version: before } = self.set(set)?.unwrap();
+        if before != version {
+            self.with(|machines| machines.replaced.insert(set.to_owned(), before));
+        }
         self.with(|machines| {
             machines.sets.insert(set.to_owned(), (Set { version: version.to_owned(), size }, from))
         });
@@ -173,6 +178,28 @@ fn rollback_of_a_canary_does_not_wait_for_the_edge() {
     engine.with(|machines| machines.unready_set = EDGE);
     engine.roll_back().unwrap();
     assert_eq!((engine.set(CANARY), engine.set(WORKERS).unwrap().unwrap().size), (Ok(None), 2));
+}
+
+#[test]
+fn stuck_rollback_of_a_canary_goes_no_further_when_it_is_repeated() {
+    let engine = Memory::new();
+    engine.ship("2", usize::MAX);
+    engine.ship("3", 1);
+    engine.with(|machines| machines.unready_set = WORKERS);
+    engine.roll_back().unwrap_err();
+    engine.with(|machines| machines.unready_set = "");
+    engine.roll_back().unwrap();
+    assert_eq!(engine.versions(), ["2"; 3]);
+}
+
+#[test]
+fn interrupted_rollback_of_the_servers_goes_on() {
+    let engine = Memory::new();
+    engine.ship("2", usize::MAX);
+    [EDGE, WORKERS].iter().try_for_each(|set| take_back(&engine, set, None)).unwrap();
+    engine.update(SERVERS, "1", 3).unwrap();
+    engine.roll_back().unwrap();
+    assert!(engine.nodes().unwrap().iter().all(|node| node.version == "1"));
 }
 
 #[test]
