@@ -293,3 +293,20 @@ fn attempts_have_a_user_of_their_own_where_grey_is_root() {
         assert_eq!(number >= 0x7000_0000, machine.who() == Who::Root, "{number}");
     });
 }
+
+#[test]
+fn task_can_neither_replace_its_output_nor_limit_its_guard() {
+    as_each_user(|machine| {
+        let outside = machine.file("outside", b"12345");
+        for replace in ["mkfifo".to_owned(), format!("ln -s {}", outside.display())] {
+            let script = format!(
+                "head -c 300000 /dev/zero; until test -e ../stdout; do :; done; rm -f ../stdout && {replace} ../stdout; :"
+            );
+            let ran = machine.run(&[], &script);
+            let is_refused = ran.errors.contains("`stdout` was replaced");
+            assert!(if machine.who() == Who::Root { ran.status == 0 } else { is_refused }, "{}", ran.errors);
+        }
+        let ran = machine.run(&[], "prlimit -p 1 --nofile=0:0 || prlimit -p $$ --nofile=9:9");
+        assert!(ran.status == 0 && ran.errors.contains("not permitted"), "{}", ran.errors);
+    });
+}

@@ -1,5 +1,7 @@
 //! Device nodes and driver files of tasks. Ordinary nodes of this machine stand for those of a graphics card.
 
+use std::os::unix::fs::PermissionsExt;
+
 use crate::machine::as_each_user;
 use crate::support::Ran;
 
@@ -34,6 +36,16 @@ fn task_gets_the_nodes_and_files_of_its_own_devices() {
         assert_eq!(ran.text, "3\ncard0\ndriver\n1 0 0\n", "{}", ran.errors);
         let ran = machine.run(&["--device", "gpu=2"], "ls /dev | grep card; echo $CUDA_VISIBLE_DEVICES");
         assert_eq!(ran.text, "card0\ncard1\n0,1\n", "{}", ran.errors);
+        // Then: the place of the driver is not created through a link in an archive.
+        let (tree, outside) = (machine.path("tree"), machine.path("outside"));
+        for directory in [&tree, &outside] {
+            std::fs::create_dir(directory).unwrap();
+            std::fs::set_permissions(directory, PermissionsExt::from_mode(0o777)).unwrap();
+        }
+        std::os::unix::fs::symlink(&outside, tree.join("driver")).unwrap();
+        let ran = machine.run(&["--device", "gpu=1", "--tree", &format!("/opt={}", tree.display())], "true");
+        assert!(ran.errors.contains("/opt/driver/driver.so is in its way"), "{}", ran.errors);
+        assert_eq!(std::fs::read_dir(outside).unwrap().count(), 0);
         // Then: a task without devices sees none.
         assert_eq!(machine.run(&[], "ls /dev | grep card; echo $DRIVER").text, "\n");
     });

@@ -1,6 +1,7 @@
 //! Container images and archives that a task sees instead of the machine's programs, or beside them.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -184,6 +185,33 @@ fn image_with_unusable_paths_fails_alone_and_at_once() {
             let ran = machine.grey(&["run", "--image", image.to_str().unwrap()]);
             assert!(ran.errors.contains("attempt 1"), "{directory}, {file}: {}", ran.errors);
             assert!(ran.status == 0 || ran.errors.contains("image"), "{directory}, {file}: {}", ran.errors);
+        }
+    });
+}
+
+#[test]
+fn links_of_an_image_create_nothing_on_the_machine() {
+    as_each_user(|machine| {
+        let (files, outside) = (machine.path("image"), machine.path("outside"));
+        std::fs::create_dir(&outside).unwrap();
+        std::fs::set_permissions(&outside, PermissionsExt::from_mode(0o777)).unwrap();
+        std::fs::create_dir(&files).unwrap();
+        std::os::unix::fs::symlink(&outside, files.join("out")).unwrap();
+        // The guard has the image open under one of these numbers, and its `/dev/fd` leads to that.
+        for number in 3..20 {
+            std::fs::create_dir_all(files.join(format!("dev/fd/{number}/out/made"))).unwrap();
+            std::os::unix::fs::symlink(
+                format!("/dev/fd/{number}/out/made"),
+                files.join(format!("to{number}")),
+            )
+            .unwrap();
+        }
+        for number in 3..20 {
+            let tree = format!("/to{number}/place={}", outside.display());
+            let ran =
+                machine.grey(&["run", "--image", files.to_str().unwrap(), "--tree", &tree, "--", "true"]);
+            assert!(ran.status != 0 && ran.errors.contains("attempt 1"), "{}", ran.errors);
+            assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{number}");
         }
     });
 }

@@ -160,16 +160,19 @@ pub enum FullObstacle {
     NoFilter,
     /// Grey has no system-call filter for this processor.
     UnknownProcessor,
+    /// Grey's data lies in a directory that every task sees.
+    DataIsVisible,
 }
 
 impl FullObstacle {
-    const ALL: [FullObstacle; 6] = [
+    const ALL: [FullObstacle; 7] = [
         FullObstacle::NoLimits,
         FullObstacle::NoNamespaces,
         FullObstacle::NoPrivateRoot,
         FullObstacle::NoOwnUser,
         FullObstacle::NoFilter,
         FullObstacle::UnknownProcessor,
+        FullObstacle::DataIsVisible,
     ];
 
     /// The announced tag. It never changes.
@@ -181,6 +184,7 @@ impl FullObstacle {
             FullObstacle::NoOwnUser => 0xf104,
             FullObstacle::NoFilter => 0xf105,
             FullObstacle::UnknownProcessor => 0xf106,
+            FullObstacle::DataIsVisible => 0xf107,
         }
     }
 
@@ -204,6 +208,9 @@ impl FullObstacle {
             }
             FullObstacle::NoFilter => "the system has no system-call filters; it needs CONFIG_SECCOMP_FILTER",
             FullObstacle::UnknownProcessor => "it works on x86-64 and ARM64 processors",
+            FullObstacle::DataIsVisible => {
+                "Grey's data directory lies among the programs that every task sees; move it, for example below /var/lib"
+            }
         }
     }
 }

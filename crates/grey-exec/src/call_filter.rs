@@ -150,6 +150,9 @@ fn rules(sockets: Sockets) -> Vec<Rule> {
     };
     let no_namespace =
         vec![load(FIRST_ARGUMENT), compare(libc::BPF_JSET, NAMESPACES, 0, 1), refuse(libc::EPERM), allow()];
+    // The guard is process 1, and can have the task's user. Lower limits would make it fail as if the worker had.
+    let not_of_guard =
+        vec![load(FIRST_ARGUMENT), compare(libc::BPF_JEQ, 1, 0, 1), refuse(libc::EPERM), allow()];
     let (socket, pair) = match sockets {
         Sockets::Local => (Some(local_only()), Some(local_only())),
         Sockets::Internet => (Some(internet_only()), Some(local_only())),
@@ -159,6 +162,7 @@ fn rules(sockets: Sockets) -> Vec<Rule> {
         (libc::SYS_socket, socket),
         (libc::SYS_socketpair, pair),
         (libc::SYS_clone, Some(no_namespace)),
+        (libc::SYS_prlimit64, Some(not_of_guard)),
         // Its flags are in memory, which a filter cannot read. The C library then calls `clone`.
         (libc::SYS_clone3, Some(vec![refuse(libc::ENOSYS)])),
     ];
@@ -290,6 +294,7 @@ mod tests {
                 assert_eq!(decide(call, family), error(libc::EAFNOSUPPORT), "family {family}");
             }
         }
+        assert_eq!(decide(libc::SYS_prlimit64, 1), error(libc::EPERM));
         assert_eq!(decide(libc::SYS_clone3, 0), error(libc::ENOSYS));
         assert_eq!(decide(libc::SYS_clone, libc::SIGCHLD | libc::CLONE_VM), libc::SECCOMP_RET_ALLOW);
         assert_eq!(decide(libc::SYS_clone, libc::SIGCHLD | libc::CLONE_NEWUSER), error(libc::EPERM));

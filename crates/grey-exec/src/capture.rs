@@ -176,7 +176,7 @@ impl Capture {
         Ok(())
     }
 
-    /// Returns the captured stream. An error means that a process has truncated the file.
+    /// Returns the captured stream. An error means that a process has truncated or replaced the file.
     pub(crate) fn finish(mut self, directory: &AttemptDirectory) -> io::Result<Captured> {
         let (file, size_bytes) = {
             let mut state = self.brought.state();
@@ -190,6 +190,14 @@ impl Capture {
             return Ok(Captured::Inline(bytes));
         }
         self.hash_through(&file, size_bytes)?;
+        // The worker opens the file again by its path, where a task with Grey's user can put a link or a pipe.
+        let (own, named) = (
+            file.metadata()?,
+            rustix::fs::statat(directory.descriptor(), self.name, AtFlags::SYMLINK_NOFOLLOW)?,
+        );
+        if (own.dev(), own.ino()) != (named.st_dev, named.st_ino) {
+            return Err(io::Error::other(format!("`{}` was replaced", self.name)));
+        }
         let digest = Digest(self.hasher.finalize().into());
         Ok(Captured::File { path: directory.path.join(self.name), size_bytes, digest })
     }

@@ -11,6 +11,7 @@ use grey_core::FullObstacle;
 use grey_core::limits::WORKER_SLOTS;
 use grey_proof::Digest;
 
+use crate::aliases::Aliases;
 use crate::confinement::{Confinement, Entry, EntryContent};
 use crate::namespace_file::NamespaceFile;
 use crate::plan::Fence;
@@ -171,6 +172,13 @@ impl Confiner {
         user.zip(self.first_user).and_then(|(user, first)| user.checked_sub(first))
     }
 
+    /// The directory of the machine by which all tasks would see the work directory, and so Grey's other data.
+    pub(crate) fn view_of(&self, work_dir: &Path) -> io::Result<Option<&Path>> {
+        let aliases = Aliases::of(work_dir)?;
+        let views = self.shared.iter().filter(|entry| matches!(entry.content, EntryContent::View(_)));
+        Ok(views.map(|entry| entry.path.as_path()).find(|path| aliases.are_shown_by(path)))
+    }
+
     /// Frees what only later attempts would need.
     pub(crate) fn rest(&self) {
         self.prepared.iter().for_each(PreparedRoots::rest);
@@ -289,6 +297,16 @@ mod tests {
         drop(confiner.resume(&held));
         let (_, _running) = take();
         assert_eq!(take().0.user, Some(FIRST_USER + 1));
+    }
+
+    #[test]
+    fn work_directory_among_the_programs_of_the_machine_is_found() {
+        let confiner = Confiner::new(Fence::UserNamespaces, Path::new("/w"));
+        let view = |work_dir: &str| confiner.view_of(Path::new(work_dir)).unwrap();
+        assert_eq!(
+            (view("/usr/local/var/grey/attempts"), view("/var/lib/grey/attempts")),
+            (Some(Path::new("/usr")), None)
+        );
     }
 
     #[test]

@@ -4,7 +4,6 @@
 //! below the private root, which has the places for mounts, and files such as `/etc/passwd`.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -14,7 +13,9 @@ use rustix::io::Errno;
 use rustix::mount::{FsOpenFlags, MountAttrFlags, fsopen};
 
 use crate::confinement::{Entry, EntryContent};
-use crate::private_root::{TEMPORARY_FILES, attach, below, copy, new_mount};
+use crate::private_root::{
+    DEVICE_FILES, PROCESSES, TEMPORARY_FILES, attach, below, copy, new_mount, open_in,
+};
 use crate::system;
 
 /// The most bytes of a file with accounts.
@@ -23,16 +24,12 @@ const ACCOUNTS_BYTES: u64 = 256 * 1024;
 /// the topology of the machine. The image has everything else.
 const KEPT: [&str; 5] =
     ["/etc/passwd", "/etc/group", "/etc/hosts", "/etc/resolv.conf", "/sys/devices/system"];
-/// The kernel asks to try again when a directory above was renamed meanwhile.
-const MAX_TRIES: usize = 64;
 
 /// The files of an image.
 pub(crate) struct ImageRoot {
     files: OwnedFd,
     /// Their directory, without links.
     path: PathBuf,
-    /// Mounts that are attached once the overlay is there, with their places.
-    waiting: RefCell<Vec<(OwnedFd, PathBuf)>>,
 }
 
 fn path_of(directory: &OwnedFd) -> io::Result<PathBuf> {
@@ -45,21 +42,12 @@ impl ImageRoot {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let files = rustix::fs::open(path, flags, Mode::empty())?;
         let path = path_of(&files)?;
-        Ok(ImageRoot { files, path, waiting: RefCell::default() })
+        Ok(ImageRoot { files, path })
     }
 
     /// Opens something in the image. Links lead to places in it, whatever their targets are.
     fn find(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
-        let path = if below(path).as_os_str().is_empty() { Path::new(".") } else { below(path) };
-        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-        let mut tries = 0;
-        loop {
-            tries += 1;
-            match rustix::fs::openat2(&self.files, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
-                Err(Errno::AGAIN) if tries < MAX_TRIES => {}
-                found => return found,
-            }
-        }
+        open_in(&self.files, path, flags, ResolveFlags::NO_MAGICLINKS)
     }
 
     pub(crate) fn has_directory(&self, path: &Path) -> bool {
@@ -69,8 +57,8 @@ impl ImageRoot {
     /// The place of a path after the image's links to directories. Without this, a directory of the private root would
     /// hide a link such as `/lib`, with everything behind it.
     pub(crate) fn place(&self, path: &Path) -> io::Result<PathBuf> {
-        // The task's own directory hides a link of this name.
-        if path.starts_with(TEMPORARY_FILES) {
+        // The task's own directories hide links of these names.
+        if [TEMPORARY_FILES, DEVICE_FILES, PROCESSES].iter().any(|own| path.starts_with(own)) {
             return Ok(path.to_owned());
         }
         for above in path.ancestors().skip(1) {
@@ -88,11 +76,6 @@ impl ImageRoot {
         Ok(path.to_owned())
     }
 
-    /// Keeps a mount until the overlay is there.
-    pub(crate) fn wait(&self, mount: OwnedFd, place: PathBuf) {
-        self.waiting.borrow_mut().push((mount, place));
-    }
-
     /// Puts the image below a private root, and returns the mount of both.
     pub(crate) fn put_below(self, root: &OwnedFd) -> io::Result<OwnedFd> {
         // The option has a short limit, and paths can have characters that separate directories there.
@@ -101,14 +84,11 @@ impl ImageRoot {
         let both = new_mount(c"overlay", &[("lowerdir", &layers)], plain)?;
         attach(&both, CWD, Path::new("/"))?;
         // Device nodes do not work through the overlay.
-        let place = self.place(Path::new("/dev"))?;
-        let devices = copy(root.as_fd(), below(&place))?;
+        let place = below(Path::new(DEVICE_FILES));
+        let devices = copy(root.as_fd(), place)?;
         let read_only = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_RDONLY;
         system::set_mount_attributes(devices.as_fd(), read_only.bits().into(), false)?;
-        attach(&devices, both.as_fd(), below(&place))?;
-        for (mount, place) in self.waiting.into_inner() {
-            attach(&mount, both.as_fd(), below(&place))?;
-        }
+        attach(&devices, both.as_fd(), place)?;
         Ok(both)
     }
 

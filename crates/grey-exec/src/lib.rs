@@ -15,6 +15,7 @@
 //! attempts until then, and the next worker adopts them. Without a listening socket or a lease, it ends them at once.
 //! When the shim dies, all attempts end with it.
 
+mod aliases;
 mod attempt;
 mod call_filter;
 mod capture;
@@ -76,6 +77,7 @@ mod system;
 mod task_network;
 mod terminal;
 
+pub use aliases::Aliases;
 pub use clock::boot_ns;
 pub use destinations::{AddressRange, is_machine_local};
 pub use error::ExecError;

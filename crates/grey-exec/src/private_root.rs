@@ -7,13 +7,14 @@
 //! copy it ([`crate::copied_root`]).
 
 use std::borrow::Cow;
-use std::ffi::CStr;
+use std::cell::RefCell;
+use std::ffi::{CStr, OsStr};
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags,
@@ -49,10 +50,13 @@ pub(crate) const MASKED: [&str; 5] = ["kallsyms", "cmdline", "modules", "sched_d
 /// Directories that every user may write to. Those in memory count for the task's memory.
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 pub(crate) const TEMPORARY_FILES: &str = "/tmp";
+pub(crate) const DEVICE_FILES: &str = "/dev";
 pub(crate) const PROCESSES: &str = "/proc";
 pub(crate) const NOTHING: &str = "/dev/null";
 /// The most bytes of a prepared root, which has small files, links and directories.
 const PREPARED_BYTES: u64 = 4 * 1024 * 1024;
+/// The kernel asks to try again when a directory above was renamed meanwhile.
+const MAX_TRIES: usize = 64;
 
 /// Attributes of every mount of the machine's files.
 pub(crate) const PLAIN: u64 =
@@ -109,6 +113,42 @@ pub(crate) fn below(path: &Path) -> &Path {
     path.strip_prefix("/").unwrap_or(path)
 }
 
+/// Opens a path as if `root` were the root of the file system.
+pub(crate) fn open_in(
+    root: &OwnedFd,
+    path: &Path,
+    flags: OFlags,
+    resolve: ResolveFlags,
+) -> rustix::io::Result<OwnedFd> {
+    let path = if below(path).as_os_str().is_empty() { Path::new(".") } else { below(path) };
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        match rustix::fs::openat2(
+            root,
+            path,
+            flags | OFlags::CLOEXEC,
+            Mode::empty(),
+            resolve | ResolveFlags::IN_ROOT,
+        ) {
+            Err(Errno::AGAIN) if tries < MAX_TRIES => {}
+            found => return found,
+        }
+    }
+}
+
+/// Finds a place in a new root. Tasks choose places and links, and a link could lead to the machine's files.
+fn find_place(root: &OwnedFd, place: &Path) -> rustix::io::Result<OwnedFd> {
+    open_in(root, place, OFlags::PATH, ResolveFlags::NO_SYMLINKS)
+}
+
+/// Copies the mounts at an open file, not attached to any place yet.
+fn copy_opened(opened: impl AsFd) -> io::Result<OwnedFd> {
+    let flags =
+        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
+    Ok(open_tree(opened, c"", flags | OpenTreeFlags::AT_EMPTY_PATH)?)
+}
+
 /// Copies a part of the machine's mounts, not attached to any place yet.
 pub(crate) fn copy(directory: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
@@ -156,13 +196,15 @@ struct Root {
     mount: OwnedFd,
     /// The files of the task's image. They appear with everything else when this becomes the root.
     image: Option<ImageRoot>,
+    /// Mounts with their places. They are attached last, so that nothing is created in a directory of the machine.
+    waiting: RefCell<Vec<(OwnedFd, PathBuf)>>,
 }
 
 impl Root {
     fn new(memory_bytes: u64, image: Option<ImageRoot>) -> io::Result<Root> {
         let mount = new_memory(memory_bytes)?;
         attach(&mount, CWD, Path::new("/"))?;
-        Ok(Root { mount, image })
+        Ok(Root { mount, image, waiting: RefCell::default() })
     }
 
     fn add(&self, Entry { path, content }: &Entry) -> io::Result<()> {
@@ -182,19 +224,32 @@ impl Root {
         placed(self.image.as_ref(), path)
     }
 
-    fn attach(&self, mount: OwnedFd, place: &Path) -> io::Result<()> {
-        match &self.image {
-            Some(image) => image.wait(mount, place.to_owned()),
-            None => attach(&mount, self.mount.as_fd(), below(place))?,
-        }
+    /// Shows a mount at a path, whose place exists.
+    fn attach(&self, mount: OwnedFd, path: &Path) -> io::Result<()> {
+        self.waiting.borrow_mut().push((mount, self.place(path)?.into_owned()));
         Ok(())
     }
 
-    /// Creates a directory, and its parents if they are missing.
+    /// Creates something at the place of a path, and its parents if they are missing. `create` gets parent and name.
+    fn create<T>(
+        &self,
+        path: &Path,
+        create: impl FnOnce(&OwnedFd, &OsStr) -> rustix::io::Result<T>,
+    ) -> io::Result<T> {
+        let place = self.place(path)?;
+        let above = place.parent().ok_or(Errno::EXIST)?;
+        let parent = match find_place(&self.mount, above) {
+            Err(Errno::NOENT) => {
+                self.add_directory(above, 0o755)?;
+                find_place(&self.mount, above)
+            }
+            found => found,
+        };
+        Ok(create(&parent?, place.file_name().ok_or(Errno::EXIST)?)?)
+    }
+
     fn add_directory(&self, path: &Path, mode: u32) -> io::Result<()> {
-        let path = self.place(path)?;
-        let create = || rustix::fs::mkdirat(&self.mount, below(&path), Mode::from_raw_mode(mode));
-        match self.with_parent(&path, create) {
+        match self.create(path, |parent, name| rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode))) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
             created => created,
         }
@@ -206,27 +261,15 @@ impl Root {
         if exists { Ok(()) } else { self.add_directory(path, 0o755) }
     }
 
-    /// Creates something at a path. Most parents exist, so this looks for them only after a failure.
-    fn with_parent<T>(&self, path: &Path, create: impl Fn() -> rustix::io::Result<T>) -> io::Result<T> {
-        match (create(), path.parent()) {
-            (Err(Errno::NOENT), Some(parent)) => {
-                self.add_directory(parent, 0o755)?;
-                Ok(create()?)
-            }
-            (created, _) => Ok(created?),
-        }
-    }
-
     fn link(&self, path: &Path, target: &Path) -> io::Result<()> {
-        let path = self.place(path)?;
-        self.with_parent(&path, || rustix::fs::symlinkat(target, &self.mount, below(&path)))
+        self.create(path, |parent, name| rustix::fs::symlinkat(target, parent, name))
     }
 
     fn file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let path = self.place(path)?;
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let create = || rustix::fs::openat(&self.mount, below(&path), flags, Mode::from_raw_mode(0o644));
-        File::from(self.with_parent(&path, create)?).write_all(content)
+        let file = self
+            .create(path, |parent, name| rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(0o644)));
+        File::from(file?).write_all(content)
     }
 
     /// Shows a file or directory of the machine at a path.
@@ -239,18 +282,16 @@ impl Root {
         } else {
             self.file(path, b"")?;
         }
-        self.attach(mount, &self.place(path)?)
+        self.attach(mount, path)
     }
 
     /// Shows a directory that other tasks see, too.
     fn share(&self, shared: &Shared, path: &Path) -> io::Result<()> {
-        let flags =
-            OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
-        let mount = open_tree(shared.open()?, c"", flags | OpenTreeFlags::AT_EMPTY_PATH)?;
+        let mount = copy_opened(shared.open()?)?;
         let attributes = if shared.writable { PLAIN } else { PLAIN | READ_ONLY };
         system::set_mount_attributes(mount.as_fd(), attributes, true)?;
         self.add_directory(path, 0o755)?;
-        self.attach(mount, &self.place(path)?)
+        self.attach(mount, path)
     }
 
     /// Creates a node like one of the machine. Every user may use it, because it was given to this task.
@@ -260,11 +301,19 @@ impl Root {
         if !matches!(kind, FileType::CharacterDevice | FileType::BlockDevice) {
             return Err(Errno::NODEV.into());
         }
-        let place = self.place(path)?;
-        let create = || {
-            rustix::fs::mknodat(&self.mount, below(&place), kind, Mode::from_raw_mode(0o666), facts.st_rdev)
-        };
-        match self.with_parent(&place, create) {
+        self.add_node(source, path, kind, facts.st_rdev)
+    }
+
+    fn add_node(
+        &self,
+        source: &Path,
+        path: &Path,
+        kind: FileType,
+        number: rustix::fs::Dev,
+    ) -> io::Result<()> {
+        let mode = Mode::from_raw_mode(0o666);
+        match self.create(path, |parent, name| rustix::fs::mknodat(parent, name, kind, mode, number)) {
+            // Only root may create devices, and not in a user namespace.
             Err(error) if Errno::from_io_error(&error) == Some(Errno::PERM) => {
                 self.show(source, path, MountAttrFlags::MOUNT_ATTR_NOSUID.bits().into())
             }
@@ -273,19 +322,11 @@ impl Root {
     }
 
     fn add_devices(&self) -> io::Result<()> {
-        let devices = Path::new("/dev");
+        let devices = Path::new(DEVICE_FILES);
         self.add_directory(devices, 0o755)?;
         for (name, major, minor) in DEVICES {
-            let (path, mode) = (devices.join(name), Mode::from_raw_mode(0o666));
-            let number = rustix::fs::makedev(major, minor);
-            let place = self.place(&path)?;
-            match rustix::fs::mknodat(&self.mount, below(&place), FileType::CharacterDevice, mode, number) {
-                // Only root may create devices, and not in a user namespace.
-                Err(Errno::PERM) => {
-                    self.show(&path, &path, MountAttrFlags::MOUNT_ATTR_NOSUID.bits().into())?
-                }
-                created => created?,
-            }
+            let path = devices.join(name);
+            self.add_node(&path, &path, FileType::CharacterDevice, rustix::fs::makedev(major, minor))?;
         }
         self.add_directory(Path::new(TERMINALS), 0o755)?;
         DEVICE_LINKS.iter().try_for_each(|(name, target)| self.link(&devices.join(name), Path::new(target)))
@@ -298,9 +339,8 @@ impl Root {
         let exists = |name: &&str| rustix::fs::statat(&processes, *name, AtFlags::empty()).is_ok();
         let masked: Vec<&str> = MASKED.into_iter().filter(exists).collect();
         self.attach(processes, place)?;
-        let nothing = self.place(Path::new(NOTHING))?;
         for name in masked {
-            self.attach(copy(self.mount.as_fd(), below(&nothing))?, &place.join(name))?;
+            self.attach(copy(CWD, Path::new(NOTHING))?, &place.join(name))?;
         }
         Ok(())
     }
@@ -308,10 +348,9 @@ impl Root {
     /// Adds a directory in memory to which the task may write. The rest of the root file system is read-only.
     fn add_writable(&self, path: &Path) -> io::Result<()> {
         self.add_directory(path, 0o1777)?;
-        let place = self.place(path)?;
-        let mount = copy(self.mount.as_fd(), below(&place))?;
+        let mount = copy_opened(find_place(&self.mount, &self.place(path)?)?)?;
         system::set_mount_attributes(mount.as_fd(), PLAIN, false)?;
-        self.attach(mount, &place)
+        self.attach(mount, path)
     }
 
     /// Makes it the root file system of this process, and unmounts the old one.
@@ -320,6 +359,10 @@ impl Root {
             Some(image) => image.put_below(&self.mount)?,
             None => self.mount,
         };
+        for (mount, place) in self.waiting.into_inner() {
+            let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
+            move_mount(mount, c"", find_place(&root, &place)?, c"", flags)?;
+        }
         system::set_mount_attributes(root.as_fd(), READ_ONLY, false)?;
         rustix::process::fchdir(&root)?;
         rustix::process::pivot_root(".", ".")?;

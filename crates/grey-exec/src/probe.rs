@@ -115,6 +115,9 @@ pub(crate) fn probe_full<'a>(
     }
     let no_root = |error: io::Error| refused(FullObstacle::NoPrivateRoot, error.to_string());
     let confiner = Confiner::new(fence, work.path());
+    if let Some(view) = confiner.view_of(work.path()).map_err(no_root)? {
+        return Err(refused(FullObstacle::DataIsVisible, view.display().to_string()));
+    }
     held.for_each(|confinement| confiner.reserve(confinement));
     let directory = work.create(PROBE, &Arc::from("")).map_err(no_root)?;
     let answer = try_full(shim_client, fence, &confiner, &directory.path, None, Sees::Own);

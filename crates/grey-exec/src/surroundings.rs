@@ -1,7 +1,9 @@
 //! The parts of a private root file system that only some tasks have.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::iter::successors;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -14,6 +16,9 @@ use crate::confinement::{Confinement, Entry, EntryContent};
 use crate::confiner::SYSTEM;
 use crate::encoding::{path, take_byte, take_u64};
 use crate::image_root;
+
+/// The longest chain of links to a library.
+const MAX_LINKS: usize = 8;
 
 /// A directory of the machine. The guard refuses another one at the same path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,25 +72,33 @@ pub(crate) fn entries(surroundings: &Surroundings, directory: &Path) -> Result<V
     let mut entries: Vec<Entry> = shared.chain(trees).collect();
     let mut places = vec![directory];
     for Entry { path, .. } in &entries {
-        if let Some(other) = places.iter().find(|other| path.starts_with(other) || other.starts_with(path)) {
-            let (path, other) = (path.display(), other.display());
-            return Err(format!(
-                "{path} cannot be shown to the task, because {other} is in its way; choose another path for it"
-            ));
-        }
+        check_way(path, places.iter().copied())?;
         places.push(path);
     }
     entries.extend(start.iter().map(|start| Entry { path: start.clone(), content: EntryContent::Start }));
     Ok(entries)
 }
 
-/// The nodes and driver files of an attempt's devices. `image` is the directory of its image, if it has one.
+/// Refuses a path that a task has chosen, if it lies in one of the others or above one.
+fn check_way<'a>(path: &Path, mut others: impl Iterator<Item = &'a Path>) -> Result<(), String> {
+    let Some(other) = others.find(|other| path.starts_with(other) || other.starts_with(path)) else {
+        return Ok(());
+    };
+    let (path, other) = (path.display(), other.display());
+    Err(format!(
+        "{path} cannot be shown to the task, because {other} is in its way; choose another path for it"
+    ))
+}
+
+/// The nodes and driver files of an attempt's devices.
 fn devices(surroundings: &Surroundings, has_image: bool) -> Result<Vec<Entry>, String> {
     let nodes = surroundings.devices.iter();
     let nodes = nodes
         .map(|node| Entry { path: node.place.clone(), content: EntryContent::Device(node.source.clone()) });
     let mut entries: Vec<Entry> = nodes.collect();
-    for ShownFile { source, place } in surroundings.files.iter().filter(|file| file.source.exists()) {
+    for ShownFile { source, place } in &surroundings.files {
+        // A mount of a link would show the link.
+        let Ok(file) = source.canonicalize() else { continue };
         if !has_image && SYSTEM.iter().any(|system| place.starts_with(system)) {
             // The task sees the machine's own file.
             if source == place {
@@ -99,7 +112,7 @@ fn devices(surroundings: &Surroundings, has_image: bool) -> Result<Vec<Entry>, S
         if has_image {
             entries.extend(links_to(source, place));
         }
-        entries.push(Entry { path: place.clone(), content: EntryContent::View(source.clone()) });
+        entries.push(Entry { path: place.clone(), content: EntryContent::View(file) });
     }
     Ok(entries)
 }
@@ -114,12 +127,15 @@ fn links_to(source: &Path, place: &Path) -> Vec<Entry> {
         return Vec::new();
     }
     let found = std::fs::read_dir(above).into_iter().flatten().flatten();
-    let links = found.filter(|found| std::fs::read_link(found.path()).is_ok_and(|target| target == name));
+    let links: BTreeMap<_, _> = found
+        .filter_map(|found| Some((found.file_name(), found.path().read_link().ok()?.into_os_string())))
+        .collect();
     let own = place.file_name().unwrap_or(name);
-    links
-        .map(|link| Entry { path: beside.join(link.file_name()), content: EntryContent::Link(own.into()) })
-        .filter(|link| link.path != place)
-        .collect()
+    let leads_to_it = |link| {
+        successors(Some(link), |link| links.get(*link)).skip(1).take(MAX_LINKS).any(|target| target == name)
+    };
+    let found = links.keys().filter(|link| *link != own && leads_to_it(*link));
+    found.map(|link| Entry { path: beside.join(link), content: EntryContent::Link(own.into()) }).collect()
 }
 
 /// The parts that other attempts may have as well, for a root file system that the worker prepares; `None` if there are
@@ -147,6 +163,9 @@ pub(crate) fn add(surroundings: &Surroundings, directory: &Path, to: &mut Confin
     // Several files can have the same link.
     devices.sort_by(|left, right| left.path.cmp(&right.path));
     devices.dedup_by(|left, right| left.path == right.path);
+    let mut chosen = own.iter().filter(|entry| entry.content != EntryContent::Start);
+    chosen
+        .try_for_each(|entry| check_way(&entry.path, devices.iter().map(|device| device.path.as_path())))?;
     to.entries.extend(own.into_iter().chain(devices));
     Ok(())
 }
@@ -175,6 +194,27 @@ mod tests {
         assert_eq!(Errno::from_io_error(&error), Some(Errno::STALE));
         symlink(&root, root.join("link")).unwrap();
         assert!(Shared { source: root.join("link"), ..shared }.open().is_err(), "it followed a link");
+    }
+
+    #[test]
+    fn library_of_a_device_has_its_chains_of_links_and_may_be_a_link() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path().canonicalize().unwrap();
+        std::fs::write(root.join("real"), "").unwrap();
+        for (link, target) in
+            [("a.so", "a.so.1"), ("a.so.1", "a.so.1.2"), ("a.so.1.2", "real"), ("loop", "loop")]
+        {
+            symlink(target, root.join(link)).unwrap();
+        }
+        let files = vec![ShownFile { source: root.join("a.so.1.2"), place: "/lib/a.so.1.2".into() }];
+        let entry = |path: &str, content| Entry { path: path.into(), content };
+        let link = |path| entry(path, EntryContent::Link("a.so.1.2".into()));
+        let expected = vec![
+            link("/lib/a.so"),
+            link("/lib/a.so.1"),
+            entry("/lib/a.so.1.2", EntryContent::View(root.join("real"))),
+        ];
+        assert_eq!(devices(&Surroundings { files, ..Surroundings::default() }, true), Ok(expected));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::SharedDirectory;
 use grey_core::{DeclaredMount, TaskMount, TaskMounts, is_place};
+use grey_exec::Aliases;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 
 use crate::config::MountConfig;
@@ -62,7 +63,7 @@ fn look(path: &Path, data_dir: &Path, before: Option<&Directory>) -> Result<Dire
         Some(before) => before.source.clone(),
         None => path.canonicalize().map_err(|error| error.to_string())?,
     };
-    if source.starts_with(data_dir) || data_dir.starts_with(&source) {
+    if Aliases::of(data_dir).map_err(|error| error.to_string())?.are_shown_by(&source) {
         return Err(format!("it shows Grey's own data in {}", data_dir.display()));
     }
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -122,7 +123,9 @@ impl Watched {
             return Err("the worker does not grant it any more".to_owned());
         }
         let Directory { source, device, inode, .. } = self.directory()?;
-        let own = self.config.path.to_str().filter(|path| is_place(path));
+        // Shells complete the name of a directory with a slash.
+        let own: PathBuf = self.config.path.components().collect();
+        let own = own.to_str().filter(|path| is_place(path));
         let place = match (&wanted.place, own) {
             (Some(place), _) => PathBuf::from(place),
             (None, Some(own)) => PathBuf::from(own),
@@ -265,6 +268,16 @@ mod tests {
         assert!(mounts.directories("eve", Some(&wanted("ada", false))).is_err());
         assert!(mounts.directories("ada", Some(&wanted("ada", true))).is_err());
         assert_eq!(mounts.directories("eve", None).unwrap(), []);
+    }
+
+    #[test]
+    fn path_with_a_trailing_slash_keeps_its_place() {
+        let found = Directory { source: "/data".into(), device: 1, inode: 2, is_mounted: false };
+        let watched =
+            Watched { config: config(Path::new("/data/")), seen: Mutex::default(), looked: Condvar::new() };
+        watched.note(Ok(found));
+        let mount = TaskMount { name: "data".to_owned(), place: None, writable: false };
+        assert_eq!(watched.show("ada", &mount).unwrap().place, Path::new("/data"));
     }
 
     #[test]

@@ -1,0 +1,89 @@
+//! The paths at which bind mounts show the files of a directory.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// A line of `mountinfo`.
+struct Mount<'a> {
+    device: &'a [u8],
+    /// The part of the file system that is mounted.
+    root: PathBuf,
+    at: PathBuf,
+}
+
+/// The kernel writes some bytes of a path as 3 octal digits, such as `\040` for a space.
+fn unescaped(field: &[u8]) -> PathBuf {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut path = parts.next().unwrap_or_default().to_vec();
+    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
+        path.push(digits.iter().fold(0, |byte, digit| byte << 3 | (digit & 7)));
+        path.extend(rest);
+    }
+    OsString::from_vec(path).into()
+}
+
+fn mount(line: &[u8]) -> Option<Mount<'_>> {
+    let mut fields = line.split(|byte| *byte == b' ').skip(2);
+    Some(Mount { device: fields.next()?, root: unescaped(fields.next()?), at: unescaped(fields.next()?) })
+}
+
+/// All paths with files of a directory, which has no links in its own path.
+#[derive(Debug)]
+pub struct Aliases(Vec<PathBuf>);
+
+impl Aliases {
+    /// Finds them among the mounts of this process.
+    ///
+    /// # Errors
+    /// When `/proc` cannot be read.
+    pub fn of(directory: &Path) -> io::Result<Aliases> {
+        Ok(Aliases::among(&std::fs::read("/proc/self/mountinfo")?, directory))
+    }
+
+    fn among(mountinfo: &[u8], directory: &Path) -> Aliases {
+        let mounts: Vec<Mount<'_>> = mountinfo.split(|byte| *byte == b'\n').filter_map(mount).collect();
+        let own =
+            mounts.iter().filter(|mount| directory.starts_with(&mount.at)).max_by_key(|mount| &mount.at);
+        let own = own
+            .and_then(|mount| Some((mount.device, mount.root.join(directory.strip_prefix(&mount.at).ok()?))));
+        let below = mounts.iter().filter(|mount| mount.at.starts_with(directory));
+        let mut paths = vec![directory.to_owned()];
+        for (device, part) in own.into_iter().chain(below.map(|mount| (mount.device, mount.root.clone()))) {
+            for mount in mounts.iter().filter(|mount| mount.device == device) {
+                match part.strip_prefix(&mount.root) {
+                    Ok(rest) => paths.push(mount.at.join(rest)),
+                    Err(_) => paths.extend(mount.root.starts_with(&part).then(|| mount.at.clone())),
+                }
+            }
+        }
+        Aliases(paths)
+    }
+
+    /// Whether another directory without links in its path has some of the files.
+    pub fn are_shown_by(&self, other: &Path) -> bool {
+        self.0.iter().any(|path| path.starts_with(other) || other.starts_with(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bind_mounts_show_a_directory_at_further_paths() {
+        let mountinfo = b"1 0 8:1 / / rw - ext4 /dev/a rw\n\
+            2 1 8:2 / /big\\040disk rw - ext4 /dev/b rw\n\
+            3 1 8:2 /grey /var/grey rw - ext4 /dev/b rw\n\
+            4 1 8:2 /grey/blobs /srv/part rw - ext4 /dev/b rw\n\
+            5 3 8:1 /fast/trees /var/grey/trees rw - ext4 /dev/a rw\n";
+        let aliases = Aliases::among(mountinfo, Path::new("/var/grey"));
+        for shows in ["/var", "/var/grey/a", "/big disk", "/big disk/grey/a", "/srv", "/fast"] {
+            assert!(aliases.are_shown_by(Path::new(shows)), "{shows}");
+        }
+        for other in ["/var/data", "/big disk/data", "/srv/data", "/fast/data", "/grey"] {
+            assert!(!aliases.are_shown_by(Path::new(other)), "{other}");
+        }
+    }
+}
