@@ -90,6 +90,12 @@ pub async fn verify(
         error if error.exit_status == ANSWER_IS_NO => CliError { exit_status: REFUSED, ..error },
         error => error,
     })?;
+    if u64::from(requested.workers) != u64::from(arguments.workers) {
+        let workers = requested.workers;
+        output.note(&format!(
+            "a verification with {workers} worker(s) is in progress already, and no other one begins"
+        ));
+    }
     let waits = arguments.wait || (!arguments.no_wait && io::stdout().is_terminal());
     let found = if waits { verdict(client, task, output).await? } else { Some(requested) };
     let Some(found) = found else {
@@ -98,7 +104,8 @@ pub async fn verify(
     };
     output.result(&found, || text(&found))?;
     if !waits {
-        output.note(&format!("next: grey task verify {task} --wait"));
+        // After the verdict, `verify --wait` would begin another verification.
+        output.note(&format!("next: grey task status {task}"));
         return Ok(0);
     }
     advise(&found, output);

@@ -299,8 +299,12 @@ fn with_a_lost_server() -> (TestCluster, [&'static str; 3]) {
 
 #[test]
 fn server_is_blocked_only_while_a_majority_is_left() {
-    let (cluster, [_, follower, lost]) = with_a_lost_server();
+    let (cluster, [first, follower, lost]) = with_a_lost_server();
     let refused = cluster.grey(&["node", "block", follower]);
+    assert!(refused.status != 0 && refused.errors.contains("1 of 3 voters"), "{}", refused.errors);
+    // A new leader counts the lost voter, too.
+    wait_until("the other server leads", || cluster.grey(&["cluster", "transfer", follower]).status == 0);
+    let refused = cluster.grey(&["node", "block", first]);
     assert!(refused.status != 0 && refused.errors.contains("1 of 3 voters"), "{}", refused.errors);
     let blocked = cluster.grey(&["node", "block", lost]);
     assert_eq!(blocked.status, 0, "{}", blocked.errors);

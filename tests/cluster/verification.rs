@@ -116,6 +116,10 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
     assert_eq!(foreign.0, 3, "{}", foreign.2);
 
     // Wrong requests.
+    let many = "version = 1\n[[task]]\ncommand = ['true']\ncount = 10001\nverify = 'always'\n";
+    std::fs::write(cluster.path("many.toml"), many).unwrap();
+    let refused = cluster.grey(&["schedule", "create", "many", "many.toml", "--cron", "@yearly"]);
+    assert!(refused.errors.contains("the job has 10001 verified tasks"), "{refused:?}");
     for (arguments, status, expected) in [
         (&["--workers", "0"][..], 2, "1..=8"),
         (&["--workers", "9"], 2, "1..=8"),

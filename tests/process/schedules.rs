@@ -132,6 +132,27 @@ fn run_on_time_does_not_replace_missed_runs() {
 }
 
 #[test]
+fn run_that_fills_the_queue_is_replaced_or_lets_the_next_one_be_skipped() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "quota", "default", "--queued", "3"]).status, 0);
+    let job = "version = 1\n[[task]]\ncommand = ['true']\ncount = 3\ndevices = { missing = 1 }\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    let create = |overlap| {
+        let options = ["--cron", "@yearly", "--overlap", overlap, "--replace"];
+        assert_eq!(home.grey(&[&["schedule", "create", "s", "job.toml"][..], &options].concat()).status, 0);
+    };
+    create("replace");
+    for job in ["j1\n", "j2\n"] {
+        let ran = home.grey(&["schedule", "run", "s"]);
+        assert_eq!(ran.text, job, "{}", ran.errors);
+    }
+    create("skip");
+    let refused = home.grey(&["schedule", "run", "s"]);
+    assert!(refused.status != 0 && refused.errors.contains("j2"), "{refused:?}");
+    assert_eq!(home.grey(&["job", "cancel", "j2"]).status, 0);
+}
+
+#[test]
 fn schedule_is_shown_run_paused_and_removed() {
     let home = Home::new();
     std::fs::write(

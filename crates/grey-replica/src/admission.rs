@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_core::{Command, QuotaRow, RateLimit, State, TenantId, limits};
+use grey_core::{Command, Overlap, QuotaRow, RateLimit, State, TenantId, limits};
 use grey_health::{
     Admission, AdmissionPolicy, AdmissionPolicyOptions, Advice, Backpressure, BackpressureOptions,
     HealthError, Level, LimitRefusal, RefusalCode, Work,
@@ -109,8 +109,9 @@ impl AdmissionControl {
 
     /// The class of a client's command.
     pub(crate) fn entrant(&self, state: &State, command: &Command) -> RequestClass {
-        let work = |tenant: TenantId, tasks: u64| {
+        let work = |tenant: TenantId, tasks: u64, cancelled_tasks: u64| {
             let queued_tasks = state.tenants().get(&tenant).map_or(0, |tenant| tenant.queued_tasks);
+            let queued_tasks = queued_tasks.saturating_sub(cancelled_tasks);
             let queue_limit = if tasks == 0 { u64::MAX } else { self.queue_limit(state, tenant) };
             let own = quota(state, tenant).and_then(|row| row.quota.rate);
             let rate = own.or_else(|| state.default_rate()).or(self.rate);
@@ -121,12 +122,23 @@ impl AdmissionControl {
                 // A repeated submission with a known key adds no tasks, so neither the rate nor the queue counts it.
                 let known = body.key.as_ref().is_some_and(|key| state.knows_key(body.tenant, &key.key));
                 let tasks = body.groups.iter().map(|group| u64::from(group.count)).sum();
-                work(body.tenant, if known { 0 } else { tasks })
+                work(body.tenant, if known { 0 } else { tasks }, 0)
             }
-            Command::ChangeTimeout(body) => work(body.tenant, 0),
+            Command::ChangeTimeout(body) => work(body.tenant, 0, 0),
             Command::Fire(body) => {
-                let tasks = state.schedule(body.tenant, &body.name).map_or(0, |(schedule, _)| schedule.tasks);
-                work(body.tenant, tasks.into())
+                let Some((schedule, progress)) = state.schedule(body.tenant, &body.name) else {
+                    return work(body.tenant, 0, 0);
+                };
+                // A run that is skipped adds no tasks, and one that replaces others frees their room first.
+                let waits = body.due.is_some_and(|due| due.waits);
+                let mut earlier =
+                    progress.unfinished.iter().filter(|_| !waits).filter_map(|job| state.jobs().get(job));
+                let tasks = schedule.tasks.into();
+                match schedule.definition.overlap {
+                    Overlap::Skip if earlier.next().is_some() => work(body.tenant, 0, 0),
+                    Overlap::Replace => work(body.tenant, tasks, earlier.map(|job| job.counts.pending).sum()),
+                    _ => work(body.tenant, tasks, 0),
+                }
             }
             _ => RequestClass::Ending,
         }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_api::{ConstraintsRequest, InputRequest, JobRequest, Problem, TaskRequest};
+use grey_api::{ConstraintsRequest, ErrorCode, InputRequest, JobRequest, Problem, TaskRequest};
 use grey_core::{
     AfterJob, BlobReference, Constraints, Devices, ExecutorKind, GroupSubmission, IdempotencyKey, InputFile,
     JobId, JobWebhook, Resources, Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork,
-    TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, validate,
+    TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, limits, validate,
 };
 
 use crate::parse::{named, refuse, value};
@@ -125,6 +125,14 @@ pub fn submission(
         .into_iter()
         .map(|run| Ok(GroupSubmission { count: run.count, spec: spec(run.request, usual)? }))
         .collect::<Result<Vec<_>, Problem>>()?;
+    let verified = groups.iter().filter(|group| group.spec.options.reexecutions.is_some());
+    let (count, limit) =
+        (verified.map(|group| u64::from(group.count)).sum::<u64>(), limits::TENANT_VERIFICATIONS);
+    if count > limit {
+        let detail = format!("the job has {count} verified tasks, and a tenant can have {limit}");
+        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks").limit(limit);
+        return Err(problem.hint("set `verify` for fewer tasks"));
+    }
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;
         first.spec.options.webhook = heading.webhook;

@@ -140,9 +140,23 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
     json(&find(&all(&node).await?, &id)?.1)
 }
 
+/// Asks for a retry until a new leader knows which voters answer. Without a state, a lost voter would not count.
+async fn must_know_all_voters(node: &Node, all: &[(Digest, NodeStatus)]) -> Result<(), Problem> {
+    let voters = node.control.read_local(|replica| replica.membership().voters.clone()).await?;
+    let is_unknown = |status: &NodeStatus| {
+        status.replication.is_none() && status.server.is_some_and(|server| voters.contains(&server))
+    };
+    let Some((_, unknown)) = all.iter().find(|(_, status)| is_unknown(status)) else { return Ok(()) };
+    let detail = format!("the leader does not know yet whether `{}` answers", unknown.name);
+    Err(Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(500))
+}
+
 async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<Response, Refusal> {
     let nodes = all(node).await?;
     let (digest, before) = find(&nodes, id)?.clone();
+    if before.server.is_some() && standing != NodeStanding::Admitted {
+        must_know_all_voters(node, &nodes).await?;
+    }
     match standing {
         NodeStanding::Blocked => must_keep_majority(&nodes, &before)?,
         NodeStanding::Leaving => {
