@@ -188,3 +188,19 @@ fn operators_next_key_replaces_the_present_one_whoever_leads() {
     wait_until("a server leads", || leads(&cluster));
     uses();
 }
+
+#[test]
+fn rekey_needs_the_present_key() {
+    let cluster = TestCluster::founded(1);
+    let restart_with = |key: &str| {
+        std::fs::write(cluster.path("secrets-key"), key).unwrap();
+        cluster.terminate("s1");
+        start_with_key(&cluster, 1);
+        wait_until("the server leads", || leads(&cluster));
+    };
+    restart_with(KEY);
+    set(&cluster, "DB_PASSWORD", VALUE);
+    restart_with(&KEY.replace('5', "6"));
+    let refused = cluster.grey(&["secret", "rekey"]);
+    assert!(refused.errors.contains("no server has the key of the stored secrets"), "{refused:?}");
+}

@@ -1,7 +1,7 @@
 //! Container images and archives that a task sees instead of the machine's programs, or beside them.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -192,26 +192,29 @@ fn image_with_unusable_paths_fails_alone_and_at_once() {
 #[test]
 fn links_of_an_image_create_nothing_on_the_machine() {
     as_each_user(|machine| {
+        // The links of an image do not apply below `/tmp`.
+        let data = tempfile::tempdir_in("/var/tmp").unwrap();
         let (files, outside) = (machine.path("image"), machine.path("outside"));
-        std::fs::create_dir(&outside).unwrap();
-        std::fs::set_permissions(&outside, PermissionsExt::from_mode(0o777)).unwrap();
-        std::fs::create_dir(&files).unwrap();
-        std::os::unix::fs::symlink(&outside, files.join("out")).unwrap();
+        for directory in [&files, &outside] {
+            std::fs::create_dir(directory).unwrap();
+        }
+        for directory in [data.path(), &outside] {
+            std::fs::set_permissions(directory, PermissionsExt::from_mode(0o777)).unwrap();
+        }
+        symlink(&outside, files.join("out")).unwrap();
+        let data = data.path().join("data").display().to_string();
         // The guard has the image open under one of these numbers, and its `/dev/fd` leads to that.
-        for number in 3..20 {
-            std::fs::create_dir_all(files.join(format!("dev/fd/{number}/out/made"))).unwrap();
-            std::os::unix::fs::symlink(
-                format!("/dev/fd/{number}/out/made"),
-                files.join(format!("to{number}")),
-            )
-            .unwrap();
-        }
-        for number in 3..20 {
-            let tree = format!("/to{number}/place={}", outside.display());
-            let ran =
-                machine.grey(&["run", "--image", files.to_str().unwrap(), "--tree", &tree, "--", "true"]);
-            assert!(ran.status != 0 && ran.errors.contains("attempt 1"), "{}", ran.errors);
-            assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0, "{number}");
-        }
+        let ran: Vec<_> = (3..20)
+            .map(|number| {
+                let target = format!("dev/fd/{number}/out/made");
+                std::fs::create_dir_all(files.join(&target)).unwrap();
+                drop(std::fs::remove_file(files.join("var")));
+                symlink(target, files.join("var")).unwrap();
+                machine.grey(&["--data-dir", &data, "run", "--image", files.to_str().unwrap(), "--", "true"])
+            })
+            .collect();
+        machine.text(&["--data-dir", &data, "down"]);
+        assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
+        assert!(ran.iter().all(|ran| ran.errors.contains("attempt 1")), "{ran:?}");
     });
 }

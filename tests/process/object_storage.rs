@@ -41,6 +41,9 @@ for path, content in [
     ("/in/a.csv", b"1,2\n"),
     ("/in/large", b"0123456789abcdef" * 1_100_000),
     ("/odd/a%09b", b""),
+    ("/marked/d", b""),
+    ("/marked/d.txt", b"1"),
+    ("/marked/d/x", b"2"),
     ("/set/", b""),
     ("/set/b", b"b\n"),
     ("/set/empty/", b""),
@@ -182,6 +185,11 @@ fn task_file_names_objects_and_submit_writes_results_to_prefix() {
         "{}",
         read.errors
     );
+    let scheduled = storage.grey(&["schedule", "create", "s", "job.toml", "--cron", "@yearly"]);
+    assert_eq!(scheduled.status, 0, "{}", scheduled.errors);
+    let marked =
+        storage.grey(&["run", "-q", "--in", "s3://data/marked/", "--", "cat", "marked/d.txt", "marked/d/x"]);
+    assert_eq!(marked.text, "12", "{}", marked.errors);
     std::fs::write(storage.home.path("wrong.toml"), file.replace("in/a.csv", "in/b.csv")).unwrap();
     let checked = storage.grey(&["submit", "wrong.toml", "--check"]);
     assert_eq!(checked.status, 1);

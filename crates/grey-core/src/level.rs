@@ -147,6 +147,9 @@ pub(crate) const DELETED_CHARGE_LEVEL: u16 = 27;
 /// A job that its limit of failures stops does not end before the last failure.
 pub(crate) const STOPPED_JOB_TIME_LEVEL: u16 = 27;
 
+/// Another key can replace a next secrets key that no secret has yet, so that its loss does not block replacements.
+pub(crate) const UNUSED_NEXT_KEY_LEVEL: u16 = 27;
+
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {

@@ -72,7 +72,7 @@ impl Outbound {
             let mut sender = opening.await.map_err(|_| {
                 format!("{} did not accept the connection within {} s", url.host, CONNECT_TIMEOUT.as_secs())
             })??;
-            let answer = sender.send_request(addressed(url, request)).await;
+            let answer = sender.send_request(addressed(url, request)?).await;
             answer.map_err(|error| format!("the request was not answered: {error}"))
         };
         let timeout = || format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
@@ -113,20 +113,24 @@ impl Outbound {
 }
 
 /// The request as it is sent over a connection to the URL's host.
-fn addressed(url: &WebhookUrl, request: Request<Body>) -> Request<Body> {
+fn addressed(url: &WebhookUrl, request: Request<Body>) -> Result<Request<Body>, String> {
     let (mut head, body) = request.into_parts();
     let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.clone() };
     let usual_port = if url.is_https { 443 } else { 80 };
     let host = if url.port == usual_port { host } else { format!("{host}:{}", url.port) };
-    // Host and path were checked when the URL was parsed.
+    // The host was checked when the URL was parsed.
     if let Ok(host) = HeaderValue::from_str(&host) {
         head.headers.insert(header::HOST, host);
     }
     head.headers.insert(header::USER_AGENT, HeaderValue::from_static(AGENT));
-    if let Ok(path) = url.path.parse() {
-        head.uri = path;
-    }
-    Request::from_parts(head, body)
+    // Browsers encode these characters, too.
+    let encoded = |letter: char| match letter {
+        '"' | '<' | '>' | '`' => format!("%{:02X}", u32::from(letter)),
+        _ => letter.to_string(),
+    };
+    let path: String = url.path.chars().map(encoded).collect();
+    head.uri = path.parse().map_err(|error| format!("the path of the URL cannot be sent: {error}"))?;
+    Ok(Request::from_parts(head, body))
 }
 
 /// Connects to the first address of the host that answers. All of its addresses must be allowed, because a name that also
@@ -147,4 +151,22 @@ async fn connect(url: &WebhookUrl, may_reach: impl Fn(IpAddr) -> bool) -> Result
     // Without it, requests would only be slower.
     drop(stream.set_nodelay(true));
     Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+
+    #[test]
+    fn every_accepted_character_of_a_url_reaches_the_receiver() {
+        let sent = |path: &str| {
+            let url = WebhookUrl::parse(&format!("https://a.example{path}")).ok()?;
+            Some(addressed(&url, Request::new(Body::empty())).unwrap().uri().to_string())
+        };
+        assert_eq!(sent("/`?a=<\"b\">").unwrap(), "/%60?a=%3C%22b%22%3E");
+        for path in ('!'..='~').filter_map(|letter| sent(&format!("/a{letter}?b{letter}"))) {
+            assert!(path.starts_with("/a"), "{path}");
+        }
+    }
 }

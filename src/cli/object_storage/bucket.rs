@@ -9,7 +9,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 use object_store::path::Path;
 use object_store::{
-    Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig, StaticCredentialProvider,
+    ClientOptions, Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig,
+    StaticCredentialProvider,
 };
 
 use super::Location;
@@ -25,6 +26,8 @@ const MAX_PARTS: u64 = 9_000;
 /// Retries of a request, and their time.
 const MAX_RETRIES: usize = 4;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for a request with its whole piece. The library's 30 s would need a link of 4.5 Mbit/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// How much of a server's message is shown.
 const MESSAGE_CHARACTERS: usize = 300;
 
@@ -103,6 +106,7 @@ impl Bucket {
         // The bucket is a part of the host's name at AWS. A name with dots would not match AWS's certificate.
         let is_host = settings.endpoint.is_none() && !location.bucket.contains('.');
         let mut builder = AmazonS3Builder::new()
+            .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT))
             .with_bucket_name(&location.bucket)
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             .with_skip_signature(is_unsigned)
@@ -178,7 +182,7 @@ impl Bucket {
         let path = parsed(prefix)?;
         let failed = |error: Error| refused(prefix, "list", &error);
         let mut listed = std::pin::pin!(self.store.list(Some(&path)).peekable());
-        let mut keys = BTreeSet::new();
+        let (mut keys, mut empty) = (BTreeSet::new(), BTreeSet::new());
         while keys.len() < limit
             && let Some(object) = listed.try_next().await.map_err(failed)?
         {
@@ -189,6 +193,12 @@ impl Bucket {
                     && (has_content || self.is_marker(&object.location).await.map_err(failed)?));
             if !is_directory {
                 keys.insert(object.location.to_string());
+                empty.extend((object.size == 0).then(|| object.location.to_string()));
+            }
+            // Other keys can lie between an empty object and its content, such as `a.txt` between `a` and `a/b`.
+            let key = object.location.as_ref();
+            for above in key.match_indices('/').filter_map(|(end, _)| empty.take(key.get(..end)?)) {
+                keys.remove(&above);
             }
         }
         Ok(keys.into_iter().collect())

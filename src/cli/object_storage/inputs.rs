@@ -40,9 +40,14 @@ impl Drop for ObjectInputs {
 }
 
 impl ObjectInputs {
-    fn wait<T>(&mut self, work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    fn wait<T: Send>(
+        &mut self,
+        work: impl Future<Output = Result<T, CliError>> + Send,
+    ) -> Result<T, CliError> {
         let runtime = self.runtime.take().map_or_else(runtime, Ok)?;
-        let done = runtime.block_on(work);
+        // The caller may be an asynchronous task, whose thread cannot enter another runtime.
+        let done = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join());
+        let done = done.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         self.runtime = Some(runtime);
         done
     }

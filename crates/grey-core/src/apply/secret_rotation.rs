@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Application, Stop};
 use crate::effect::Answer;
+use crate::level::UNUSED_NEXT_KEY_LEVEL;
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::secret::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
@@ -45,10 +46,10 @@ impl Application<'_> {
         }
         match self.next_secrets_key() {
             Some(next) if next.id == body.key => {}
-            Some(next) => {
+            Some(next) if next.secrets > 0 || self.rows.meta.feature_level < UNUSED_NEXT_KEY_LEVEL => {
                 return Err(Rejection::OtherSecretsKey { needed: next.id, given: body.key }.into());
             }
-            None => {
+            _ => {
                 let next = SecretsKeyRow { id: body.key, is_locked: false, secrets: 0, sealed_bytes: 0 };
                 self.rows.secrets.insert(next_key_row(), SecretRow::Key(next));
             }

@@ -196,15 +196,17 @@ fn key_is_replaced_once_all_secrets_have_the_next_one() {
         set(&mut state, name).unwrap();
     }
     assert!(replace(&mut state, KEY).is_err(), "the present key replaces itself");
-    replace(&mut state, 8).unwrap();
-    replace(&mut state, 8).unwrap();
-    assert!(matches!(replace(&mut state, 9), Err(Rejection::OtherSecretsKey { .. })));
+    // A next key that no secret has can give way.
+    for key in [9, 8, 8] {
+        replace(&mut state, key).unwrap();
+    }
     assert!(finish(&mut state, 8).is_err(), "secrets still have the earlier key");
 
     // When: a secret changes after the leader has read it. Then: its new value stays.
     let part = crate::support::secrets_key::reencrypted(&state, true);
     let changed = sealed(&state, TENANT, "A", 8);
     set_as(&mut state, "A", changed.clone()).unwrap();
+    assert!(matches!(replace(&mut state, 9), Err(Rejection::OtherSecretsKey { .. })));
     remove(&mut state, "B").unwrap();
     applied(&mut state, part).answer.unwrap();
     assert_eq!(**state.secret(TENANT, "A").unwrap(), changed);

@@ -100,7 +100,7 @@ impl Keyring {
 
     /// The id of the key for new values. The next key counts once the leader has used it, because a majority of the
     /// servers has it then.
-    fn sealing(&self) -> Option<Digest> {
+    pub(super) fn sealing(&self) -> Option<Digest> {
         let directory = self.directory.borrow();
         let next = directory.next_secrets_key.filter(|row| row.secrets > 0);
         next.or(directory.secrets_key).map(|row| row.id)
@@ -194,11 +194,15 @@ impl Keyring {
         self.answers(Some(id)).await.len()
     }
 
-    /// Whether any server has the key with this id from an operator's file; `None` if no server has the key.
-    pub(super) async fn is_operators(&self, id: Digest) -> Option<bool> {
+    /// Whether any server has the key with this id from an operator's file.
+    pub(super) async fn is_operators(&self, id: Digest) -> bool {
         let own = self.held().keys.get(&id).cloned();
-        let all = own.into_iter().chain(self.answers(Some(id)).await);
-        all.map(|(_, may_be_stored)| !may_be_stored).max()
+        own.into_iter().chain(self.answers(Some(id)).await).any(|(_, may_be_stored)| !may_be_stored)
+    }
+
+    /// Whether this server has or gets the key with this id. The caller holds `searching`.
+    pub(super) async fn is_found(&self, id: Digest) -> bool {
+        self.key(&id).is_some() || self.find(Some(id)).await.is_some()
     }
 
     /// The number of servers.

@@ -41,32 +41,39 @@ impl Keyring {
     /// When there are no secrets, the operator's file cannot be used, or the new key cannot be stored.
     pub(crate) async fn prepare_next(&self) -> Result<Digest, Problem> {
         let _searching = self.searching().await;
+        let locked = |detail: &str| Problem::new(ErrorCode::SecretsLocked, detail).hint(MISSING_KEY_HINT);
         if let Some(id) = self.next() {
-            return Ok(id);
+            if self.is_found(id).await {
+                return Ok(id);
+            }
+            // A lost key that no secret has yet gives way to another one.
+            if self.sealing() == Some(id) {
+                return Err(locked(
+                    "no server has the next key, and some secrets are encrypted with it already",
+                ));
+            }
         }
         let present = self.wanted().ok_or_else(|| {
-            refused("there are no secrets, so no key has to be replaced".to_owned())
-                .hint("the next `grey secret set` takes the key in the present file, or creates one")
+            refused(
+                "there are no secrets to encrypt, and the next one gets the key in the present file"
+                    .to_owned(),
+            )
+            .hint("to retire that key, set a placeholder with `grey secret set`, and repeat the command")
         })?;
+        if !self.is_found(present).await {
+            return Err(locked("no server has the key of the stored secrets"));
+        }
         let failed = |detail: String| Problem::new(ErrorCode::Internal, detail);
         if let Some(file) = self.operators_next() {
             let key = read_next(&file, present)?;
             return Ok(self.keep((Arc::new(key), false)).id);
         }
         // A key of the servers must never replace the operator's, who could then not open later backups.
-        match self.is_operators(present).await {
-            Some(false) => {}
-            Some(true) => {
-                let detail =
-                    "the key comes from an operator's file, and the leader has no `--secrets-key-file`";
-                let hint = "write the next key on a server with the file, let it lead by `grey cluster transfer NAME`, \
-                            and repeat the command";
-                return Err(refused(detail.to_owned()).hint(hint));
-            }
-            None => {
-                let detail = "no server has the key of the stored secrets";
-                return Err(Problem::new(ErrorCode::SecretsLocked, detail).hint(MISSING_KEY_HINT));
-            }
+        if self.is_operators(present).await {
+            let detail = "the key comes from an operator's file, and the leader has no `--secrets-key-file`";
+            let hint = "write the next key on a server with the file, let it lead by `grey cluster transfer NAME`, and \
+                        repeat the command";
+            return Err(refused(detail.to_owned()).hint(hint));
         }
         // The file may still have the present key, which must not be lost.
         self.settle(present).await;
