@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import importlib.util
 import os
 import shutil
@@ -179,9 +180,23 @@ def test_files_of_an_environment_are_not_repeated_through_a_loop_of_links(tmp_pa
     assert sorted(dict(archives.files_below(tmp_path))) == ["a/file", "a/other/file", "b/file", "b/other/file"]
 
 
+def test_calls_share_a_task_where_python_lacks_mmap(client, tmp_path):
+    python = tmp_path / "python"
+    (tmp_path / "mmap.py").write_text("raise ImportError")
+    python.write_text(f'#!/bin/sh\nPYTHONPATH={tmp_path} exec {sys.executable} "$@"\n')
+    python.chmod(0o755)
+    with grey.Executor(client, python=python) as executor:
+        if executor.submit(importlib.import_module, "mmap").exception(60).__class__ is not ImportError:
+            pytest.skip("this Python has the module built in")
+        calls = executor.map_futures(bytes, [1, 300_000, 2], chunksize=3)
+        assert [len(call.result(60)) for call in calls] == [1, 300_000, 2]
+        assert len({call.task for call in calls}) == 1
+
+
 def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):
     for options, reason in (
         ({"secrets": "WORD"}, "write a list"),
+        ({"trees": ["set"]}, "write a dictionary"),
         ({"environment": "remote"}, 'write "local"'),
         ({"image": tmp_path / "missing.tar"}, "`image`: there is no file"),
         ({"trees": {"/opt/set": tmp_path / "missing"}}, "`trees`: there is no file"),

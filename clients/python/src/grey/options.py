@@ -81,6 +81,9 @@ class Options:
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
+        for what, example in {"trees": '{"/opt/set": "set.tar"}', "devices": '{"gpu": 1}'}.items():
+            if not hasattr(getattr(self, what), "items"):
+                raise ConfigurationError(f"`{what}` is {getattr(self, what)!r}; write a dictionary: {example}")
         _ = self.members
         for what, value in {"secrets": self.secrets, "secret_files": self.secret_files, "mounts": self.mounts}.items():
             if isinstance(value, str):

@@ -341,8 +341,8 @@ def explained(error: BaseException) -> BaseException:
         return error
     name = error.name.partition(".")[0]
     message = (
-        f'the worker has no module `{error.name}`. Send your packages: grey.Options(environment="local"), '
-        "or install them in your image; "
+        f"the worker has no module `{error.name}`. Install it in your image, "
+        'or send your packages instead of an image: grey.Options(environment="local"); '
         f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"]); '
         f"or name another Python than {sys.executable}: grey.Executor(python=PATH)"
     )
@@ -574,17 +574,39 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
     return 0 if all(outcome[0] for outcome in outcomes) else 1
 
 
+class Unmapped:
+    """Stands for the mapping of a file where Python lacks the module `mmap`, as Debian's `python3-minimal` does."""
+
+    def __init__(self, file: int) -> None:
+        self.file = file
+
+    def __getitem__(self, place: int) -> int:
+        return os.pread(self.file, 1, place)[0]
+
+    def __setitem__(self, places: slice, content: bytes) -> None:
+        place, rest = places.start or 0, memoryview(content)
+        while rest:
+            written = os.pwrite(self.file, rest, place)
+            place, rest = place + written, rest[written:]
+
+    def resize(self, _: int) -> None:
+        """The file has its size already."""
+
+
 class Journal:
     """A file that other processes can read while it grows. A change costs no system call."""
 
     def __init__(self, path: str, size: int = 0) -> None:
-        import mmap  # noqa: PLC0415
-
         self.size = size
         self.capacity = JOURNAL_BYTES
         self.file = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.reserve()
-        self.memory = mmap.mmap(self.file, self.capacity)
+        try:
+            import mmap  # noqa: PLC0415
+        except ImportError:
+            self.memory: mmap.mmap | Unmapped = Unmapped(self.file)
+        else:
+            self.memory = mmap.mmap(self.file, self.capacity)
 
     def reserve(self) -> None:
         """Take room on the disk. Without it, a change would end the process."""
