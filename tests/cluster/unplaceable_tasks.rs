@@ -89,6 +89,7 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let run = ["run", "--tree", "/opt/a=a", "--tree", "/opt/b=b"];
     let refused = cluster.grey(&[&run[..], &["--tree", "/opt/c=c", "--", "true"]].concat());
     assert!(refused.errors.contains("archives are larger than 6 MiB"), "{refused:?}");
+    assert!(refused.errors.contains("the tree at /opt/c: "), "{refused:?}");
     assert_eq!(cluster.grey(&[&run[..], &["--", "true"]].concat()).status, 0);
     // Neither of 2 tasks may hold a tree while it waits for the room that the other one holds.
     std::fs::create_dir(cluster.path("d")).unwrap();

@@ -40,10 +40,19 @@ fn image(config: &Value) -> Vec<u8> {
     image_with(config, &[])
 }
 
-/// The same with further empty files.
+/// The same with further empty files, and links such as `name -> target`.
 fn image_with(config: &Value, files: &[&str]) -> Vec<u8> {
     let mut layer = Builder::new(Vec::new());
-    files.iter().for_each(|path| add(&mut layer, path, b""));
+    for file in files {
+        let Some((path, target)) = file.split_once(" -> ") else {
+            add(&mut layer, file, b"");
+            continue;
+        };
+        let mut header = Header::new_gnu();
+        header.set_entry_type(tar::EntryType::Symlink);
+        header.set_size(0);
+        layer.append_link(&mut header, path, target).unwrap();
+    }
     for (path, content) in programs() {
         add(&mut layer, &path, &content);
     }
@@ -216,5 +225,31 @@ fn links_of_an_image_create_nothing_on_the_machine() {
         machine.text(&["--data-dir", &data, "down"]);
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
         assert!(ran.iter().all(|ran| ran.errors.contains("attempt 1")), "{ran:?}");
+    });
+}
+
+#[test]
+fn descriptors_of_the_guard_lead_no_task_to_the_machine() {
+    as_each_user(|machine| {
+        // The guard has the attempt's directory open as number 3.
+        let above = format!("/proc/self/fd/3{}", "/..".repeat(12));
+        let outside = machine.file("outside", b"of the machine");
+        let link = format!("start -> {above}{}", machine.path("").display());
+        let inside = format!("{}/f", machine.path("").display()).replace("//", "/");
+        let files = ["/proc/self/fd/3/f", &inside, &link, "top -> /"];
+        let run = |directory: &str, arguments: &[&str]| {
+            let image = machine.file("odd.tar", &image_with(&json!({ "WorkingDir": directory }), &files));
+            machine.grey(&[&["run", "--image", image.to_str().unwrap()], arguments].concat())
+        };
+        let ran = run("/start", &["--", "/bin/sh", "-c", "test -e outside && echo seen"]);
+        assert!(ran.text.is_empty() && ran.errors.contains("input refused"), "{ran:?}");
+        let ran = run("/", &["--", &format!("{above}/bin/sh"), "-c", ":"]);
+        assert!(ran.errors.contains("was not found"), "{ran:?}");
+        // A tree must not replace `/dev`, whose `null` the guard opens as standard input.
+        std::fs::create_dir_all(machine.path("tree/shm")).unwrap();
+        symlink(format!("{above}{}", outside.display()), machine.path("tree/null")).unwrap();
+        let ran =
+            run("/", &["--tree", &format!("/top/dev={}", machine.path("tree").display()), "--", "/bin/cat"]);
+        assert!(ran.text.is_empty() && ran.errors.contains("input refused"), "{ran:?}");
     });
 }

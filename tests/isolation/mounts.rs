@@ -42,6 +42,9 @@ fn task_reads_and_writes_only_as_operator_and_task_allow() {
                     command = ['sh', '-c', 'head -c 3000000 /dev/zero >/mnt/scratch/large']";
         machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
         assert_eq!(scratch.join("large").metadata().unwrap().len(), 3_000_000);
+        // Then: a name that no file system takes is the fault of the task.
+        let ran = run(&[&format!("data=/{}", "n".repeat(256))], "true");
+        assert!(ran.errors.contains("input refused"), "{}", ran.errors);
         // Then: wrong uses are refused with the reason.
         for (mount, part) in
             [("data=/usr/data", "a directory at `/usr/data`"), ("Data", "a-z"), ("data=x", "NAME=PATH")]

@@ -665,8 +665,8 @@ impl<'a> Running<'a> {
 
     fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
         let program = self.execution.spec.command.first().map_or("", String::as_str);
-        let trees = &self.execution.surroundings.trees;
-        let message = start_fault::explain(&self.directory.path.join(WORK), trees, program, why, error);
+        let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
+        let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
         match why {
             NotStarted::NotFound => (Outcome::CommandNotFound, message),
             NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),
@@ -686,7 +686,7 @@ impl<'a> Running<'a> {
             Stage::Fence
                 if is_fault_of_task(stage, error.raw_os_error().unwrap_or(0), position, has_trees) =>
             {
-                "a path of the image or of an archive is in the way of the task's own directories and files"
+                "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
             }
             Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
                 "the image's working directory cannot be entered; a task has its own /tmp, /dev and /proc"

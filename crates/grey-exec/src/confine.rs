@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{CWD, Mode};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
 use rustix::process::{Gid, Uid};
 
 use crate::call_filter::Sockets;
@@ -76,13 +76,27 @@ pub(crate) fn enter(
     }
     let entered = network_namespace::enter(thread, confinement, plan.network.as_ref(), entrances);
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
-    private_root::enter(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    enter_root(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let opened = match &plan.stdin {
         // Opened here, the file belongs to the new root file system, which Landlock can check.
-        Some(_) => File::open(&stdin).and_then(|file| std::fs::remove_file(&stdin).map(|()| file)),
+        Some(_) => File::open(STDIN).and_then(|file| std::fs::remove_file(STDIN).map(|()| file)),
         None => File::open("/dev/null"),
     };
     Ok((opened.map_err(Failure::at(Stage::Stdin))?, gateway))
+}
+
+/// Enters the root file system, and makes the attempt's directory the working directory. Links of an image decide where
+/// its path leads, so the guard must not use that path again.
+fn enter_root(thread: &SingleThread, directory: &Path, confinement: &Confinement) -> io::Result<()> {
+    let identity = |facts: Stat| (facts.st_dev, facts.st_ino);
+    let own = identity(rustix::fs::stat(directory)?);
+    private_root::enter(thread, directory, confinement)?;
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let found = rustix::fs::openat2(CWD, directory, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+    if identity(rustix::fs::fstat(&found)?) != own {
+        return Err(rustix::io::Errno::NOENT.into());
+    }
+    Ok(rustix::process::fchdir(found)?)
 }
 
 /// Gives a user the files of an attempt. The attempt's directory itself stays Grey's, with the captured output.

@@ -360,9 +360,9 @@ impl<'a> Programs<'a> {
             is_terminal,
         };
         let (verdict, answer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(refused)?;
-        let main = opened
-            .entrances
-            .run_until_exec(self.thread, |is_inside| program::run(&plan, &opened, is_inside, &answer));
+        let main = opened.entrances.run_until_exec(self.thread, |is_inside| {
+            program::run(self.thread, &plan, &opened, is_inside, &answer)
+        });
         let main = main.map_err(failed)?;
         drop(answer);
         program::read_answer(&verdict).map_or(Ok((main, terminal)), Err)

@@ -58,7 +58,9 @@ impl ImageRoot {
     /// hide a link such as `/lib`, with everything behind it.
     pub(crate) fn place(&self, path: &Path) -> io::Result<PathBuf> {
         // The task's own directories hide links of these names.
-        if [TEMPORARY_FILES, DEVICE_FILES, PROCESSES].iter().any(|own| path.starts_with(own)) {
+        let is_own =
+            |path: &Path| [TEMPORARY_FILES, DEVICE_FILES, PROCESSES].iter().any(|own| path.starts_with(own));
+        if is_own(path) {
             return Ok(path.to_owned());
         }
         for above in path.ancestors().skip(1) {
@@ -67,7 +69,9 @@ impl ImageRoot {
                     let found = path_of(&found)?;
                     let found = found.strip_prefix(&self.path).map_err(io::Error::other)?;
                     let rest = path.strip_prefix(above).map_err(io::Error::other)?;
-                    return Ok(Path::new("/").join(found).join(rest));
+                    let place = Path::new("/").join(found).join(rest);
+                    // The guard trusts the content of these directories.
+                    return if is_own(&place) { Err(Errno::EXIST.into()) } else { Ok(place) };
                 }
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(error.into()),
@@ -162,6 +166,7 @@ mod tests {
         ] {
             assert_eq!(image.place(Path::new(path)).unwrap(), Path::new(place), "{path}");
         }
+        assert!(image.place(Path::new("/up/dev")).is_err());
     }
 
     #[test]

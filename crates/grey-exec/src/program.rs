@@ -16,7 +16,7 @@ use crate::confinement::Entry;
 use crate::guard::Opened;
 use crate::plan::{Enclosure, NotStarted, Plan, Stage};
 use crate::privileges::NotGivenUp;
-use crate::system;
+use crate::system::{self, SingleThread};
 
 /// The search path for programs, unless the task sets its own.
 pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -40,8 +40,14 @@ pub(crate) enum StartError {
 
 /// Restricts the process and becomes the program. `is_inside` tells whether it is in its control groups already. Writes
 /// an answer and ends when that fails.
-pub(crate) fn run(plan: &Plan, opened: &Opened, is_inside: bool, answer: &OwnedFd) -> ! {
-    let error = match prepare(plan, opened, is_inside) {
+pub(crate) fn run(
+    thread: &SingleThread,
+    plan: &Plan,
+    opened: &Opened,
+    is_inside: bool,
+    answer: &OwnedFd,
+) -> ! {
+    let error = match prepare(thread, plan, opened, is_inside, answer) {
         Ok(()) => become_program(plan),
         Err(error) => error,
     };
@@ -101,11 +107,16 @@ fn lower_limits(enclosure: &Enclosure, plan: &Plan) -> io::Result<()> {
     enclosure.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))
 }
 
-fn prepare(plan: &Plan, opened: &Opened, is_inside: bool) -> Result<(), StartError> {
+fn prepare(
+    thread: &SingleThread,
+    plan: &Plan,
+    opened: &Opened,
+    is_inside: bool,
+    answer: &OwnedFd,
+) -> Result<(), StartError> {
     if !is_inside {
         opened.entrances.enter().map_err(failed(Stage::Fence))?;
     }
-    std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
     system::become_standard(opened.stdin.as_fd(), 0).map_err(failed(Stage::Stdin))?;
     for (stream, number) in [(&opened.stdout, 1), (&opened.stderr, 2)] {
         system::become_standard(stream.as_fd(), number).map_err(failed(Stage::Process))?;
@@ -115,10 +126,14 @@ fn prepare(plan: &Plan, opened: &Opened, is_inside: bool) -> Result<(), StartErr
         let taken = rustix::process::ioctl_tiocsctty(&opened.stdin).map_err(io::Error::from);
         taken.map_err(failed(Stage::Process))?;
     }
-    let confined = plan.confinement.as_ref().map_or(Ok(()), |confinement| {
-        confine::restrict(&plan.directory, confinement, plan.network.as_ref()).map_err(NotGivenUp::into_error)
-    });
-    confined.map_err(failed(Stage::Fence))?;
+    if let Some(confinement) = &plan.confinement {
+        // The guard has directories of the machine open. Paths of the task could lead there through `/proc/self/fd`.
+        system::close_all_but(thread, &[answer.as_fd()]).map_err(failed(Stage::Process))?;
+        let confined = confine::restrict(&plan.directory, confinement, plan.network.as_ref());
+        confined.map_err(NotGivenUp::into_error).map_err(failed(Stage::Fence))?;
+    }
+    // An image chooses this path, so only the task's own rights may follow it.
+    std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
     // The steps above need more descriptors than the lowest cap on open files.
     let lowered = plan.enclosure.as_ref().map_or(Ok(()), |enclosure| lower_limits(enclosure, plan));
     lowered.map_err(failed(Stage::Fence))

@@ -30,7 +30,8 @@ pub(crate) fn place(fence: Fence, plan: &Plan) -> Result<Placed, Failure> {
     if plan.secrets.is_empty() {
         return Ok(Placed { _files: Vec::new() });
     }
-    let directory = plan.directory.join(SECRETS);
+    // In a private root, the guard is in the attempt's directory already.
+    let directory = if plan.confinement.is_some() { SECRETS.into() } else { plan.directory.join(SECRETS) };
     let user = plan.confinement.as_ref().and_then(|confinement| confinement.user);
     let placed = DirBuilder::new().mode(0o700).create(&directory).and_then(|()| match fence {
         Fence::Subreaper => link(&directory, &plan.secrets),

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use grey_agent::ShownTree;
-use rustix::fs::StatVfsMountFlags;
+use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
 use crate::confine::ROOT_REFUSED;
@@ -17,23 +17,37 @@ const HEAD_BYTES: u64 = 256;
 /// The most bytes of a program's name in a message.
 const NAME_BYTES: usize = 256;
 
+/// Opens a file below a directory. The task has chosen the path, so it must neither lead out nor block the worker.
+fn open_below(directory: &Path, path: &Path) -> Option<File> {
+    let directory = File::open(directory).ok()?;
+    let open = |flags| {
+        rustix::fs::openat2(&directory, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::BENEATH)
+    };
+    let found = File::from(open(OFlags::PATH).ok()?);
+    let is_file = found.metadata().ok()?.is_file();
+    is_file.then(|| open(OFlags::RDONLY | OFlags::NONBLOCK).ok()).flatten().map(File::from).or(Some(found))
+}
+
 /// The first line of a script after its `#!`.
-fn interpreter(path: &Path) -> Option<String> {
-    let is_file = path.metadata().is_ok_and(|metadata| metadata.is_file());
+fn interpreter(file: &File) -> Option<String> {
     let mut head = Vec::new();
-    File::open(path).ok().filter(|_| is_file)?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
+    file.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
     let line = head.split(|byte| *byte == b'\n').next()?.strip_prefix(b"#!")?;
     Some(String::from_utf8_lossy(line).into_owned())
+}
+
+fn has_no_programs(image: &Path) -> bool {
+    ["bin", "usr"].iter().all(|name| image.join(name).symlink_metadata().is_err())
 }
 
 fn forbids_programs(directory: &Path) -> bool {
     rustix::fs::statvfs(directory).is_ok_and(|facts| facts.f_flag.contains(StatVfsMountFlags::NOEXEC))
 }
 
-/// The cause and its remedy. `work` is the attempt's working directory.
+/// The cause and its remedy. `work` is the attempt's working directory. `sees_machine` is false at the level `full`.
 pub(crate) fn explain(
     work: &Path,
-    trees: &[ShownTree],
+    (trees, sees_machine): (&[ShownTree], bool),
     program: &str,
     why: NotStarted,
     error: i32,
@@ -42,16 +56,23 @@ pub(crate) fn explain(
     let has_image = !images.is_empty();
     let source = if has_image { "the task's image" } else { "this worker" };
     let name = program.get(..program.floor_char_boundary(NAME_BYTES)).unwrap_or_default();
-    // A name without a slash was found on the search path.
-    let is_of_image = has_image && program.starts_with('/');
-    let in_archive = archives.iter().find_map(|tree| {
-        let path = tree.files.join(Path::new(program).strip_prefix(&tree.place).ok()?);
-        // A link that leaves the archive leads to another file in the task than on the worker.
-        path.canonicalize().ok().filter(|real| real.starts_with(&tree.files))
+    let path = Path::new(program);
+    let in_archive =
+        archives.iter().find_map(|tree| Some((tree.files.as_path(), path.strip_prefix(&tree.place).ok()?)));
+    let place = in_archive.or_else(|| match path.strip_prefix("/") {
+        // A name without a slash was found on the search path.
+        Err(_) => program.contains('/').then_some((work, path)),
+        Ok(below) => sees_machine.then_some((Path::new("/"), below)),
     });
-    let path = in_archive.or_else(|| (program.contains('/') && !is_of_image).then(|| work.join(program)));
-    let line = path.as_deref().and_then(interpreter);
+    let file = place.and_then(|(directory, path)| open_below(directory, path));
+    let line = file.as_ref().and_then(interpreter);
     let cause = match (why, line) {
+        (NotStarted::NotFound, _) if images.iter().any(|image| has_no_programs(&image.files)) => {
+            return format!(
+                "the program `{name}` was not found, and the image has neither /bin nor /usr; use `docker save`, or pack \
+                 a root file system with `tar -C DIRECTORY .`"
+            );
+        }
         (NotStarted::NotFound, _) => return format!("the program `{name}` was not found"),
         (NotStarted::NoInterpreter, Some(line)) if line.ends_with('\r') => {
             "it was saved with Windows line ends; save it with Unix line ends, for example by `dos2unix`"
@@ -65,8 +86,8 @@ pub(crate) fn explain(
             format!("{source} does not have the interpreter or loader that it needs")
         }
         (NotStarted::NotExecutable, _) => match Errno::from_raw_os_error(error) {
-            Errno::ACCESS if path.as_deref().is_some_and(Path::is_dir) => "it is a directory".to_owned(),
-            Errno::ACCESS if !program.starts_with('/') && path.is_some() && forbids_programs(work) => {
+            Errno::ACCESS if file.as_ref().is_some_and(|file| file.metadata().is_ok_and(|facts| facts.is_dir())) => "it is a directory".to_owned(),
+            Errno::ACCESS if !program.starts_with('/') && place.is_some() && forbids_programs(work) => {
                 "the worker's data directory is mounted with `noexec`; an operator can mount it with `exec`".to_owned()
             }
             Errno::ACCESS => {
@@ -89,7 +110,7 @@ pub(crate) fn is_fault_of_task(stage: Stage, error: i32, position: u64, has_tree
         has_trees && (is_clash || is_one_of(&[Errno::NOENT, Errno::LOOP, Errno::ROFS, Errno::ACCESS]));
     match stage {
         Stage::Input => is_clash && position != SECRETS_REFUSED,
-        Stage::Fence => is_of_tree && position == ROOT_REFUSED,
+        Stage::Fence => (is_of_tree || is_one_of(&[Errno::NAMETOOLONG])) && position == ROOT_REFUSED,
         Stage::WorkDirectory => is_of_tree,
         _ => false,
     }
@@ -114,21 +135,39 @@ mod tests {
             ("./other", NotStarted::NotExecutable, Errno::NOEXEC.raw_os_error(), "no script"),
             ("absent", NotStarted::NotFound, missing, "the program `absent` was not found"),
         ] {
-            let text = explain(root.path(), &[], program, why, error);
+            let text = explain(root.path(), (&[], true), program, why, error);
             assert!(text.contains(expected), "{program}: {text}");
         }
         let at =
             |place: &str| [ShownTree { files: root.path().canonicalize().unwrap(), place: place.into() }];
-        let text =
-            explain(Path::new("/work"), &at("/opt/a"), "/opt/a/windows", NotStarted::NoInterpreter, missing);
+        let text = explain(
+            Path::new("/work"),
+            (&at("/opt/a"), false),
+            "/opt/a/windows",
+            NotStarted::NoInterpreter,
+            missing,
+        );
         assert!(text.contains("Windows line ends"), "{text}");
         let outside = tempfile::tempdir().unwrap();
         std::fs::write(outside.path().join("file"), "#!/of/the/worker\n").unwrap();
         std::os::unix::fs::symlink(outside.path().join("file"), root.path().join("link")).unwrap();
-        let text =
-            explain(Path::new("/work"), &at("/opt/a"), "/opt/a/link", NotStarted::NoInterpreter, missing);
+        let text = explain(
+            Path::new("/work"),
+            (&at("/opt/a"), false),
+            "/opt/a/link",
+            NotStarted::NoInterpreter,
+            missing,
+        );
         assert!(text.contains("interpreter or loader"), "{text}");
-        let text = explain(root.path(), &at("/"), "/tool", NotStarted::NoInterpreter, missing);
+        // At `full`, a file of the machine is neither read nor waited for.
+        rustix::fs::mkfifoat(rustix::fs::CWD, root.path().join("pipe"), Mode::RUSR).unwrap();
+        for program in [outside.path().join("file").to_str().unwrap(), "./link", "./pipe"] {
+            let text = explain(root.path(), (&[], false), program, NotStarted::NoInterpreter, missing);
+            assert!(text.contains("interpreter or loader"), "{program}: {text}");
+        }
+        let text = explain(root.path(), (&at("/"), false), "true", NotStarted::NotFound, missing);
+        assert!(text.contains("neither /bin nor /usr"), "{text}");
+        let text = explain(root.path(), (&at("/"), false), "/tool", NotStarted::NoInterpreter, missing);
         assert!(text.contains("the task's image does not have"), "{text}");
     }
 }

@@ -39,12 +39,12 @@ pub(crate) fn supervise(
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;
     let main = if isolated {
-        let run = |is_inside| program::run(plan, opened, is_inside, &answer);
+        let run = |is_inside| program::run(thread, plan, opened, is_inside, &answer);
         opened.entrances.run_until_exec(thread, run).map_err(process())?
     } else {
         // Without a namespace, only this process can end the attempt, so it must not block while the program is loaded.
         match system::fork(thread).map_err(process())? {
-            Forked::Child => program::run(plan, opened, false, &answer),
+            Forked::Child => program::run(thread, plan, opened, false, &answer),
             Forked::Parent(pid) => pid,
         }
     };

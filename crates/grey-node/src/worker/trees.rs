@@ -58,7 +58,7 @@ impl Trees {
     async fn unpack(
         self: &Arc<Trees>,
         inputs: &Inputs,
-        blob: &BlobReference,
+        (blob, place): (&BlobReference, &str),
         earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
@@ -77,7 +77,11 @@ impl Trees {
             let unpacked = tokio::task::spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
                 Ok(_) => break,
-                Err(TreeError::Refused(reason)) => return Err(GatherError::Refused(reason)),
+                Err(TreeError::Refused(reason)) => {
+                    let subject =
+                        if place == IMAGE { "the image".to_owned() } else { format!("the tree at {place}") };
+                    return Err(GatherError::Refused(format!("{subject}: {reason}")));
+                }
                 Err(error) if error.may_pass() => {
                     if !matches!(error, TreeError::NoRoom) {
                         waits_for_room(&error);
@@ -104,18 +108,14 @@ impl Trees {
         let wanted = execution.spec.options.trees.clone().unwrap_or_default();
         let mut turn = None;
         let trees: Vec<Tree> = loop {
-            match wanted
-                .iter()
-                .map(|wanted| self.cache.get(&wanted.blob.digest).ok_or(&wanted.blob))
-                .collect()
-            {
+            match wanted.iter().map(|wanted| self.cache.get(&wanted.blob.digest).ok_or(wanted)).collect() {
                 Ok(trees) => break trees,
                 Err(missing) => {
                     let digests = wanted.iter().map(|wanted| wanted.blob.digest);
                     let earlier: BTreeSet<Digest> =
-                        digests.take_while(|digest| *digest != missing.digest).collect();
+                        digests.take_while(|digest| *digest != missing.blob.digest).collect();
                     let may_wait = earlier.is_empty() || turn.is_some();
-                    if !self.unpack(inputs, missing, &earlier, may_wait).await? {
+                    if !self.unpack(inputs, (&missing.blob, &missing.place), &earlier, may_wait).await? {
                         turn = Some(self.turn.lock().await);
                     }
                 }
