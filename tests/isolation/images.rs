@@ -253,3 +253,26 @@ fn descriptors_of_the_guard_lead_no_task_to_the_machine() {
         assert!(ran.text.is_empty() && ran.errors.contains("input refused"), "{ran:?}");
     });
 }
+
+#[test]
+fn clash_through_links_of_an_image_is_no_fault_of_the_worker() {
+    as_each_user(|machine| {
+        let image = machine.file("odd.tar", &image_with(&json!({}), &["top -> /"]));
+        std::fs::create_dir(machine.path("tree")).unwrap();
+        machine.file("tree/file", b"");
+        let [inner, outer] =
+            ["/a/file", "/top/a"].map(|place| format!("{place}={}", machine.path("tree").display()));
+        let ran = machine.grey(&[
+            "run",
+            "--image",
+            image.to_str().unwrap(),
+            "--tree",
+            &inner,
+            "--tree",
+            &outer,
+            "--",
+            "id",
+        ]);
+        assert!(ran.errors.contains("input refused"), "{ran:?}");
+    });
+}

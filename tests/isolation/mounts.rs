@@ -42,6 +42,18 @@ fn task_reads_and_writes_only_as_operator_and_task_allow() {
                     command = ['sh', '-c', 'head -c 3000000 /dev/zero >/mnt/scratch/large']";
         machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
         assert_eq!(scratch.join("large").metadata().unwrap().len(), 3_000_000);
+        // Then: a link of an image that misleads the path of a directory is no fault of the worker.
+        for directory in ["image/dev/null", "image/real"] {
+            std::fs::create_dir_all(machine.path(directory)).unwrap();
+        }
+        std::os::unix::fs::symlink("/dev/null/../../real", machine.path("image/a")).unwrap();
+        let image = machine.path("image").display().to_string();
+        let ran = machine.grey(&["run", "--image", &image, "--mount", "scratch=/a/m:rw", "--", "true"]);
+        assert!(
+            ran.errors.contains("attempt 1,") && !ran.errors.contains("infrastructure"),
+            "{}",
+            ran.errors
+        );
         // Then: a name that no file system takes is the fault of the task.
         let ran = run(&[&format!("data=/{}", "n".repeat(256))], "true");
         assert!(ran.errors.contains("input refused"), "{}", ran.errors);

@@ -63,7 +63,8 @@ pub(crate) fn restrict(writable: &[&Path], has_network: bool) -> io::Result<()> 
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match rustix::fs::open(path, flags, Mode::empty()) {
             Ok(directory) => system::landlock_allow(&rules, directory.as_fd(), rights & files),
-            Err(Errno::NOENT) => Ok(()),
+            // Links of an image can lead astray. The task cannot reach the directory by this path either.
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS | Errno::NAMETOOLONG) => Ok(()),
             Err(error) => Err(error.into()),
         }
     };

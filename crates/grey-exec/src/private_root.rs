@@ -355,13 +355,18 @@ impl Root {
 
     /// Makes it the root file system of this process, and unmounts the old one.
     fn become_root(self) -> io::Result<()> {
+        let has_image = self.image.is_some();
         let root = match self.image {
             Some(image) => image.put_below(&self.mount)?,
             None => self.mount,
         };
         for (mount, place) in self.waiting.into_inner() {
             let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
-            move_mount(mount, c"", find_place(&root, &place)?, c"", flags)?;
+            match move_mount(mount, c"", find_place(&root, &place)?, c"", flags) {
+                // An earlier mount has a file where this one needs a directory, or the reverse.
+                Err(Errno::INVAL) if has_image => return Err(Errno::EXIST.into()),
+                moved => moved?,
+            }
         }
         system::set_mount_attributes(root.as_fd(), READ_ONLY, false)?;
         rustix::process::fchdir(&root)?;

@@ -90,6 +90,9 @@ pub(crate) fn explain(
             Errno::ACCESS if !program.starts_with('/') && place.is_some() && forbids_programs(work) => {
                 "the worker's data directory is mounted with `noexec`; an operator can mount it with `exec`".to_owned()
             }
+            Errno::ACCESS if file.is_none() && program.starts_with('/') => {
+                "it is a directory, or its file is not marked as executable".to_owned()
+            }
             Errno::ACCESS => {
                 "its file is not marked as executable; run `chmod +x` on it, or name its interpreter, as in `sh FILE`"
                     .to_owned()
@@ -159,6 +162,10 @@ mod tests {
             missing,
         );
         assert!(text.contains("interpreter or loader"), "{text}");
+        assert!(
+            explain(root.path(), (&[], false), "/usr", NotStarted::NotExecutable, access)
+                .contains("directory")
+        );
         // At `full`, a file of the machine is neither read nor waited for.
         rustix::fs::mkfifoat(rustix::fs::CWD, root.path().join("pipe"), Mode::RUSR).unwrap();
         for program in [outside.path().join("file").to_str().unwrap(), "./link", "./pipe"] {

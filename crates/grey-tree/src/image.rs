@@ -8,6 +8,8 @@ use crate::members::Members;
 
 /// The most manifests and lists of manifests that are read.
 const MAX_MANIFESTS: usize = 256;
+/// The most variables and words of a command in an image, together.
+const MAX_SETTINGS: usize = 1_024;
 /// The media types of an image's configuration. Other artifacts have their own.
 const CONFIG_TYPES: [&str; 2] =
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
@@ -130,7 +132,11 @@ pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
             _ => {
                 let listed = config.rootfs.and_then(|rootfs| rootfs.diff_ids).unwrap_or_default();
                 let digests = listed.iter().map(|text| text.strip_prefix("sha256:")?.parse().ok()).collect();
-                images.push(Image { layers, digests, settings: settings(config.config.unwrap_or_default()) });
+                images.push(Image {
+                    layers,
+                    digests,
+                    settings: settings(config.config.unwrap_or_default())?,
+                });
             }
         }
     }
@@ -188,7 +194,16 @@ fn listed(
     Ok(())
 }
 
-fn settings(settings: Settings) -> ImageSettings {
+fn settings(settings: Settings) -> Result<ImageSettings, TreeError> {
+    // A worker that cannot pass them on would count that as its own failure.
+    let lists =
+        [&settings.env, &settings.entrypoint, &settings.cmd].map(|list| list.as_deref().unwrap_or_default());
+    let texts = || lists.iter().copied().flatten().chain(&settings.working_dir);
+    if texts().count() > MAX_SETTINGS || texts().any(|text| text.contains('\0')) {
+        return Err(TreeError::Refused(format!(
+            "its configuration has a NUL character, or more than {MAX_SETTINGS} variables and words of a command"
+        )));
+    }
     let variable =
         |text: String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     // Grey sets the variables with its own prefix itself.
@@ -197,9 +212,9 @@ fn settings(settings: Settings) -> ImageSettings {
     let words = settings.entrypoint.filter(|words| *words != [""]).into_iter().chain(settings.cmd).flatten();
     // A relative directory lies below the root.
     let directory = settings.working_dir.filter(|directory| !directory.is_empty());
-    ImageSettings {
+    Ok(ImageSettings {
         environment: settings.env.into_iter().flatten().filter_map(variable).filter(is_free).collect(),
         command: words.collect(),
         directory: directory.map(|directory| format!("/{}", directory.trim_start_matches('/'))),
-    }
+    })
 }

@@ -48,6 +48,11 @@ fn is_of_worker(error: &io::Error) -> bool {
 /// An error for a hard link. Linux refuses a link to a directory with `PERM`.
 fn link_failed(path: &Path, linked: &Path, error: io::Error) -> TreeError {
     let (path, linked) = (path.display(), linked.display());
+    if Errno::from_io_error(&error) == Some(Errno::MLINK) {
+        return TreeError::Refused(format!(
+            "`{linked}` in the archive has more hard links than a file system takes"
+        ));
+    }
     if is_of_worker(&error) && Errno::from_io_error(&error) != Some(Errno::PERM) {
         return TreeError::io("unpack", path)(error);
     }
@@ -400,7 +405,10 @@ mod tests {
         let error = |errno: Errno| link_failed(Path::new("a"), Path::new("b"), errno.into());
         assert!(error(Errno::NOSPC).may_pass());
         assert!(
-            [Errno::NOENT, Errno::PERM].map(error).iter().all(|error| matches!(error, TreeError::Refused(_)))
+            [Errno::NOENT, Errno::PERM, Errno::MLINK]
+                .map(error)
+                .iter()
+                .all(|error| matches!(error, TreeError::Refused(_)))
         );
     }
 }

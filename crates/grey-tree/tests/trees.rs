@@ -482,3 +482,10 @@ fn cache_remembers_a_refusal_and_removes_stray_files() {
     std::fs::remove_file(&file).unwrap();
     assert_eq!(cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string(), first);
 }
+
+#[test]
+fn settings_that_no_process_can_have_are_refused() {
+    for config in [json!({ "WorkingDir": "/a\0b" }), json!({ "Cmd": vec![""; 1_025] })] {
+        assert!(Unpacked::of(&oci(&[], &json!({ "config": config }))).refusal().contains("NUL"));
+    }
+}

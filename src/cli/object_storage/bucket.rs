@@ -23,9 +23,9 @@ use crate::cli::output::harmless;
 const PIECE_BYTES: u64 = 8 * 1024 * 1024;
 /// The most parts of an upload. S3 accepts 10,000.
 const MAX_PARTS: u64 = 9_000;
-/// Retries of a request, and their time.
+/// Retries of a request, and their time. It counts from the first try, so it must outlast one that stalls.
 const MAX_RETRIES: usize = 4;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_mul(2);
 /// The time for a request with its whole piece. The library's 30 s would need a link of 4.5 Mbit/s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 /// How much of a server's message is shown.

@@ -42,6 +42,16 @@ impl Keyring {
     pub(crate) async fn prepare_next(&self) -> Result<Digest, Problem> {
         let _searching = self.searching().await;
         let locked = |detail: &str| Problem::new(ErrorCode::SecretsLocked, detail).hint(MISSING_KEY_HINT);
+        let present = self.wanted().ok_or_else(|| {
+            refused(
+                "there are no secrets to encrypt, and the next one gets the key in the present file"
+                    .to_owned(),
+            )
+            .hint("to retire that key, set a placeholder with `grey secret set`, and repeat the command")
+        })?;
+        if !self.is_found(present).await {
+            return Err(locked("no server has the key of the stored secrets"));
+        }
         if let Some(id) = self.next() {
             if self.is_found(id).await {
                 return Ok(id);
@@ -52,16 +62,6 @@ impl Keyring {
                     "no server has the next key, and some secrets are encrypted with it already",
                 ));
             }
-        }
-        let present = self.wanted().ok_or_else(|| {
-            refused(
-                "there are no secrets to encrypt, and the next one gets the key in the present file"
-                    .to_owned(),
-            )
-            .hint("to retire that key, set a placeholder with `grey secret set`, and repeat the command")
-        })?;
-        if !self.is_found(present).await {
-            return Err(locked("no server has the key of the stored secrets"));
         }
         let failed = |detail: String| Problem::new(ErrorCode::Internal, detail);
         if let Some(file) = self.operators_next() {
