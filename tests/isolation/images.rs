@@ -261,7 +261,7 @@ fn clash_through_links_of_an_image_is_no_fault_of_the_worker() {
         std::fs::create_dir(machine.path("tree")).unwrap();
         machine.file("tree/file", b"");
         let [inner, outer] =
-            ["/a/file", "/top/a"].map(|place| format!("{place}={}", machine.path("tree").display()));
+            ["/z/file", "/top/z"].map(|place| format!("{place}={}", machine.path("tree").display()));
         let ran = machine.grey(&[
             "run",
             "--image",
