@@ -172,7 +172,9 @@ fn worker_that_ends_during_an_election_returns_its_waiting_tasks() {
     let returns = || {
         wait_until("a task waits on the worker", || assigned() == Some(true) && cluster.states_agree(3));
         let killed = leader(&cluster).unwrap();
-        let ended = || cluster.said("w1").matches("the connection to a server ended").count();
+        // A busy worker can learn of the next leader before it sees the end of its connection.
+        let reasons = ["the connection to a server ended", "the server is silent"];
+        let ended = || reasons.iter().map(|reason| cluster.said("w1").matches(reason).count()).sum::<usize>();
         let before = ended();
         cluster.kill_9(&killed);
         wait_until("the worker has no leader", || ended() > before);
