@@ -68,7 +68,7 @@ fn expired_nonces_leave_room_for_a_login() {
         body
     };
     for wall_ms in 1..=limits::USED_NONCES as u64 {
-        // `applied` checks the whole state each time.
+        // The helper `applied` would check all rows after each entry, which takes quadratic time.
         let command = Command::CreateLoginToken(Box::new(at(wall_ms, 100_000)));
         let (entry, index) = (Entry { time_ms: state.meta().time_ms, command }, state.applied_index() + 1);
         grey_core::apply(&mut state, 1, index, &entry.encode().unwrap()).unwrap();
