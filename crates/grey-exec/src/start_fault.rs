@@ -141,40 +141,26 @@ mod tests {
             let text = explain(root.path(), (&[], true), program, why, error);
             assert!(text.contains(expected), "{program}: {text}");
         }
-        let at =
-            |place: &str| [ShownTree { files: root.path().canonicalize().unwrap(), place: place.into() }];
-        let text = explain(
-            Path::new("/work"),
-            (&at("/opt/a"), false),
-            "/opt/a/windows",
-            NotStarted::NoInterpreter,
-            missing,
-        );
-        assert!(text.contains("Windows line ends"), "{text}");
         let outside = tempfile::tempdir().unwrap();
-        std::fs::write(outside.path().join("file"), "#!/of/the/worker\n").unwrap();
-        std::os::unix::fs::symlink(outside.path().join("file"), root.path().join("link")).unwrap();
-        let text = explain(
-            Path::new("/work"),
-            (&at("/opt/a"), false),
-            "/opt/a/link",
-            NotStarted::NoInterpreter,
-            missing,
-        );
-        assert!(text.contains("interpreter or loader"), "{text}");
-        assert!(
-            explain(root.path(), (&[], false), "/usr", NotStarted::NotExecutable, access)
-                .contains("directory")
-        );
-        // At `full`, a file of the machine is neither read nor waited for.
+        let of_worker = outside.path().join("file");
+        std::fs::write(&of_worker, "#!/of/the/worker\n").unwrap();
+        std::os::unix::fs::symlink(&of_worker, root.path().join("link")).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, root.path().join("pipe"), Mode::RUSR).unwrap();
-        for program in [outside.path().join("file").to_str().unwrap(), "./link", "./pipe"] {
-            let text = explain(root.path(), (&[], false), program, NotStarted::NoInterpreter, missing);
-            assert!(text.contains("interpreter or loader"), "{program}: {text}");
+        let (no_interpreter, unread) = ((NotStarted::NoInterpreter, missing), "interpreter or loader");
+        // At `full`, a file of the machine is neither read nor waited for.
+        for (place, program, (why, error), expected) in [
+            (Some("/opt/a"), "/opt/a/windows", no_interpreter, "Windows line ends"),
+            (Some("/opt/a"), "/opt/a/link", no_interpreter, unread),
+            (None, of_worker.to_str().unwrap(), no_interpreter, unread),
+            (None, "./link", no_interpreter, unread),
+            (None, "./pipe", no_interpreter, unread),
+            (None, "/usr", (NotStarted::NotExecutable, access), "directory"),
+            (Some("/"), "true", (NotStarted::NotFound, missing), "neither /bin nor /usr"),
+            (Some("/"), "/tool", no_interpreter, "the task's image does not have"),
+        ] {
+            let tree = place.map(|place| ShownTree { files: root.path().to_owned(), place: place.into() });
+            let text = explain(root.path(), (tree.as_slice(), false), program, why, error);
+            assert!(text.contains(expected), "{program}: {text}");
         }
-        let text = explain(root.path(), (&at("/"), false), "true", NotStarted::NotFound, missing);
-        assert!(text.contains("neither /bin nor /usr"), "{text}");
-        let text = explain(root.path(), (&at("/"), false), "/tool", NotStarted::NoInterpreter, missing);
-        assert!(text.contains("the task's image does not have"), "{text}");
     }
 }
