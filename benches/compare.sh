@@ -25,7 +25,7 @@ measure() { # NAME BINARY
 median() { sort -n "$1" | sed -n "$(((pairs + 1) / 2))p"; }
 for ((pair = 1; pair <= pairs; pair++)); do
   # The order changes each time, so that neither always follows the other.
-  if ((pair % 2)); then measure old "$old" && measure new "$new"; else measure new "$new" && measure old "$old"; fi
+  if ((pair % 2)); then measure old "$old"; measure new "$new"; else measure new "$new"; measure old "$old"; fi
 done
 for kind in equal different processes; do
   before=$(median "$runs/$kind.old") after=$(median "$runs/$kind.new")

@@ -35,6 +35,8 @@ jobs:
     permissions:
       actions: read
       contents: read
+    outputs:
+      superseded: ${{ steps.newest.outputs.superseded }}
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -43,6 +45,14 @@ jobs:
         with:
           cache: deploy
       - run: cargo xtask deploy gate "$GITHUB_SHA"
+        env:
+          GH_TOKEN: ${{ github.token }}
+      # A later push cancels the pipelines of this commit, which is no reason for an alert.
+      - id: newest
+        if: failure()
+        run: |
+          newest=$(gh api "repos/$GITHUB_REPOSITORY/commits/main" --jq .sha)
+          [ "$newest" = "$GITHUB_SHA" ] || echo superseded=true >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
   dev:
@@ -185,7 +195,7 @@ jobs:
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
   notify:
     needs: [gate, dev, staging, production, rollback]
-    if: failure() && github.ref == 'refs/heads/main'
+    if: failure() && github.ref == 'refs/heads/main' && !needs.gate.outputs.superseded
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

@@ -11,12 +11,15 @@ fn exists(tool: &str) -> bool {
 
 /// Packs the tested binary, and unpacks it into a root of its own.
 fn unpacked(home: &Home) -> PathBuf {
+    let neighbour = home.path("package/grey");
+    std::fs::create_dir_all(&neighbour).unwrap();
     let mut xtask = Command::new(std::env::var_os("CARGO").unwrap());
     xtask.current_dir(env!("CARGO_MANIFEST_DIR")).args(["xtask", "package", "--binary", BINARY, "--to"]);
     // Compression would take most of the time.
     let packed = xtask.arg(home.path("package")).env("DPKG_DEB_COMPRESSOR_TYPE", "none").output();
     let packed = Ran::of(packed.unwrap());
     assert_eq!(packed.status, 0, "{}", packed.errors);
+    assert!(neighbour.exists(), "a checkout may lie beside the package");
     let root = home.path("root");
     let unpack = Command::new("dpkg").arg("-x").arg(packed.text.trim()).arg(&root).output();
     assert_eq!(Ran::of(unpack.unwrap()).status, 0);

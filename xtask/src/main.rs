@@ -3,7 +3,6 @@
 mod bench;
 mod build;
 mod coverage;
-mod cvss;
 mod deploy;
 mod fuzz;
 mod image_scan;

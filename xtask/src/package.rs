@@ -131,18 +131,15 @@ pub fn package(binary: Option<&Path>, to: Option<&Path>, time_s: Option<u64>) ->
         }
     };
     let to = to.map_or_else(|| target.join("package"), Path::to_owned);
-    let tree = Tree(to.join("grey"));
-    // Remove the leftovers of an interrupted run.
-    let _ = fs::remove_dir_all(&tree.0);
-    let packed = fill(&tree, &binary).and_then(|name| {
-        let file = to.join(name);
-        let mut pack = Command::new("dpkg-deb");
-        pack.envs(time_s.map(|time_s| ("SOURCE_DATE_EPOCH", time_s.to_string())));
-        output_of(pack.args(["--root-owner-group", "--build"]).arg(&tree.0).arg(&file))?;
-        Ok(file)
-    });
-    let _ = fs::remove_dir_all(&tree.0);
-    println!("{}", packed?.display());
+    // The binary runs from there, which the system's temporary directory may forbid.
+    let scratch = fs::create_dir_all(&to).and_then(|()| tempfile::tempdir_in(&to));
+    let scratch = scratch.map_err(|error| format!("{} cannot be written: {error}", to.display()))?;
+    let tree = Tree(scratch.path().join("grey"));
+    let file = to.join(fill(&tree, &binary)?);
+    let mut pack = Command::new("dpkg-deb");
+    pack.envs(time_s.map(|time_s| ("SOURCE_DATE_EPOCH", time_s.to_string())));
+    output_of(pack.args(["--root-owner-group", "--build"]).arg(&tree.0).arg(&file))?;
+    println!("{}", file.display());
     Ok(())
 }
 

@@ -113,6 +113,14 @@ fn wait(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>, std::i
     }
 }
 
+/// Starts a process that kills a process group once its standard input closes. So the group ends with this program, also
+/// after Ctrl-C, which reaches only the terminal's group.
+fn watch(group: u32) -> Result<Child, std::io::Error> {
+    let mut watcher = Command::new("bash");
+    watcher.args(["-c", &format!("read -r; kill -KILL -- -{group}")]).process_group(0);
+    watcher.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
+}
+
 fn copy(mut from: PipeReader, mut log: File) {
     let mut part = [0; 8192];
     while let Ok(length @ 1..) = from.read(&mut part) {
@@ -139,7 +147,13 @@ pub fn run_logged(command: &mut Command, log: &Path, limit: Duration) -> Result<
         copy(reader, file);
         let _ = sender.send(());
     });
-    let ended = wait(&mut child, limit).map_err(|error| does_not_run(command, &error))?;
+    let ended = watch(child.id()).and_then(|mut watcher| {
+        let ended = wait(&mut child, limit)?;
+        watcher.kill()?;
+        watcher.wait()?;
+        Ok(ended)
+    });
+    let ended = ended.map_err(|error| does_not_run(command, &error))?;
     let _ = copied.recv_timeout(DRAIN_TIMEOUT);
     match ended {
         Some(status) => judge(command, status),
@@ -153,6 +167,15 @@ pub fn run_logged(command: &mut Command, log: &Path, limit: Duration) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn watcher_ends_a_group_when_its_input_closes() {
+        use std::os::unix::process::ExitStatusExt;
+        let mut child = Command::new("sleep").arg("30").process_group(0).spawn().unwrap();
+        // Waiting closes the input.
+        watch(child.id()).unwrap().wait().unwrap();
+        assert_eq!(child.wait().unwrap().signal(), Some(9));
+    }
 
     #[test]
     fn run_logged_keeps_output_and_ends_processes_that_exceed_the_limit() {

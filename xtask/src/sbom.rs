@@ -45,10 +45,15 @@ fn reachable<'a>(
     found
 }
 
+/// The package URL, which has no `+` in a version.
+fn purl(package: &str, version: &str) -> String {
+    format!("pkg:{package}@{}", version.replace('+', "%2B"))
+}
+
 fn component(package: &Value, checksums: &BTreeMap<(String, String), String>) -> Value {
     let text = |key: &str| package[key].as_str().unwrap_or_default().to_owned();
     let (name, version) = (text("name"), text("version"));
-    let purl = format!("pkg:cargo/{name}@{version}");
+    let purl = purl(&format!("cargo/{name}"), &version);
     let mut component =
         json!({"type": "library", "bom-ref": purl, "name": name, "version": version, "purl": purl});
     if let Some(license) = package["license"].as_str() {
@@ -140,7 +145,8 @@ fn system_component(package: &str, license: &str) -> Option<Value> {
     let format = "${source:Package} ${source:Version}";
     let found = text_of(Command::new("dpkg-query").args(["--show", "--showformat", format, package])).ok()?;
     let (name, version) = found.split_once(' ')?;
-    let purl = format!("pkg:deb/debian/{name}@{}?arch=source", version.replace('+', "%2B"));
+    let system = text_of(Command::new("sh").args(["-c", ". /etc/os-release && echo $ID"])).ok()?;
+    let purl = format!("{}?arch=source", purl(&format!("deb/{system}/{name}"), version));
     Some(json!({
         "type": "library",
         "bom-ref": purl,
@@ -151,17 +157,28 @@ fn system_component(package: &str, license: &str) -> Option<Value> {
     }))
 }
 
+/// A UUID of version 8 from the digest of a binary, so that a release stays reproducible. GitHub signs no bill without
+/// a serial number.
+fn serial_number(digest: &str) -> String {
+    let mut digits = digest.chars();
+    let pattern = "xxxxxxxx-xxxx-8xxx-8xxx-xxxxxxxxxxxx".chars();
+    let uuid: String =
+        pattern.filter_map(|mark| if mark == 'x' { digits.next() } else { Some(mark) }).collect();
+    format!("urn:uuid:{uuid}")
+}
+
 /// The bill of one static binary with a digest, from the list of its crates.
 pub fn bill_of(crates: &Value, digest: &str, time: &str) -> Result<Value, String> {
     let libc = system_component("libc6-dev", "LGPL-2.1-or-later").or_else(|| {
         // Other systems only tell the version.
         let found = text_of(Command::new("getconf").arg("GNU_LIBC_VERSION")).ok()?;
         let version = found.strip_prefix("glibc ")?;
-        let purl = format!("pkg:generic/glibc@{version}");
+        let purl = purl("generic/glibc", version);
         Some(json!({"type": "library", "bom-ref": purl, "name": "glibc", "version": version, "purl": purl}))
     });
     let mut bill = restrict(complete_bill()?, crates, libc.into_iter().collect())?;
     bill["metadata"]["component"]["hashes"] = json!([{"alg": "SHA-256", "content": digest}]);
+    bill["serialNumber"] = json!(serial_number(digest));
     bill["metadata"]["timestamp"] = json!(time);
     Ok(bill)
 }
@@ -200,6 +217,15 @@ mod tests {
         assert_eq!(components[1]["hashes"][0]["content"], "ab");
         assert_eq!(components[1]["licenses"][0]["expression"], "MIT OR Apache-2.0");
         assert_eq!(bill["metadata"]["component"]["type"], "application");
+    }
+
+    #[test]
+    fn identifiers_have_the_forms_that_scanners_and_signers_accept() {
+        assert_eq!(purl("cargo/toml", "1.2.2+spec-1.1.0"), "pkg:cargo/toml@1.2.2%2Bspec-1.1.0");
+        assert_eq!(
+            serial_number(&"0123456789abcdef".repeat(4)),
+            "urn:uuid:01234567-89ab-8cde-8f01-23456789abcd"
+        );
     }
 
     #[test]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
+use cvss::{Cvss, Severity};
 use serde_json::Value;
 
-use crate::cvss::{CRITICAL, base_score};
 use crate::pipeline::{NOT_RUN, Pipeline};
 use crate::process::{cargo, output_of, read_text, results, root, run, write};
 use crate::tools::{from_crates, listed};
@@ -29,16 +29,21 @@ const RISKY: [&str; 5] = [
 ];
 pub const SCANS: [&str; 6] = ["advisories", "image", "licenses", "secrets", "sbom", "static"];
 
+/// Refuses a configuration of cargo-deny that ignores an advisory without a reason.
+fn check_reasons(text: &str) -> Result<(), String> {
+    let settings: Value = toml::from_str(text).map_err(|error| format!("deny.toml: {error}"))?;
+    let mut ignored = settings["advisories"]["ignore"].as_array().into_iter().flatten();
+    match ignored.find(|entry| entry["reason"].as_str().is_none_or(|reason| reason.trim().is_empty())) {
+        Some(entry) => Err(format!("deny.toml ignores {entry} without a `reason`")),
+        None => Ok(()),
+    }
+}
+
 /// The configuration of cargo-deny, which may get another database of advisories.
 fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
     let file = root().join("deny.toml");
     let text = read_text(&file)?;
-    let mut ignored = text.lines().skip_while(|line| !line.starts_with("ignore = [")).skip(1);
-    if let Some(line) =
-        ignored.by_ref().take_while(|line| *line != "]").find(|line| line.trim().starts_with('"'))
-    {
-        return Err(format!("deny.toml ignores {} without a `reason`", line.trim()));
-    }
+    check_reasons(&text)?;
     let Some(database) = database else { return Ok(file) };
     let changed = results().join("deny.toml");
     let copies = root().join("target/advisories");
@@ -68,9 +73,11 @@ fn judge_advisories(output: &str) -> Result<Vec<(String, bool)>, String> {
         let text = |key: &str| advisory[key].as_str().unwrap_or_default();
         // A vulnerability without a known score blocks until somebody has judged it.
         let is_vulnerability = fields["code"] == "vulnerability";
-        let score = advisory["cvss"].as_str().and_then(base_score);
-        let blocks = is_vulnerability && score.is_none_or(|score| score >= CRITICAL);
-        let score = score.map_or_else(|| "no score".to_owned(), |score| format!("CVSS {score:.1}"));
+        let rating = advisory["cvss"].as_str().and_then(|vector| vector.parse::<Cvss>().ok());
+        let blocks =
+            is_vulnerability && rating.as_ref().is_none_or(|rating| rating.severity() == Severity::Critical);
+        let score =
+            rating.map_or_else(|| "no score".to_owned(), |rating| format!("CVSS {:.1}", rating.score()));
         found.push((format!("{}, {score}: {}: {}", text("id"), text("package"), text("title")), blocks));
     }
     match is_complete {
@@ -188,16 +195,30 @@ mod tests {
         let output = [
             finding("vulnerability", r#""CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:H/I:H/A:H""#),
             finding("vulnerability", r#""CVSS:3.1/AV:N/AC:L/PR:N/UI:N/S:U/C:N/I:N/A:H""#),
+            finding("vulnerability", r#""CVSS:4.0/AV:N/AC:L/AT:N/PR:N/UI:N/VC:H/VI:H/VA:H/SC:N/SI:N/SA:N""#),
+            finding("vulnerability", r#""CVSS:4.0/AV:L/AC:L/AT:N/PR:H/UI:N/VC:N/VI:N/VA:H/SC:N/SI:N/SA:N""#),
             finding("vulnerability", "null"),
             finding("unmaintained", "null"),
             r#"{"type":"summary","fields":{}}"#.to_owned(),
         ];
         let found = judge_advisories(&output.join("\n")).unwrap();
-        assert_eq!(found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(), [true, false, true, false]);
+        assert_eq!(
+            found.iter().map(|(_, blocks)| *blocks).collect::<Vec<_>>(),
+            [true, false, true, false, true, false]
+        );
         assert!(!judge_advisories("error: unexpected argument").unwrap_err().starts_with(NOT_RUN));
         let unreachable =
             judge_advisories("failed to fetch advisory database https://example.com").unwrap_err();
         assert!(unreachable.starts_with(NOT_RUN), "{unreachable}");
+    }
+
+    #[test]
+    fn ignored_advisory_needs_a_reason_in_any_spelling() {
+        let check = |entry: &str| check_reasons(&format!("[advisories]\nignore = [{entry}]"));
+        assert_eq!(check("{ id = 'X', reason = 'unused code' }"), Ok(()));
+        for entry in ["'X'", "{ id = 'X' }", "{ id = 'X', reason = ' ' }"] {
+            assert!(check(entry).unwrap_err().contains("without a `reason`"), "{entry}");
+        }
     }
 
     /// An advisory for a crate that Grey links, as the database has it.

@@ -15,7 +15,7 @@ runs:
         path: |
           ~/.cargo/registry/cache
           ~/.cargo/registry/index
-          target
+          target/*
           !target/ci
           !target/tmp
         key: ${{ inputs.cache }}-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}

@@ -19,9 +19,11 @@ pub const PREVIOUS_VERSION: &str = "grey/previous-version";
 pub const PREVIOUS_LEVEL: &str = "grey/previous-level";
 pub const WHOLE_SIZE: &str = "grey/whole-size";
 pub const ROLE: &str = "grey/role";
-/// Roles of colours: the one that runs the tasks, and the one that did so before it. A colour that joins has none.
+/// Roles of colours: the one that runs the tasks, the one that did so before it, and one that is being removed. A colour
+/// that joins has none.
 pub const ACTIVE: &str = "active";
 pub const EARLIER: &str = "earlier";
+pub const LEAVING: &str = "leaving";
 
 /// Exit status of a server whose state differs from that of the others.
 pub const DIVERGED_STATUS: i64 = 3;

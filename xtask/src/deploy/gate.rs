@@ -50,7 +50,9 @@ pub fn wait(commit: &str) -> Result<(), String> {
                 println!("{} have passed for {commit}", PIPELINES.join(", "));
                 return Ok(());
             }
-            Gate::Closed(failed) => return Err(format!("{} failed for {commit}", failed.join(", "))),
+            Gate::Closed(failed) => {
+                return Err(format!("{} failed or was cancelled for {commit}", failed.join(", ")));
+            }
             Gate::Waits(open) if begun.elapsed() > LIMIT => {
                 return Err(format!("{} have not ended for {commit}", open.join(", ")));
             }

@@ -254,15 +254,22 @@ impl Engine for Kubernetes {
     }
 
     fn delete(&self, set: &str) -> Result<(), String> {
-        let servers: Vec<Node> = self.nodes()?.into_iter().filter(|node| node.set == set).collect();
+        let has_disk = |node: &Node| node.set == set && kind(set) == "statefulset";
+        let servers: Vec<Node> = self.nodes()?.into_iter().filter(has_disk).collect();
+        // The next set of this name needs new disks. They go first, because only the set tells their names; Kubernetes
+        // keeps each until its pod has ended.
+        for server in &servers {
+            self.run(&[
+                "delete",
+                "pvc",
+                &format!("data-{}", server.name),
+                "--wait=false",
+                "--ignore-not-found",
+            ])?;
+        }
         self.run(&["delete", kind(set), set, "--wait=false"])?;
-        if kind(set) == "statefulset" {
-            // The next set of this name needs new disks, which the pods must have left.
-            for server in servers {
-                let claim = format!("data-{}", server.name);
-                self.run(&["delete", "pvc", &claim, "--wait=false", "--ignore-not-found"])?;
-                self.run(&["wait", "--for=delete", &format!("pod/{}", server.name), "--timeout=120s"])?;
-            }
+        for server in &servers {
+            self.run(&["wait", "--for=delete", &format!("pod/{}", server.name), "--timeout=120s"])?;
         }
         Ok(())
     }

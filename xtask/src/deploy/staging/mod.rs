@@ -1,11 +1,13 @@
 //! Staging: blue and green. Servers of the other colour join the same cluster as spares, are tested, and take over.
 //! The earlier colour stays, so that one transfer of the leadership leads back.
+//!
+//! A switch and a removal each begin by changing 1 role, so that the roles tell how to end an interrupted one.
 
 use std::time::{Duration, Instant};
 
 use super::cluster::{for_each, grey, leader, levels, members, settle, text, wait_for};
 use super::driver::Strategy;
-use super::engine::{ACTIVE, EARLIER, Engine, GREEN_SERVERS, GREEN_WORKERS, ROLE, SERVERS, WORKERS};
+use super::engine::{ACTIVE, EARLIER, Engine, GREEN_SERVERS, GREEN_WORKERS, LEAVING, ROLE, SERVERS, WORKERS};
 use super::rollout::Change;
 use super::sample::Labels;
 
@@ -46,12 +48,15 @@ fn role(engine: &dyn Engine, servers: &str) -> Result<Option<String>, String> {
 
 impl<'a> Staging<'a> {
     pub fn new(engine: &'a dyn Engine, version: &'a str, limit: Duration) -> Result<Staging<'a>, String> {
-        let is_green = role(engine, GREEN_SERVERS)?.is_some_and(|role| role == ACTIVE);
+        let (blue, green) = (role(engine, SERVERS)?, role(engine, GREEN_SERVERS)?);
+        // An earlier colour without an active one is left by an interrupted switch or rollback.
+        let is_green = matches!(green.as_deref(), Some(ACTIVE))
+            || green.as_deref() == Some(EARLIER) && blue.as_deref() != Some(ACTIVE);
         let (old, new) = if is_green { (&GREEN, &BLUE) } else { (&BLUE, &GREEN) };
         Ok(Staging { engine, version, limit, old, new, has_switched: false })
     }
 
-    /// The last rollout, to take it back. It may have been interrupted before the switch.
+    /// The last rollout, to take it back. It may have been interrupted.
     pub fn to_take_back(engine: &'a dyn Engine, limit: Duration) -> Result<Staging<'a>, String> {
         let now = Staging::new(engine, "", limit)?;
         if engine.set(now.new.servers)?.is_none() {
@@ -88,20 +93,34 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Removes a colour, while the other one does all the work.
-    fn remove(&self, colour: &Colour, stays: &Colour) -> Result<(), String> {
-        if self.engine.set(colour.servers)?.is_none() {
+    /// Marks the new colour as leaving, and takes a switch back that has begun.
+    fn give_up_new(&self) -> Result<(), String> {
+        if self.engine.set(self.new.servers)?.is_some() {
+            self.engine.note(self.new.servers, ROLE, LEAVING)?;
+        }
+        if role(self.engine, self.old.servers)?.as_deref() == Some(EARLIER) {
+            self.give(self.old, self.new)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the new colour, while the old one does all the work.
+    fn remove_new(&self) -> Result<(), String> {
+        if self.engine.set(self.new.workers)?.is_some() {
+            self.engine.delete(self.new.workers)?;
+        }
+        // The servers go last, because their set has the role.
+        if self.engine.set(self.new.servers)?.is_none() {
             return Ok(());
         }
-        self.promote(&self.nodes_of(stays.servers)?)?;
+        self.promote(&self.nodes_of(self.old.servers)?)?;
         let present = members(self.engine)?;
-        for server in self.nodes_of(colour.servers)? {
+        for server in self.nodes_of(self.new.servers)? {
             if present.iter().any(|member| text(member, "name") == server) {
                 grey(self.engine, &format!("node remove {server}"))?;
             }
         }
-        self.engine.delete(colour.servers)?;
-        self.engine.delete(colour.workers)
+        self.engine.delete(self.new.servers)
     }
 
     /// Runs a task on the new version, and verifies its proof with the signatures of 2 servers, if there are 2.
@@ -121,7 +140,8 @@ impl<'a> Staging<'a> {
 
     fn join(&self) -> Result<(), String> {
         // The colour of the version before the last one makes room.
-        self.remove(self.new, self.old)?;
+        self.give_up_new()?;
+        self.remove_new()?;
         let (force, understood) = levels(self.engine)?;
         if understood > force {
             grey(self.engine, "cluster upgrade")?;
@@ -155,8 +175,7 @@ impl<'a> Staging<'a> {
         self.lead(to)?;
         for_each(self.engine, "node uncordon", &self.nodes_of(to.workers)?)?;
         for_each(self.engine, "node cordon", &self.nodes_of(from.workers)?)?;
-        self.engine.note(to.servers, ROLE, ACTIVE)?;
-        self.engine.note(from.servers, ROLE, EARLIER)
+        self.engine.note(to.servers, ROLE, ACTIVE)
     }
 }
 
@@ -170,6 +189,7 @@ impl Strategy for Staging<'_> {
                 let voting = servers.get(..votes(servers.len() as u32)).unwrap_or(&servers);
                 self.promote(voting)?;
                 self.has_switched = true;
+                self.engine.note(self.old.servers, ROLE, EARLIER)?;
                 self.give(self.new, self.old)
             }
             _ => Err("staging has 2 colours and no canary".to_owned()),
@@ -186,24 +206,12 @@ impl Strategy for Staging<'_> {
 
     fn roll_back(&mut self, _: Option<&str>) -> Result<Duration, String> {
         let begun = Instant::now();
-        if self.has_switched {
-            self.give(self.old, self.new)?;
-        }
+        self.give_up_new()?;
         let lasted = begun.elapsed();
-        self.remove(self.new, self.old)?;
+        self.remove_new()?;
         Ok(lasted)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn old_servers_keep_the_majority_beside_new_ones() {
-        for old in 2..=7 {
-            assert!(2 * old as usize > old as usize + votes(old), "{old}");
-        }
-        assert_eq!(votes(1), 1);
-    }
-}
+mod tests;
