@@ -1,6 +1,6 @@
 //! Archives with or without compression, and the choice between images and plain archives.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
@@ -33,23 +33,24 @@ pub(crate) struct Metered<R> {
     meter: Meter,
 }
 
+/// The bytes that the parser has read as headers; `None` while it reads content.
 #[derive(Clone, Default)]
-pub(crate) struct Meter(Rc<Cell<u64>>);
+pub(crate) struct Meter(Rc<RefCell<Option<Vec<u8>>>>);
 
 impl Meter {
     /// The parser reads headers next.
     pub(crate) fn headers(&self) {
-        self.0.set(HEADER_BYTES);
+        self.0.replace(Some(Vec::new()));
     }
 
     /// Whether the parser has read nothing since [`Meter::headers`].
     pub(crate) fn is_before_headers(&self) -> bool {
-        self.0.get() == HEADER_BYTES
+        self.0.borrow().as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// The content of an entry is read next, which somebody else bounds.
-    pub(crate) fn content(&self) {
-        self.0.set(u64::MAX);
+    /// The content of an entry is read next, which somebody else bounds. Returns the bytes since [`Meter::headers`].
+    pub(crate) fn content(&self) -> Vec<u8> {
+        self.0.take().unwrap_or_default()
     }
 }
 
@@ -62,13 +63,15 @@ impl<R> Metered<R> {
 
 impl<R: Read> Read for Metered<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let left = self.meter.0.get();
+        let mut headers = self.meter.0.borrow_mut();
+        let Some(headers) = headers.as_mut() else { return self.inner.read(into) };
+        let left = (HEADER_BYTES as usize).saturating_sub(headers.len());
         if left == 0 && !into.is_empty() {
             return Err(io::Error::other(Excess::Header));
         }
-        let most = usize::try_from(left).unwrap_or(usize::MAX).min(into.len());
+        let most = left.min(into.len());
         let read = self.inner.read(into.get_mut(..most).unwrap_or_default())?;
-        self.meter.0.set(left.saturating_sub(read as u64));
+        headers.extend_from_slice(into.get(..read).unwrap_or_default());
         Ok(read)
     }
 }

@@ -176,10 +176,11 @@ impl TreeCache {
             return Err(TreeError::Refused(reason.clone()));
         }
         let unfinished = self.unfinished();
-        let mut reserved_bytes: u64 = 0;
+        let (mut reserved_bytes, mut may_fit_alone) = (0_u64, false);
         let others_bytes = others.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size_bytes));
         let unpacked = self.write(&unfinished, archive, &mut |more| {
-            self.check_size(reserved_bytes.saturating_add(more), others_bytes)?;
+            self.check_size(reserved_bytes.saturating_add(more), others_bytes)
+                .inspect_err(|_| may_fit_alone = others_bytes > 0)?;
             self.reserve(more)?;
             reserved_bytes += more;
             Ok(())
@@ -198,8 +199,7 @@ impl TreeCache {
                 self.get(digest).ok_or(TreeError::NoRoom)
             }
             Err(error) => {
-                // Beside other trees, the same archive may fit.
-                if let (TreeError::Refused(reason), []) = (&error, others) {
+                if let (TreeError::Refused(reason), false) = (&error, may_fit_alone) {
                     if state.refused.len() >= MAX_REFUSED {
                         state.refused.clear();
                     }

@@ -3,6 +3,7 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use crate::archive::MAX_DEPTH;
 use crate::error::TreeError;
 use crate::members::Members;
 
@@ -202,6 +203,11 @@ fn settings(settings: Settings) -> Result<ImageSettings, TreeError> {
     if texts().count() > MAX_SETTINGS || texts().any(|text| text.contains('\0')) {
         return Err(TreeError::Refused(format!(
             "its configuration has a NUL character, or more than {MAX_SETTINGS} variables and words of a command"
+        )));
+    }
+    if settings.working_dir.as_ref().is_some_and(|directory| directory.matches('/').count() > MAX_DEPTH) {
+        return Err(TreeError::Refused(format!(
+            "its working directory is more than {MAX_DEPTH} directories deep"
         )));
     }
     let variable =

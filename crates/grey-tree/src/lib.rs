@@ -10,6 +10,7 @@ mod compression;
 mod error;
 mod image;
 mod members;
+mod pax;
 mod unpack;
 
 pub use archive::unpack_archive;

@@ -16,6 +16,7 @@ use tar::{Archive, Entry, EntryType};
 use crate::allowance::Allowance;
 use crate::archive::{MAX_DEPTH, Metered, plain_path};
 use crate::error::TreeError;
+use crate::pax::PaxRecords;
 
 /// An entry of a layer that begins so removes one of the layers below.
 const WHITEOUT: &[u8] = b".wh.";
@@ -76,18 +77,6 @@ fn failed<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> TreeError {
     }
 }
 
-/// Whether an entry is a sparse file in the format `pax`. The parser would take its map of holes for its content.
-fn is_pax_sparse<R: Read>(entry: &mut Entry<'_, R>) -> Result<bool, TreeError> {
-    let mut extensions = entry.pax_extensions().map_err(TreeError::parser)?.into_iter().flatten().flatten();
-    Ok(extensions.any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")))
-}
-
-/// The whole seconds of an entry's time in the format `pax`. The header may then have a rounded time, or 0.
-fn pax_time_s<R: Read>(entry: &mut Entry<'_, R>) -> Option<u64> {
-    let time = entry.pax_extensions().ok()??.flatten().find(|extension| extension.key_bytes() == b"mtime")?;
-    time.value().ok()?.split('.').next()?.parse().ok()
-}
-
 /// The path of an open directory.
 fn path_of(directory: &OwnedFd) -> io::Result<PathBuf> {
     std::fs::read_link(format!("/proc/self/fd/{}", directory.as_raw_fd()))
@@ -145,9 +134,9 @@ impl Target {
                 entry => entry.map_err(TreeError::parser)?,
             };
             follows_file = entry.header().entry_type().is_file();
-            meter.content();
+            let records = PaxRecords::of(&meter.content());
             allowance.entry()?;
-            self.add(&mut entry, written.as_mut(), allowance)?;
+            self.add(&mut entry, records, written.as_mut(), allowance)?;
             // The rest counts, too: a small archive can have endless zeros.
             allowance.copy(&mut entry, &mut io::sink())?;
             meter.headers();
@@ -162,10 +151,11 @@ impl Target {
     fn add<R: Read>(
         &mut self,
         entry: &mut Entry<'_, R>,
+        records: PaxRecords,
         written: Option<&mut BTreeSet<PathBuf>>,
         allowance: &mut Allowance<'_>,
     ) -> Result<(), TreeError> {
-        let raw = entry.path_bytes().into_owned();
+        let raw = records.path.unwrap_or_else(|| entry.path_bytes().into_owned());
         let path = plain_path(&raw)?;
         let (Some(above), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
         if let Some(written) = &written
@@ -197,14 +187,15 @@ impl Target {
         if !is_kept {
             return Ok(());
         }
-        if is_pax_sparse(entry)? {
+        if records.is_sparse {
             return Err(TreeError::Refused(format!(
                 "`{}` in the archive is a sparse file in the format pax; write the archive without `--sparse`, or with \
                  `--format=gnu`",
                 name.display()
             )));
         }
-        let target = entry.link_name_bytes().map(|target| target.into_owned()).unwrap_or_default();
+        let target =
+            records.link_target.or_else(|| Some(entry.link_name_bytes()?.into_owned())).unwrap_or_default();
         let linked = match kind {
             EntryType::Link => Some(plain_path(&target)?),
             _ => None,
@@ -225,7 +216,7 @@ impl Target {
                 replacing(parent, name, link).map_err(|error| link_failed(&path, &linked, error))?;
             }
             (_, Some(_)) => {}
-            _ => add_file(parent, name, &path, entry, allowance)?,
+            _ => add_file(parent, name, &path, entry, records.time_s, allowance)?,
         }
         if let Some(written) = written {
             written
@@ -376,6 +367,7 @@ fn add_file<R: Read>(
     name: &OsStr,
     path: &Path,
     entry: &mut Entry<'_, R>,
+    pax_time_s: Option<u64>,
     allowance: &mut Allowance<'_>,
 ) -> Result<(), TreeError> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -389,7 +381,7 @@ fn add_file<R: Read>(
     let mode = if is_executable { EXECUTABLE_MODE } else { FILE_MODE };
     rustix::fs::fchmod(&file, mode).map_err(failed(path))?;
     // Python ignores its compiled files if the time of their source has changed.
-    let time = pax_time_s(entry).or_else(|| entry.header().mtime().ok());
+    let time = pax_time_s.or_else(|| entry.header().mtime().ok());
     if let Some(time) = time.and_then(|time| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(time))) {
         file.set_modified(time).map_err(failed(path))?;
     }

@@ -458,6 +458,21 @@ fn time_of_a_pax_record_replaces_that_of_the_header() {
 }
 
 #[test]
+fn pax_records_may_have_newlines() {
+    let (path, target) = (format!("{}\nb", "a".repeat(120)), format!("{}\nd", "c".repeat(120)));
+    let mut archive = Builder::new(Vec::new());
+    add(&mut archive, "padded", Regular, "", b"1");
+    let records = [("SCHILY.xattr.security.ima", &b"\x03\n\n"[..]), ("path", path.as_bytes())];
+    archive.append_pax_extensions(records).unwrap();
+    add(&mut archive, &path[..100], Regular, "", b"2");
+    archive.append_pax_extensions([("linkpath", target.as_bytes())]).unwrap();
+    add(&mut archive, "link", Symlink, &target[..100], b"");
+    let unpacked = Unpacked::of(&archive.into_inner().unwrap());
+    assert_eq!(unpacked.text(&path).as_deref(), Some("2"));
+    assert_eq!(unpacked.path("link").read_link().unwrap(), Path::new(&target));
+}
+
+#[test]
 fn file_that_begins_with_zeros_is_no_empty_archive() {
     assert!(Unpacked::of(&[0; 10_240]).outcome.is_ok());
     let disk = [&[0; 32_769][..], b"CD001"].concat();
@@ -477,8 +492,10 @@ fn cache_remembers_a_refusal_and_removes_stray_files() {
     std::fs::create_dir(&trees).unwrap();
     std::fs::write(trees.join("note"), "").unwrap();
     let cache = TreeCache::open(&trees, 1 << 30).unwrap();
+    std::fs::write(&file, tar(&[("a", Regular, "1")])).unwrap();
+    let other = cache.unpack(&Digest::of(b"other"), &file).unwrap();
     std::fs::write(&file, "").unwrap();
-    let first = cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string();
+    let first = cache.unpack_beside(&Digest::ZERO, &file, &[other]).unwrap_err().to_string();
     std::fs::remove_file(&file).unwrap();
     assert_eq!(cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string(), first);
 }
@@ -488,4 +505,6 @@ fn settings_that_no_process_can_have_are_refused() {
     for config in [json!({ "WorkingDir": "/a\0b" }), json!({ "Cmd": vec![""; 1_025] })] {
         assert!(Unpacked::of(&oci(&[], &json!({ "config": config }))).refusal().contains("NUL"));
     }
+    let deep = json!({ "config": { "WorkingDir": "/a".repeat(129) } });
+    assert!(Unpacked::of(&oci(&[], &deep)).refusal().contains("128 directories deep"));
 }
