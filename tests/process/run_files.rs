@@ -137,8 +137,16 @@ fn missing_output_names_an_entry_that_was_not_searched() {
     check(
         &home.grey(&["run", "--out", "**/*.csv", "--", "sh", "-c", make]),
         125,
-        "has a path that is too long",
+        "has a path above 4095 bytes",
     );
+}
+
+#[test]
+fn large_output_whose_absolute_path_is_too_long_is_left_out() {
+    let home = Home::new();
+    let make = "cd $GREY_OUT; echo >a; for n in $(seq 20); do d=$(printf %0200d $n); mkdir $d; cd -P $d; done; \
+                seq 50000 >$(printf %070d 0)";
+    check(&home.grey(&["run", "--out", "**", "--", "sh", "-c", make]), 0, "has a path above 40");
 }
 
 #[test]

@@ -1,33 +1,9 @@
 //! The paths at which bind mounts show the files of a directory.
 
-use std::ffi::OsString;
 use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-/// A line of `mountinfo`.
-struct Mount<'a> {
-    device: &'a [u8],
-    /// The part of the file system that is mounted.
-    root: PathBuf,
-    at: PathBuf,
-}
-
-/// The kernel writes some bytes of a path as 3 octal digits, such as `\040` for a space.
-fn unescaped(field: &[u8]) -> PathBuf {
-    let mut parts = field.split(|byte| *byte == b'\\');
-    let mut path = parts.next().unwrap_or_default().to_vec();
-    for (digits, rest) in parts.filter_map(|part| part.split_at_checked(3)) {
-        path.push(digits.iter().fold(0, |byte, digit| byte << 3 | (digit & 7)));
-        path.extend(rest);
-    }
-    OsString::from_vec(path).into()
-}
-
-fn mount(line: &[u8]) -> Option<Mount<'_>> {
-    let mut fields = line.split(|byte| *byte == b' ').skip(2);
-    Some(Mount { device: fields.next()?, root: unescaped(fields.next()?), at: unescaped(fields.next()?) })
-}
+use crate::mount_table::{MOUNT_TABLE, Mount};
 
 /// All paths with files of a directory, which has no links in its own path.
 #[derive(Debug)]
@@ -39,11 +15,11 @@ impl Aliases {
     /// # Errors
     /// When `/proc` cannot be read.
     pub fn of(directory: &Path) -> io::Result<Aliases> {
-        Ok(Aliases::among(&std::fs::read("/proc/self/mountinfo")?, directory))
+        Ok(Aliases::among(&std::fs::read(MOUNT_TABLE)?, directory))
     }
 
     fn among(mountinfo: &[u8], directory: &Path) -> Aliases {
-        let mounts: Vec<Mount<'_>> = mountinfo.split(|byte| *byte == b'\n').filter_map(mount).collect();
+        let mounts: Vec<Mount<'_>> = Mount::all_in(mountinfo).collect();
         let own =
             mounts.iter().filter(|mount| directory.starts_with(&mount.at)).max_by_key(|mount| &mount.at);
         let own = own

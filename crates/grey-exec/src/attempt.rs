@@ -689,7 +689,7 @@ impl<'a> Running<'a> {
                 "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
             }
             Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
-                "the image's working directory cannot be entered; a task has its own /tmp, /dev and /proc"
+                "the image's working directory is closed to the task's user, or lies in its own /tmp, /dev or /proc"
             }
             Stage::Fence => "the attempt's sandbox cannot be created",
             Stage::Stdin => "standard input cannot be opened",

@@ -14,13 +14,11 @@ use grey_proof::DIRECTORY_MARK;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags};
 
 use crate::directory::{AttemptDirectory, OUT, WORK};
-use crate::output_file::{Base, kind, open, refused, shown, take, unreadable};
+use crate::output_file::{Base, PATH_BYTES, kind, open, shown, take, too_long, unreadable};
 use crate::pattern::{OutOfBudget, Pattern};
 
 /// The maximum of entries below the output directory that are read.
 const ENTRIES: usize = 65_536;
-/// The most bytes of a path below the output directory.
-const PATH_BYTES: usize = 4_095;
 /// The most steps that matching all paths with all patterns may take: about a second.
 const MATCHING_STEPS: u64 = 200_000_000;
 /// The most names of the working directory that are compared with a pattern without a file.
@@ -227,7 +225,7 @@ impl Search {
                 }
                 below.extend_from_slice(name);
                 if below.len() > PATH_BYTES {
-                    self.leave_out(refused(&below, "has a path that is too long"), Vec::new())?;
+                    self.leave_out(too_long(&below, PATH_BYTES), Vec::new())?;
                     continue;
                 }
                 // Some file systems do not list the kind.

@@ -47,6 +47,7 @@ mod lease;
 mod machine;
 mod mailbox;
 mod message;
+mod mount_table;
 mod namespace_file;
 mod netlink;
 mod network_namespace;

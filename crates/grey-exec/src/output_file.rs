@@ -21,6 +21,8 @@ use crate::collect::Refusal;
 
 /// Bytes read from a file at once.
 const READ_BYTES: usize = 256 * 1024;
+/// The most bytes of a path that Linux opens.
+pub(crate) const PATH_BYTES: usize = 4_095;
 
 /// The output directory.
 pub(crate) struct Base<'a> {
@@ -57,8 +59,12 @@ pub(crate) fn shown(path: &[u8]) -> String {
     format!("{}{mark}", head.escape_ascii())
 }
 
-pub(crate) fn refused(path: &[u8], why: &str) -> Refusal {
+fn refused(path: &[u8], why: &str) -> Refusal {
     Refusal::Refused(format!("the output `{}` {why}", shown(path)))
+}
+
+pub(crate) fn too_long(path: &[u8], limit_bytes: usize) -> Refusal {
+    refused(path, &format!("has a path above {limit_bytes} bytes; a task can pack it into an archive"))
 }
 
 pub(crate) fn unreadable(path: &[u8], error: Errno) -> Refusal {
@@ -136,11 +142,18 @@ pub(crate) fn take(
     let Some((size_bytes, digest, inline)) = read(File::from(descriptor), *left_bytes)? else {
         return Ok(None);
     };
-    *left_bytes = left_bytes.saturating_sub(size_bytes);
     let content = match inline {
         Some(bytes) => Captured::Inline(bytes),
+        // The worker reads the file again by its absolute path.
+        None if real.as_os_str().len() > PATH_BYTES => {
+            return Err(too_long(
+                path,
+                PATH_BYTES.saturating_sub(base.path.as_os_str().len().saturating_add(1)),
+            ));
+        }
         None => Captured::File { path: real, size_bytes, digest },
     };
+    *left_bytes = left_bytes.saturating_sub(size_bytes);
     let executable = Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR);
     Ok(Some(CapturedFile { path: path.to_vec(), executable, content }))
 }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::confinement::{Entry, EntryContent};
+use crate::mount_table::MOUNT_TABLE;
 use crate::private_root::{SHARED_MEMORY, prepare};
 use crate::system;
 
@@ -18,8 +19,6 @@ use crate::system;
 const MIN_BUILD_INTERVAL: Duration = Duration::from_millis(200);
 /// The most roots. Attempts with other archives than these build their own.
 const MAX_ROOTS: usize = 8;
-/// The list of the machine's mounts. The kernel reports changes of it.
-const MOUNTS: &str = "/proc/self/mountinfo";
 
 /// A mount namespace with the parts that several attempts share. Guards copy it.
 pub(crate) struct Prepared {
@@ -110,7 +109,7 @@ impl PreparedRoots {
 
     fn build(&self, mounts: &mut Option<File>, entries: &[Entry]) -> io::Result<Prepared> {
         if mounts.is_none() {
-            *mounts = Some(File::open(MOUNTS)?);
+            *mounts = Some(File::open(MOUNT_TABLE)?);
         }
         let sources = entries.iter().filter_map(|entry| match &entry.content {
             EntryContent::View(source) => Some(source),

@@ -19,10 +19,14 @@ const NAME_BYTES: usize = 256;
 
 /// Opens a file below a directory. The task has chosen the path, so it must neither lead out nor block the worker.
 fn open_below(directory: &Path, path: &Path) -> Option<File> {
-    let directory = File::open(directory).ok()?;
-    let open = |flags| {
-        rustix::fs::openat2(&directory, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::BENEATH)
+    // Absolute links, as those of /etc/alternatives, do not lead out of the root.
+    let resolve = if directory == Path::new("/") {
+        ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
+    } else {
+        ResolveFlags::BENEATH
     };
+    let directory = File::open(directory).ok()?;
+    let open = |flags| rustix::fs::openat2(&directory, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
     let found = File::from(open(OFlags::PATH).ok()?);
     let is_file = found.metadata().ok()?.is_file();
     is_file.then(|| open(OFlags::RDONLY | OFlags::NONBLOCK).ok()).flatten().map(File::from).or(Some(found))
@@ -147,6 +151,10 @@ mod tests {
         std::os::unix::fs::symlink(&of_worker, root.path().join("link")).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, root.path().join("pipe"), Mode::RUSR).unwrap();
         let (no_interpreter, unread) = ((NotStarted::NoInterpreter, missing), "interpreter or loader");
+        let by_link = root.path().join("link");
+        let text =
+            explain(root.path(), (&[], true), by_link.to_str().unwrap(), NotStarted::NoInterpreter, missing);
+        assert!(text.contains("names `/of/the/worker`"), "{text}");
         // At `full`, a file of the machine is neither read nor waited for.
         for (place, program, (why, error), expected) in [
             (Some("/opt/a"), "/opt/a/windows", no_interpreter, "Windows line ends"),

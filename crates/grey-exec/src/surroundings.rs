@@ -50,7 +50,13 @@ impl Shared {
     pub(crate) fn open(&self) -> io::Result<File> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let resolve = ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-        let opened = rustix::fs::openat2(CWD, &self.source, flags, Mode::empty(), resolve)?;
+        let opened = rustix::fs::openat2(CWD, &self.source, flags, Mode::empty(), resolve).map_err(
+            |error| match error {
+                // As they are, these errors would count as faults of a task's archives.
+                Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS => Errno::STALE,
+                error => error,
+            },
+        )?;
         let facts = rustix::fs::fstat(opened.as_fd())?;
         if (facts.st_dev, facts.st_ino) != (self.device, self.inode) {
             return Err(Errno::STALE.into());
@@ -190,6 +196,8 @@ mod tests {
         let shared =
             Shared { source: root.clone(), device: facts.dev(), inode: facts.ino(), writable: false };
         assert!(shared.open().is_ok());
+        let gone = Shared { source: root.join("gone"), ..shared.clone() }.open().unwrap_err();
+        assert_eq!(Errno::from_io_error(&gone), Some(Errno::STALE));
         let error = Shared { inode: facts.ino() + 1, ..shared.clone() }.open().unwrap_err();
         assert_eq!(Errno::from_io_error(&error), Some(Errno::STALE));
         symlink(&root, root.join("link")).unwrap();

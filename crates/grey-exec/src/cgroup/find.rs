@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use grey_core::LimitsObstacle;
 
 use super::Unenforceable;
+use crate::mount_table::{MOUNT_TABLE, Mount};
 
 /// The group in which `grey-worker.service` starts the worker. The worker creates it where systemd does not, because
 /// version 2 allows processes only in groups without divided controllers.
@@ -15,15 +16,17 @@ pub(crate) const WORKER_GROUP: &str = "grey-worker";
 /// The system's lists of mounts and of this process's groups.
 pub(crate) struct Mounted {
     /// As `/proc/self/mountinfo`.
-    pub(crate) mounts: String,
+    pub(crate) mounts: Vec<u8>,
     /// As `/proc/self/cgroup`.
     pub(crate) groups: String,
 }
 
 impl Mounted {
     pub(crate) fn here() -> io::Result<Mounted> {
-        let (mounts, groups) = ("/proc/self/mountinfo", "/proc/self/cgroup");
-        Ok(Mounted { mounts: std::fs::read_to_string(mounts)?, groups: std::fs::read_to_string(groups)? })
+        Ok(Mounted {
+            mounts: std::fs::read(MOUNT_TABLE)?,
+            groups: std::fs::read_to_string("/proc/self/cgroup")?,
+        })
     }
 }
 
@@ -36,33 +39,9 @@ pub(crate) enum Found {
     Version2 { group: PathBuf },
 }
 
-struct Mount<'a> {
-    /// The group that is mounted.
-    root: &'a str,
-    at: PathBuf,
-    is_version_2: bool,
-    options: &'a str,
-}
-
-/// Reads a line of `mountinfo`; `None` for other file systems.
-fn mount(line: &str) -> Option<Mount<'_>> {
-    let (front, back) = line.split_once(" - ")?;
-    let mut front = front.split(' ').skip(3);
-    let (root, at) = (front.next()?, front.next()?);
-    let mut back = back.split(' ');
-    let is_version_2 = match back.next()? {
-        "cgroup" => false,
-        "cgroup2" => true,
-        _ => return None,
-    };
-    // The kernel writes a space as \040. No system mounts control groups at such a place.
-    Some(Mount { root, at: PathBuf::from(at), is_version_2, options: back.nth(1).unwrap_or_default() })
-}
-
 /// The directory of a group in a mount. A container may see only a part of the groups.
 fn directory(mount: &Mount<'_>, group: &str) -> PathBuf {
-    let below = group.strip_prefix(mount.root.trim_end_matches('/')).unwrap_or_default();
-    mount.at.join(below.trim_start_matches('/'))
+    mount.at.join(Path::new(group).strip_prefix(&mount.root).unwrap_or(Path::new("")))
 }
 
 fn missing(detail: impl Into<String>) -> Unenforceable {
@@ -72,8 +51,11 @@ fn missing(detail: impl Into<String>) -> Unenforceable {
 impl Found {
     /// Prefers version 2, if it has the controllers.
     pub(crate) fn among(mounted: &Mounted) -> Result<Found, Unenforceable> {
-        let mounts: Vec<Mount<'_>> = mounted.mounts.lines().filter_map(mount).collect();
-        if mounts.is_empty() {
+        let of_type = |name: &'static [u8]| {
+            Mount::all_in(&mounted.mounts).filter(move |mount| mount.file_system == name)
+        };
+        let (version_1, unified) = (of_type(b"cgroup").collect::<Vec<_>>(), of_type(b"cgroup2").next());
+        if version_1.is_empty() && unified.is_none() {
             let detail = "no file system of type cgroup or cgroup2 is mounted".to_owned();
             return Err(Unenforceable { obstacle: LimitsObstacle::NoControlGroups, detail });
         }
@@ -84,14 +66,13 @@ impl Found {
                 own.extend(controllers.split(',').map(|controller| (controller, group)));
             }
         }
-        let unified = mounts.iter().find(|mount| mount.is_version_2);
-        let unified = unified.zip(own.get("")).map(|(mount, group)| directory(mount, group));
-        let has_version_1 = mounts.iter().any(|mount| !mount.is_version_2 && has(mount, "memory"));
+        let unified = unified.zip(own.get("")).map(|(mount, group)| directory(&mount, group));
+        let has_version_1 = version_1.iter().any(|mount| mount.has("memory"));
         match unified {
             Some(group) if !has_version_1 => Found::version_2(group),
             _ => {
                 let of = |controller: &str| {
-                    let mount = mounts.iter().find(|mount| !mount.is_version_2 && has(mount, controller));
+                    let mount = version_1.iter().find(|mount| mount.has(controller));
                     let found = mount.zip(own.get(controller)).map(|(mount, group)| directory(mount, group));
                     found.ok_or_else(|| missing(format!("version 1 has no controller `{controller}`")))
                 };
@@ -116,10 +97,6 @@ impl Found {
     }
 }
 
-fn has(mount: &Mount<'_>, controller: &str) -> bool {
-    mount.options.split(',').any(|option| option == controller)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,7 +111,8 @@ mod tests {
 
     #[test]
     fn version_1_directories_follow_mounts_and_own_groups() {
-        let mounted = Mounted { mounts: VERSION_1.to_owned(), groups: OWN.to_owned() };
+        let of_latin_1 = b"25 1 8:1 / /media/Daten\xe4 rw - vfat /dev/a rw\n";
+        let mounted = Mounted { mounts: [of_latin_1, VERSION_1.as_bytes()].concat(), groups: OWN.to_owned() };
         let expected = Found::Version1 {
             memory: "/sys/fs/cgroup/memory/a/b".into(),
             processes: "/sys/fs/cgroup/pids/".into(),
@@ -147,7 +125,7 @@ mod tests {
     #[test]
     fn missing_control_groups_and_controllers_are_named() {
         let found = |mounts: &str| {
-            let mounted = Mounted { mounts: mounts.to_owned(), groups: OWN.to_owned() };
+            let mounted = Mounted { mounts: mounts.into(), groups: OWN.to_owned() };
             Found::among(&mounted).unwrap_err()
         };
         assert_eq!(found("24 1 0:22 / /proc rw - proc proc rw").obstacle, LimitsObstacle::NoControlGroups);

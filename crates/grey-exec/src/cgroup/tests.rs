@@ -44,7 +44,7 @@ impl Tree {
     fn mounted(&self) -> Mounted {
         let at = self.root.path().display();
         Mounted {
-            mounts: format!("30 24 0:26 / {at} rw,nosuid - cgroup2 cgroup2 rw,nsdelegate"),
+            mounts: format!("30 24 0:26 / {at} rw,nosuid - cgroup2 cgroup2 rw,nsdelegate").into(),
             groups: "0::/service".to_owned(),
         }
     }
@@ -116,7 +116,7 @@ fn version_2_names_what_is_missing() {
     let error = tree.open().err().unwrap();
     assert_eq!(error.obstacle, LimitsObstacle::MissingController);
     assert!(error.to_string().contains("does not list `memory`"), "{error}");
-    let nothing = Mounted { mounts: String::new(), groups: String::new() };
+    let nothing = Mounted { mounts: Vec::new(), groups: String::new() };
     let error = Groups::open(&nothing, Path::new("/work"), 0).err().unwrap();
     assert_eq!(error.obstacle, LimitsObstacle::NoControlGroups);
 }

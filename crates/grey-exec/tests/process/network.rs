@@ -213,7 +213,7 @@ fn worker() {
             "trap 'head -c {BULK_BYTES} /dev/zero >/dev/tcp/{THERE}/{SINK}; exit' TERM; sleep 100 & wait"
         ),
     ]);
-    (stopped.options, stopped.timeout_ms) = (connected("internet").options, 2_000);
+    (stopped.options, stopped.timeout_ms) = (connected("internet").options, 6_000);
     stopped.options.stop_grace_ms = Some(30_000);
     assert_eq!(rig.run(stopped).outcome, Outcome::TimedOut);
     assert_eq!(delivered(), BULK_BYTES.to_string());
