@@ -408,7 +408,8 @@ fn task_that_fails_with_its_worker_says_so() {
 fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     let cluster = with_worker();
     let task = serde_json::json!({
-        "command": ["sleep", "600"], "count": 2, "cpu": "100m", "retries": { "infrastructure": 0 },
+        "command": ["sh", "-c", "trap '' TERM; echo deaf; sleep 600"], "count": 2, "cpu": "100m",
+        "stop_grace": "5m", "retries": { "infrastructure": 0 },
     });
     let job = serde_json::json!({ "version": 1, "task": [task] });
     std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
@@ -416,10 +417,11 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     let states =
         || ["t1", "t2"].map(|task| cluster.json(&["task", "status", task]).unwrap()["state"].clone());
     wait_until("the tasks run", || states() == ["running", "running"]);
-    cluster.kill_9("w1");
+    wait_until("the first ignores its stop", || cluster.grey(&["task", "logs", "t1"]).text == "deaf\n");
     let attempt = || cluster.json(&["task", "status", "t1"]).unwrap()["attempt"].clone();
     assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
     assert_eq!(attempt(), 1);
+    cluster.kill_9("w1");
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
     assert_eq!((states(), attempt()), (["cancelled".into(), "failed".into()], 1.into()));
     // Nothing is owed without a worker. Each task has asked for 100m until the end of a lease of 3 s.

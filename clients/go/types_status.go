@@ -72,6 +72,8 @@ type TaskStatus struct {
 	// Attempt is the number of the attempt in flight or the latest one, 0 if there is none.
 	Attempt uint32 `json:"attempt"`
 	Worker  string `json:"worker"`
+	// RunningMS is the time since the start of the running attempt. Lists of tasks do not have it.
+	RunningMS uint64 `json:"running_ms"`
 	// Result is nil before the end of an attempt.
 	Result *TaskResult `json:"result"`
 	// Verification is nil unless the task was run again for a comparison. Lists of tasks do not have it.

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -43,6 +44,8 @@ pub struct Inputs {
     is_without_content: bool,
     /// Objects that any of this command's tasks has as an input.
     objects: Rc<RefCell<ObjectInputs>>,
+    /// Size and digest of the files that any of them has, so that each is read once.
+    digests: Rc<RefCell<BTreeMap<PathBuf, (u64, String)>>>,
 }
 
 /// The progress of an upload.
@@ -167,7 +170,7 @@ impl Inputs {
     /// Empty inputs of the same kind.
     pub fn another(&self) -> Inputs {
         let (is_without_content, objects) = (self.is_without_content, self.objects.clone());
-        Inputs { is_without_content, objects, ..Inputs::default() }
+        Inputs { is_without_content, objects, digests: self.digests.clone(), ..Inputs::default() }
     }
 
     /// Takes a file as standard input.
@@ -214,7 +217,8 @@ impl Inputs {
 
     /// Takes over the sources of `other`, but not its parts of the request.
     pub fn absorb(&mut self, other: &mut Inputs) {
-        self.sources.append(&mut other.sources);
+        // `append` would build the whole map again for each task.
+        self.sources.extend(std::mem::take(&mut other.sources));
     }
 
     /// Adds a file, a directory or objects at a place in the working directory.
@@ -297,7 +301,12 @@ impl Inputs {
         if self.is_without_content {
             return Ok((0, Digest::of(&[]).to_string()));
         }
-        let (length, digest) = digest_of(&mut file, |_| Ok(())).map_err(|error| unreadable(path, &error))?;
+        let (length, digest) = match self.digests.borrow_mut().entry(path.to_owned()) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(new) => new
+                .insert(digest_of(&mut file, |_| Ok(())).map_err(|error| unreadable(path, &error))?)
+                .clone(),
+        };
         self.sources.insert(digest.clone(), (Source::Path(path.to_path_buf()), length));
         Ok((length, digest))
     }
@@ -417,5 +426,21 @@ impl Inputs {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_of_several_tasks_is_read_once() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut first = Inputs::default();
+        first.add(file.path(), Path::new("a")).unwrap();
+        std::fs::write(file.path(), "later").unwrap();
+        let mut second = first.another();
+        second.add(file.path(), Path::new("a")).unwrap();
+        assert_eq!(second.files, first.files);
     }
 }

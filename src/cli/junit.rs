@@ -203,6 +203,7 @@ mod tests {
                 result: None,
                 verification: None,
                 resources: None,
+                running_ms: None,
             };
             Case { task, stderr: if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() } }
         };

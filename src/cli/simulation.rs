@@ -83,9 +83,10 @@ pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Outpu
         let client = connect(target, output).await?;
         let result: WhatIf = client.post_repeatable("/v1/whatif", &request).await?;
         if result.is_cut {
-            output.note(
-                "there are too many tasks to simulate the whole time; the figures are of its beginning",
-            );
+            let covered = units::shown_time(result.over_ms.saturating_mul(1_000));
+            output.note(&format!(
+                "there are too many tasks to simulate the whole time; the figures are of its first {covered}"
+            ));
         }
         if result.tenants.is_empty() {
             output.note("no task waits, so the change would affect no start");

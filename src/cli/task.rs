@@ -254,6 +254,9 @@ fn status_text(status: &TaskStatus) -> String {
     if let Some(worker) = status.node.as_ref().or(status.worker.as_ref()) {
         text.push_str(&format!("worker    {}\n", harmless(worker)));
     }
+    if let Some(running_ms) = status.running_ms {
+        text.push_str(&format!("time      {} so far\n", units::shown_time(running_ms.saturating_mul(1_000))));
+    }
     if let Some(verification) = &status.verification {
         text.push_str(&format!("verified  {}\n", task_verify::summary(verification)));
     }

@@ -250,16 +250,19 @@ async fn write_proofs(
     Ok(proofs)
 }
 
-/// Runs `grey tenant usage`.
-pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
-    let report: UsageReport = client.get(&arguments.path()).await?;
-    output.note(&format!("from {} to {} UTC", minute(report.from_ms), minute(report.until_ms)));
-    if let Some(before_ms) = report.incomplete_before_ms {
-        let before = minute(before_ms);
+fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
+    if let Some(before) = before_ms.map(minute) {
         output.line_on_stderr(&format!(
             "usage before {before} UTC may be missing: its records were removed (--retain-history)"
         ));
     }
+}
+
+/// Runs `grey tenant usage`.
+pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
+    let report: UsageReport = client.get(&arguments.path()).await?;
+    output.note(&format!("from {} to {} UTC", minute(report.from_ms), minute(report.until_ms)));
+    warn_if_incomplete(report.incomplete_before_ms, output);
     if let Some(file) = &arguments.proofs {
         save_proofs(client, &arguments.path_of_proofs(&report), file, output).await?;
     }
@@ -313,6 +316,7 @@ pub async fn fairness(
     output: &Output,
 ) -> Result<u8, CliError> {
     let report: FairnessReport = client.get(&format!("/v1/fairness?over_ms={}", arguments.over)).await?;
+    warn_if_incomplete(report.incomplete_before_ms, output);
     output.result(&report, || fair(&report))?;
     Ok(0)
 }

@@ -229,6 +229,13 @@ fn full_backup_disk_stops_only_backups() {
     // When: there is room again. Then: there is a backup.
     disk.free();
     wait_until("there is a backup", || !backups(&disk.seen_at(), &prefix).is_empty());
+    // When: the disk is full of more backups than the server keeps. Then: it removes one.
+    wait_until("there are 2", || backups(&disk.seen_at(), &prefix).len() >= 2);
+    cluster.terminate("s1");
+    disk.fill();
+    let oldest = backups(&disk.seen_at(), &prefix).remove(0);
+    cluster.spawn("s1", disk.enter(&server(&cluster, "s1", &cluster.path("disk"), "1s", 1)));
+    wait_until("the oldest is gone", || !oldest.exists());
 }
 
 #[test]
@@ -302,4 +309,48 @@ fn restored_lab_cluster_has_its_lab_root() {
     assert_eq!(restored.status, 0, "{}", restored.errors);
     let root = grey_trust::from_pem(&std::fs::read_to_string(cluster.path("s2/ca.pem")).unwrap()).unwrap();
     assert_eq!(grey_trust::class_of_root(&root), grey_proof::RootClass::Lab);
+}
+
+#[test]
+fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
+    let cluster = TestCluster::founded(2);
+    wait_until("the cluster has retention times", || {
+        cluster.grey(&["cluster", "retention", "--logs", "1s"]).status == 0
+    });
+    // Only 1 command writes a file.
+    let unfinished = std::fs::File::create(cluster.path("old.snapshot.part")).unwrap();
+    unfinished.lock().unwrap();
+    assert!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).errors.contains("another command writes"));
+    unfinished.unlock().unwrap();
+    assert_eq!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).status, 0);
+    cluster.kill_9("s1");
+    let listen = cluster.address(2).trim_start_matches("https://").to_owned();
+    let grey = |directory: &str, arguments: &str| {
+        let mut command = cluster.command(&arguments.split(' ').collect::<Vec<_>>());
+        Ran::of(
+            command.env("GREY_DATA", cluster.path(directory)).env("GREY_LISTEN", &listen).output().unwrap(),
+        )
+    };
+    let restore = "cluster restore old.snapshot --root-key s1/root.key --name s2";
+    assert!(
+        grey("s2", &restore.replace("old.snapshot", "/dev/null")).errors.contains("reads the backup twice")
+    );
+    wait_until("the backup is old", || {
+        drop(std::fs::remove_dir_all(cluster.path("tried")));
+        grey("tried", restore).errors.contains("with --extend-retention")
+    });
+    std::fs::remove_file(cluster.path("tried/node.json")).unwrap();
+    std::fs::write(cluster.path("tried/restoring"), "").unwrap();
+    for arguments in [restore, "cluster init", "server"] {
+        assert!(grey("tried", arguments).errors.contains("was interrupted"), "{arguments}");
+    }
+    // A server that starts before the restore is no obstacle.
+    assert_ne!(grey("s2", "server").status, 0);
+    let restored = grey("s2", &format!("{restore} --extend-retention"));
+    assert!(restored.status == 0 && !restored.errors.contains("warning"), "{}", restored.errors);
+    std::fs::copy(cluster.path("s2/operator.token"), cluster.path("operator.token")).unwrap();
+    cluster.start_server("s2");
+    wait_until("logs stay for another day", || {
+        cluster.json(&["cluster", "retention"]).is_some_and(|times| times["logs_ms"] == 86_401_000)
+    });
 }

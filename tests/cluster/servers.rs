@@ -227,9 +227,10 @@ fn replaced_server_leaves_all_blobs_to_its_successor() {
     // When: the only server is replaced at once.
     cluster.start_new_server(2, &cluster.token("server"));
     wait_until("the new server is there", || cluster.node("s2").is_some());
-    let removed = cluster.grey(&["node", "remove", "s1"]);
+    // The leader refuses while a server that starts slowly counts as lost.
+    wait_until("the old one is removed", || cluster.grey(&["node", "remove", "s1"]).status == 0);
     // Then: the new one has them all.
-    assert_eq!((removed.status, cluster.blobs("s2")), (0, blobs), "{}", removed.errors);
+    assert_eq!(cluster.blobs("s2"), blobs);
 }
 
 #[test]

@@ -18,8 +18,12 @@ fn cluster() -> TestCluster {
 /// Runs a job of one task file to its end, and returns its first task.
 fn ended(cluster: &TestCluster, name: &str, task: &Value) -> String {
     let path = cluster.path(&format!("{name}.json"));
-    std::fs::write(&path, serde_json::json!({ "version": 1, "name": name, "task": [task] }).to_string())
-        .unwrap();
+    std::fs::write(
+        &path,
+        serde_json::json!({ "version": 1, "name": name, "labels": { "of": name }, "task": [task] })
+            .to_string(),
+    )
+    .unwrap();
     let ran = cluster.grey(&["submit", path.to_str().unwrap(), "--wait", "--json"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let job: Value = serde_json::from_slice(&ran.stdout).unwrap();
@@ -56,6 +60,11 @@ fn verified_tasks_run_again_on_other_workers_also_after_kill_of_leader() {
     });
     let shown = cluster.grey(&["job", "status", "j1"]);
     assert!(shown.text.ends_with("verified tasks: 2 reproduced\n"), "{}", shown.text);
+    let rows = cluster.json(&["tenant", "usage", "--by", "label"]).unwrap()["rows"].clone();
+    assert!(
+        rows[0]["group"] == "of=always" && rows[1].is_null(),
+        "re-executions count for the job's labels: {rows}"
+    );
     // The deletion of the job's content covers the copies that its re-executions wrote.
     let copy = verification(&cluster, &first)["results"][1]["task"].as_str().unwrap().to_owned();
     assert_eq!(cluster.grey(&["task", "logs", &copy]).text, "0 a\n");

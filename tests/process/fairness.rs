@@ -88,3 +88,18 @@ fn wait_estimate_uses_tenant_share_when_tenants_compete() {
         assert_eq!(home.grey(&["job", "cancel", job]).status, 0);
     }
 }
+
+#[test]
+fn wait_estimate_leaves_out_tasks_that_cannot_start() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let job = "version = 1\n[[task]]\ncount = 98\ncommand = ['true']\ndevices = { absent = 1 }\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    submit_whole_machine_tasks(&home, "default", "sleep 600", 10);
+    let explained = || home.json(&["task", "explain", "t109", "--json"]);
+    wait_until("there is an estimate", || explained()["estimated_wait_ms"].is_u64());
+    assert!(explained()["ahead"].as_u64().unwrap() < 10, "{}", explained());
+    assert_eq!(home.grey(&["tenant", "quota", "default", "--max-cpu", "500m"]).status, 0);
+    assert_eq!(explained()["estimated_wait_ms"], serde_json::Value::Null);
+}

@@ -333,6 +333,20 @@ fn files_of_an_array_are_found_beside_a_task_file_with_a_leading_dot() {
 }
 
 #[test]
+fn rerun_keeps_an_item_that_inputs_and_variables_have_too() {
+    let home = Home::new();
+    std::fs::create_dir(home.path("in")).unwrap();
+    std::fs::write(home.path("in/a"), "").unwrap();
+    let job = "version = 1\n[[task]]\neach = { files = 'in/*' }\ninputs = ['in']\nenv = { GREY_ITEM = 'x' }\n\
+               command = ['sh', '-c', 'ls $GREY_ITEM; false']\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 1);
+    let again = home.grey(&["job", "rerun", "j1"]);
+    assert_eq!(again.status, 0, "{}", again.errors);
+    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "in/a\n");
+}
+
+#[test]
 fn equal_tasks_with_a_first_item_each_get_that_item() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);

@@ -251,6 +251,35 @@ fn fairness_owes_nothing_to_a_job_that_waits_for_another_job() {
 }
 
 #[test]
+fn fairness_counts_the_failed_attempt_of_a_running_task_once() {
+    let home = Home::new();
+    let script = "[ $GREY_ATTEMPT = 1 ] || sleep 600; sleep 3; false";
+    let task = serde_json::json!({ "command": ["sh", "-c", script], "cpu": "100m", "retries": 1 });
+    fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    wait_until("the second attempt runs", || {
+        let status = home.json(&["task", "status", "t1", "--json"]);
+        status["attempt"] == 2 && status["running_ms"].is_u64()
+    });
+    let created_ms = home.json(&["job", "status", "j1", "--json"])["created_at_ms"].as_u64().unwrap();
+    let report = home.json(&["tenant", "fairness", "--json"]);
+    let asked_ms = (report["until_ms"].as_u64().unwrap() - created_ms) / 10;
+    assert!(report["tenants"][0]["owed_cpu_ms"].as_u64().unwrap() < asked_ms + 100, "{asked_ms}: {report}");
+}
+
+#[test]
+fn report_of_a_period_that_has_not_ended_ends_now() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let report: Value = home.get("/v1/usage?from_ms=0&until_ms=9000000000000").unwrap();
+    assert!(
+        report["until_ms"].as_u64() < Some(9_000_000_000_000) && report["rows"][0].is_object(),
+        "{report}"
+    );
+}
+
+#[test]
 fn whatif_shows_what_another_weight_and_more_workers_change() {
     let home = Home::new();
     assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
@@ -261,25 +290,26 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     let idle = home.grey(&["whatif", "--weight", "red=3000"]);
     assert!(idle.errors.contains("no task waits"), "{}", idle.errors);
     for tenant in ["default", "red"] {
-        let task = serde_json::json!({ "command": ["sleep", "600"], "count": 400, "cpu": format!("{cpu}m") });
+        let task =
+            serde_json::json!({ "command": ["sleep", "600"], "count": 2000, "cpu": format!("{cpu}m") });
         let path = home.path("long.json");
         fs::write(&path, serde_json::json!({ "version": 1, "tenant": tenant, "task": [task] }).to_string())
             .unwrap();
         assert_eq!(home.grey(&["submit", "-q", path.to_str().unwrap()]).status, 0);
     }
     let started = |arguments: &[&str]| -> Vec<[u64; 2]> {
-        let result = home.json(&[&["whatif", "--over", "100s", "--json"][..], arguments].concat());
+        let result = home.json(&[&["whatif", "--over", "20m", "--json"][..], arguments].concat());
         let of = |tenant: &Value| ["now", "then"].map(|when| tenant[when]["started"].as_u64().unwrap());
         result["tenants"].as_array().unwrap().iter().map(of).collect()
     };
-    // Tasks without a known duration count as 1 s.
+    // The assumed duration grows while the first task runs, so that only the figures of 1 call are comparable.
     let weighed = started(&["--weight", "red=3000"]);
     assert!(weighed[0][0].abs_diff(weighed[1][0]) <= 3, "{weighed:?}");
     assert!(weighed[1][1] > weighed[0][1] * 2, "{weighed:?}");
     let more = started(&["--more", &format!("{worker}=1")]);
     assert!(more[0][1] + more[1][1] > (more[0][0] + more[1][0]) * 3 / 2, "{more:?}");
     let twice = started(&["--more", &format!("{worker}=1"), "--more", &format!("{worker}=1")]);
-    assert!(twice[0][1] + twice[1][1] > (more[0][1] + more[1][1]) * 5 / 4, "{twice:?}");
+    assert!(twice[0][1] + twice[1][1] > (twice[0][0] + twice[1][0]) * 5 / 2, "{twice:?}");
     let without = started(&["--without", worker]);
     assert!(without[0][1] + without[1][1] <= 1, "{without:?}");
     let wrong = home.grey(&["whatif", "--weight", "rde=5"]);

@@ -148,6 +148,21 @@ def test_program_inside_of_a_task_gets_its_input_and_returns_its_output(client):
         client.exec(created["first_task"], ["true"])
 
 
+def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch):
+    task = client.submit({"command": ["sleep", "600"]})["first_task"]
+    while client.task(task)["state"] != "running":
+        time.sleep(0.01)
+    monkeypatch.setattr("grey.transport.ANSWER_TIMEOUT", 3)
+    client.close()
+    try:
+        assert client.exec(task, ["sleep", "4"]).exit_code == 0
+        assert client.task(task)["running_ms"] > 3000
+    finally:
+        monkeypatch.undo()
+        client.close()
+        client.cancel_task(task)
+
+
 def test_calls_behind_a_slow_one_share_tasks_again(executor):
     def call(number):
         import time

@@ -438,6 +438,9 @@ pub struct TaskStatus {
     /// Its resources and limits. Lists of tasks do not have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<TaskResources>,
+    /// The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub running_ms: Option<u64>,
 }
 
 impl TaskStatus {

@@ -70,6 +70,9 @@ pub struct FairnessReport {
     /// everything. Absent if nothing was owed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fairness_index: Option<f64>,
+    /// Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incomplete_before_ms: Option<u64>,
     /// The tenants that had work in the period, in the order of their names.
     pub tenants: Vec<TenantFairness>,
 }

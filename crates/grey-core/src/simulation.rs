@@ -1,8 +1,8 @@
 //! A simulation of the next attempts on a copy of the state, to compare weights, quotas and workers before an operator
 //! changes them. It uses the planner and `apply` as the cluster does, so it follows the same rules.
 //!
-//! Each attempt takes the mean duration of its job's earlier attempts, and succeeds. Nothing is submitted, and no
-//! worker fails.
+//! Each attempt takes the mean duration of its job's earlier attempts, and succeeds. One that has run longer takes as
+//! long again. Nothing is submitted, and no worker fails.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,10 +12,10 @@ use crate::apply::apply_entry;
 use crate::attempt::{
     AttemptId, AttemptResult, Content, Finished, Outcome, SandboxLevel, Usage, UsageSource,
 };
-use crate::command::{Command, Report, SignedRoot};
+use crate::command::{Command, Report, Revoked, SignedRoot};
 use crate::effect::{Answer, Applied, Assignment, Effect};
 use crate::entry::Entry;
-use crate::ids::{TaskId, TaskRange, TenantId, WorkerId};
+use crate::ids::{JobId, TaskId, TaskRange, TenantId, WorkerId};
 use crate::limits;
 use crate::plan::plan;
 use crate::rows::{Phase, Worker, WorkerDevices};
@@ -23,6 +23,7 @@ use crate::service::expected_us;
 use crate::spec::Resources;
 use crate::state::State;
 use crate::statement::StatementVersion;
+use crate::steal::steal;
 
 /// The next attempts of a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -77,10 +78,20 @@ struct Simulation {
     unreported: BTreeSet<(WorkerId, AttemptId)>,
     /// Running attempts by the cluster time of their end.
     running: BTreeMap<(u64, AttemptId), (WorkerId, Attempt)>,
+    /// For jobs without an ended attempt: the duration of the attempt that has run longest.
+    guessed_us: BTreeMap<JobId, u64>,
     outlook: Outlook,
 }
 
 impl State {
+    /// Advances cluster time, which stands still while nothing happens. Only for simulations.
+    pub fn pass_time_until(&mut self, time_ms: u64) {
+        while self.meta.time_ms < time_ms {
+            let (term, index) = (self.applied_term, self.applied_index.saturating_add(1));
+            apply_entry(self, term, index, Entry { time_ms, command: Command::Tick });
+        }
+    }
+
     /// Adds a healthy worker like another one. It holds nothing. Only for simulations: no node has it.
     pub fn add_worker_like(&mut self, worker: WorkerId) -> Option<WorkerId> {
         let row = self.workers.get(&worker)?.clone();
@@ -134,9 +145,18 @@ impl Simulation {
             state.workers.iter().map(|(id, row)| (*id, held(row))).collect();
         let (startable, begun_ms) = (workers.keys().copied().collect(), state.meta.time_ms);
         let (unreported, running, outlook) = (BTreeSet::new(), BTreeMap::new(), Outlook::default());
-        let mut simulation = Simulation { state, begun_ms, workers, startable, unreported, running, outlook };
-        let live: Vec<TaskId> = simulation.state.live.keys().copied().collect();
-        for task in live {
+        let guessed_us = BTreeMap::new();
+        let mut simulation =
+            Simulation { state, begun_ms, workers, startable, unreported, running, guessed_us, outlook };
+        let mut live: Vec<(u64, TaskId)> = simulation
+            .state
+            .live
+            .iter()
+            .map(|(task, live)| (live.clock.map_or(u64::MAX, |clock| clock.started_ms), *task))
+            .collect();
+        // The earliest attempt of a job decides `guessed_us` for the others.
+        live.sort_unstable();
+        for (_, task) in live {
             simulation.take_over(task);
         }
         simulation
@@ -150,7 +170,8 @@ impl Simulation {
         let (job, spec) = (self.state.groups.get(&group)?.job, self.state.spec(group)?);
         let tenant = self.state.jobs.get(&job)?.info.tenant;
         let longest_us = spec.timeout_ms.saturating_mul(1_000);
-        let duration_us = expected_us(&self.state.job_service(job)).min(longest_us);
+        let guessed_us = self.guessed_us.get(&job).copied().unwrap_or(0);
+        let duration_us = expected_us(&self.state.job_service(job)).max(guessed_us).min(longest_us);
         Some(Attempt { id, group, tenant, resources: spec.resources, duration_us })
     }
 
@@ -158,7 +179,8 @@ impl Simulation {
     fn take_over(&mut self, task: TaskId) -> Option<()> {
         let live = self.state.live.get(&task)?;
         let (phase, clock) = (live.phase, live.clock);
-        let attempt = self.attempt(live.group, AttemptId { task, epoch: live.epoch })?;
+        let mut attempt = self.attempt(live.group, AttemptId { task, epoch: live.epoch })?;
+        let timeout_ms = live.timeout_ms.unwrap_or(self.state.spec(live.group)?.timeout_ms);
         let held = self.workers.get_mut(&phase.worker()?)?;
         let (Phase::Running { worker } | Phase::Stopping { worker }) = phase else {
             held.prefetched.push_back(attempt);
@@ -166,10 +188,18 @@ impl Simulation {
         };
         held.free = without(&held.free, &attempt.resources);
         let started_ms = clock.map_or(self.begun_ms, |clock| clock.started_ms);
-        // Most cancelled attempts end at their first signal.
-        let run_ms =
-            if phase == (Phase::Stopping { worker }) { 0 } else { attempt.duration_us.div_ceil(1_000) };
-        let end_ms = started_ms.saturating_add(run_ms).max(self.begun_ms + 1);
+        let ran_us = self.begun_ms.saturating_sub(started_ms).saturating_mul(1_000);
+        if phase == (Phase::Stopping { worker }) {
+            // Most cancelled attempts end at their first signal.
+            attempt.duration_us = ran_us;
+        } else if ran_us > attempt.duration_us {
+            attempt.duration_us = ran_us.saturating_mul(2).min(timeout_ms.saturating_mul(1_000));
+            let job = self.state.groups.get(&attempt.group)?.job;
+            if self.state.job_service(job).known_duration_us().is_none() {
+                self.guessed_us.entry(job).or_insert(attempt.duration_us);
+            }
+        }
+        let end_ms = started_ms.saturating_add(attempt.duration_us.div_ceil(1_000)).max(self.begun_ms + 1);
         self.running.insert((end_ms, attempt.id), (worker, attempt));
         Some(())
     }
@@ -247,6 +277,29 @@ impl Simulation {
         }
     }
 
+    /// Takes back the prefetched attempts that the leader would ask for. Returns whether there were any.
+    fn revoke(&mut self) -> bool {
+        let mut has_revoked = false;
+        for (worker, asked) in steal(&self.state, limits::PLAN_TASKS) {
+            let (Some(held), Some(row)) = (self.workers.get_mut(&worker), self.state.workers.get(&worker))
+            else {
+                continue;
+            };
+            let mut attempts = Vec::new();
+            held.prefetched.retain(|attempt| {
+                attempts.extend(asked.contains(&attempt.id).then_some(attempt.id));
+                attempts.last() != Some(&attempt.id)
+            });
+            if !attempts.is_empty() {
+                let revoked = Revoked { worker, incarnation: row.incarnation, attempts };
+                self.apply(self.now_ms(), Command::Revoked(revoked));
+                self.startable.insert(worker);
+                has_revoked = true;
+            }
+        }
+        has_revoked
+    }
+
     /// Reports what a worker's attempts did, as the worker would.
     fn report(&mut self, worker: WorkerId, started: Vec<AttemptId>, ended: &[Attempt]) {
         let Some(row) = self.state.workers.get(&worker) else { return };
@@ -270,12 +323,6 @@ impl Simulation {
         self.apply(self.now_ms(), Command::Report(report));
     }
 
-    fn advance(&mut self, to_ms: u64) {
-        while self.now_ms() < to_ms {
-            self.apply(to_ms, Command::Tick);
-        }
-    }
-
     /// Lets time pass until the next attempt ends, at most until `until_ms`. Returns whether one ended.
     fn pass(&mut self, until_ms: u64) -> bool {
         let next_ms = self.running.first_key_value().map(|((end_ms, _), _)| *end_ms);
@@ -285,7 +332,7 @@ impl Simulation {
         else {
             return false;
         };
-        self.advance(next_ms);
+        self.state.pass_time_until(next_ms);
         true
     }
 
@@ -308,7 +355,7 @@ impl Simulation {
             ended.entry(worker).or_default().push(attempt);
             are_full &= self.start_on(worker, at_ms) > 0;
         }
-        self.advance(at_ms);
+        self.state.pass_time_until(at_ms);
         for (worker, mut ended) in ended {
             ended.sort_unstable_by_key(|attempt| attempt.id);
             ended.chunks(limits::REPORT_ATTEMPTS).for_each(|part| self.report(worker, Vec::new(), part));
@@ -350,6 +397,10 @@ pub fn simulate(state: State, length_ms: u64, most: u64) -> Outlook {
     loop {
         simulation.place();
         simulation.start();
+        if simulation.revoke() {
+            simulation.place();
+            simulation.start();
+        }
         let started: u64 = simulation.outlook.tenants.values().map(|tenant| tenant.started).sum();
         simulation.outlook.is_cut = started >= most;
         if simulation.outlook.is_cut || !simulation.pass(until_ms) {

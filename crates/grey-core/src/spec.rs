@@ -150,6 +150,15 @@ pub struct TaskSpec {
 }
 
 impl TaskSpec {
+    /// Adds the file of a task's item to its inputs, unless a directory among them has it, too.
+    pub fn add_file_of_item(&mut self, file: Option<InputFile>) {
+        let is_given = |file: &InputFile| {
+            self.inputs.iter().any(|given| given.path == file.path && given.blob == file.blob)
+        };
+        let file = file.filter(|file| !is_given(file));
+        self.inputs.extend(file);
+    }
+
     /// Whether an attempt needs more of its worker than a slot.
     pub(crate) fn needs_room(&self) -> bool {
         self.resources != Resources::default() || !self.devices.is_empty()

@@ -199,6 +199,17 @@ pub enum NodeError {
         /// The address at which it answers.
         address: String,
     },
+    /// A server's data is not enough to continue the cluster, for this reason.
+    #[error("this server cannot continue the cluster: {0}. Recover another server, or restore a backup")]
+    NoSurvivor(&'static str),
+    /// A restore has not written all of its data.
+    #[error(
+        "a restore into {directory} was interrupted; empty that directory, and run `grey cluster restore` again"
+    )]
+    RestoreInterrupted {
+        /// The data directory.
+        directory: String,
+    },
     /// The server is already the only voter.
     #[error("the server in {directory} is already the only voter; start it with `grey server`")]
     Alone {

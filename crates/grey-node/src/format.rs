@@ -9,7 +9,9 @@ use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
 
 /// The file with the format's number.
-const FORMAT_FILE: &str = "format";
+pub(crate) const FORMAT_FILE: &str = "format";
+/// Exists while a restore writes the directory.
+pub(crate) const RESTORING_FILE: &str = "restoring";
 /// Data directories of format 1 have this file, and no format file.
 const FIRST_FILE: &str = "certificates.json";
 /// The only format that this version reads and writes.
@@ -44,8 +46,17 @@ pub(crate) fn check_node_directory(data_dir: &Path) -> Result<(), NodeError> {
     check_format(data_dir)
 }
 
+/// Refuses the remains of an interrupted restore, on which a founder would create another cluster.
+pub(crate) fn check_restore(data_dir: &Path) -> Result<(), NodeError> {
+    if data_dir.join(RESTORING_FILE).exists() {
+        return Err(NodeError::RestoreInterrupted { directory: data_dir.display().to_string() });
+    }
+    Ok(())
+}
+
 /// Refuses a directory whose records this version cannot read, and marks a new one.
 pub(crate) fn check_format(data_dir: &Path) -> Result<(), NodeError> {
+    check_restore(data_dir)?;
     let path = data_dir.join(FORMAT_FILE);
     let shown = path.display().to_string();
     let found = match std::fs::read_to_string(&path) {

@@ -139,8 +139,8 @@ fn in_a_circle(stages: &[&[Run]], circle: &[u32]) -> Problem {
 
 fn too_many_stages(stages: usize) -> Problem {
     let detail = format!(
-        "`after` works in jobs with at most {} kinds of tasks, and this one has {stages}: tasks in a row with the same \
-         name and the same `after` are of one kind; join them by `count` or `each`, or submit several jobs",
+        "a job with `after` or `each` has at most {} kinds of tasks, and this one has {stages}: tasks in a row without \
+         `each`, with the same name and the same `after`, are of one kind; join them into arrays, or submit several jobs",
         limits::STAGES
     );
     Problem::new(ErrorCode::OutOfBounds, detail).field("after").limit(limits::STAGES as u64)

@@ -125,8 +125,8 @@ impl Storage {
 }
 
 impl Storage {
-    /// Continues the cluster with `voter` as the only voter. `command`, an encoded entry, follows the last entry as if
-    /// it were committed. The storage must have a checkpoint without entries after it. Durable when this returns;
+    /// Continues the cluster with `voter` as the only voter. `commands`, encoded entries, follow the last entry as if
+    /// they were committed. The storage must have a checkpoint without entries after it. Durable when this returns;
     /// repeat it after a crash.
     ///
     /// # Errors
@@ -135,7 +135,7 @@ impl Storage {
         disk: Arc<dyn Disk>,
         options: &StorageOptions,
         voter: u64,
-        command: Vec<u8>,
+        commands: Vec<Vec<u8>>,
     ) -> Result<(), StoreError> {
         let (mut storage, found) = Storage::open(disk, options)?;
         if found.last_index != found.checkpoint_index {
@@ -145,15 +145,21 @@ impl Storage {
             );
             return Err(StoreError::damaged(crate::checkpoint::STATE_FILE, "its metadata", what));
         }
-        let (index, term) = (found.last_index + 1, found.hard_state.term.max(found.checkpoint_term) + 1);
-        let entry = LogEntry { term, index, kind: LogEntryKind::Normal, data: command.into() };
+        let term = found.hard_state.term.max(found.checkpoint_term) + 1;
+        let commit = found.last_index + commands.len() as u64;
+        let entry = |(index, command): (u64, Vec<u8>)| LogEntry {
+            term,
+            index,
+            kind: LogEntryKind::Normal,
+            data: command.into(),
+        };
         storage.log.append(&[PersistBatch {
             number: 1,
-            hard_state: Some(HardState { term, vote: voter, commit: index }),
-            entries: vec![entry],
+            hard_state: Some(HardState { term, vote: voter, commit }),
+            entries: (found.last_index + 1..).zip(commands).map(entry).collect(),
             ..PersistBatch::default()
         }])?;
-        // In the other order, a crash between both writes would leave a single voter without `command`.
+        // In the other order, a crash between both writes would leave a single voter without `commands`.
         storage.side.write_checkpoint(&Checkpoint {
             index: found.checkpoint_index,
             term: found.checkpoint_term,

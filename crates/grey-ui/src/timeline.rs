@@ -117,6 +117,11 @@ impl Timeline {
             let mut row = row(*number, result.as_ref(), is_running);
             if is_running && result.is_none() {
                 row.worker = task.node.clone().unwrap_or_default();
+                if let Some(running_ms) = task.running_ms {
+                    let started_ms = now_ms.saturating_sub(running_ms);
+                    row.started = Some(Moment::new(started_ms));
+                    (row.start, row.length) = place(created_ms, until_ms, started_ms, running_ms);
+                }
             }
             if let Some(result) = result {
                 let length_ms = result.duration_us / 1_000;

@@ -1,8 +1,8 @@
 //! `grey cluster snapshot`, `restore` and `recover`: backups and disaster recovery.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, OpenOptions, Permissions, TryLockError};
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use grey_node::SnapshotSummary;
@@ -37,6 +37,9 @@ pub struct RestoreArguments {
     /// Root key of the cluster, created by `grey cluster init`
     #[arg(long, value_name = "FILE")]
     root_key: PathBuf,
+    /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
+    #[arg(long)]
+    extend_retention: bool,
     #[command(flatten)]
     server: ServerArguments,
 }
@@ -47,6 +50,9 @@ pub struct RecoverArguments {
     /// Confirm that data which only the lost servers had is given up
     #[arg(long)]
     yes: bool,
+    /// Accept a server that had not received all records of ended jobs; proofs and audit exports can then fail
+    #[arg(long)]
+    without_history: bool,
 }
 
 /// Description of a backup, for output.
@@ -59,15 +65,34 @@ struct Summary {
     records: u64,
     contents: u64,
     missing_contents: u64,
+    lacks_history: bool,
     bytes: u64,
 }
 
 impl Summary {
     fn new(file: &Path, summary: &SnapshotSummary) -> Summary {
-        let SnapshotSummary { cluster, index, taken_wall_ms, records, contents, missing_contents, bytes } =
-            *summary;
+        let SnapshotSummary {
+            cluster,
+            index,
+            taken_wall_ms,
+            records,
+            contents,
+            missing_contents,
+            lacks_history,
+            bytes,
+        } = *summary;
         let (file, cluster) = (file.to_path_buf(), cluster.to_string());
-        Summary { file, cluster, index, taken_wall_ms, records, contents, missing_contents, bytes }
+        Summary {
+            file,
+            cluster,
+            index,
+            taken_wall_ms,
+            records,
+            contents,
+            missing_contents,
+            lacks_history,
+            bytes,
+        }
     }
 
     fn text(&self) -> String {
@@ -83,7 +108,12 @@ impl Summary {
     }
 }
 
-fn warn_of_missing_blobs(summary: &SnapshotSummary, output: &Output) {
+fn warn_of_missing_parts(summary: &SnapshotSummary, output: &Output) {
+    if summary.lacks_history {
+        output.line_on_stderr(
+            "warning: the backup lacks records of ended jobs, which its server had not received",
+        );
+    }
     if summary.missing_contents > 0 {
         output.line_on_stderr(&format!(
             "warning: the backup lacks {} log(s), input(s) or output file(s): no reachable server had an \
@@ -111,8 +141,17 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
     let failed = |error: std::io::Error| CliError::io("write", unfinished.display(), &error);
     // A backup is as confidential as a server's data directory. A leftover unfinished file may have wider permissions.
     let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
+    options.write(true).create(true).truncate(false).mode(0o600);
     let mut written = options.open(&unfinished).map_err(failed)?;
+    let is_locked = matches!(written.try_lock(), Err(TryLockError::WouldBlock));
+    // The other command may have given the file its final name since it was opened.
+    if is_locked
+        || unfinished.metadata().map(|facts| facts.ino()).ok()
+            != Some(written.metadata().map_err(failed)?.ino())
+    {
+        return Err(CliError::failed(format!("another command writes {}", file.display())));
+    }
+    written.set_len(0).map_err(failed)?;
     written.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
     let received = async {
         let mut received_bytes = 0;
@@ -137,7 +176,7 @@ pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output)
     let file = &arguments.file;
     let summary =
         if arguments.check { check(file)? } else { runtime()?.block_on(fetch(target, output, file))? };
-    warn_of_missing_blobs(&summary, output);
+    warn_of_missing_parts(&summary, output);
     let summary = Summary::new(&arguments.file, &summary);
     output.result(&summary, || summary.text())?;
     Ok(0)
@@ -160,9 +199,16 @@ pub fn restore(
     output: &Output,
 ) -> Result<u8, CliError> {
     let config = arguments.server.config(data_dir)?;
-    let restored = grey_node::restore(&config, &arguments.file, &arguments.root_key)
-        .map_err(|error| CliError::failed(error.to_string()))?;
-    warn_of_missing_blobs(&restored.summary, output);
+    let restored =
+        grey_node::restore(&config, &arguments.file, &arguments.root_key, arguments.extend_retention)
+            .map_err(|error| CliError::failed(error.to_string()))?;
+    warn_of_missing_parts(&restored.summary, output);
+    if restored.is_expiring {
+        output.line_on_stderr(
+            "warning: the backup is old, and the server removes what has expired since; to keep that, restore into an \
+             empty directory with --extend-retention",
+        );
+    }
     let result = Restored {
         cluster: restored.founded.cluster.to_string(),
         server: restored.server,
@@ -211,7 +257,8 @@ pub fn recover(
              them can return",
         ));
     }
-    let recovery = grey_node::recover(directory).map_err(|error| CliError::failed(error.to_string()))?;
+    let recovery = grey_node::recover(directory, arguments.without_history)
+        .map_err(|error| CliError::failed(error.to_string()))?;
     let result = Recovered {
         cluster: recovery.cluster.to_string(),
         server: recovery.server,

@@ -74,7 +74,32 @@ pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
     let remark = |name| {
         format!("`{}` keeps no files for the tasks that take its output; add {outputs} to it", shown(name))
     };
-    without.into_iter().map(remark).collect()
+    without.into_iter().map(remark).chain(shared_names(tasks)).collect()
+}
+
+/// A remark for each name of a file that tasks of different names bring into one directory. It is no problem, because
+/// it may name directories.
+fn shared_names(tasks: &[TaskRequest]) -> BTreeSet<String> {
+    let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for task in tasks {
+        let files = task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern));
+        names.entry(task.name.as_deref().unwrap_or_default()).or_default().extend(files);
+    }
+    let mut remarks = BTreeSet::new();
+    for task in tasks {
+        let mut sources = BTreeMap::new();
+        for input in &task.inputs_from {
+            for file in names.get(input.task.as_str()).into_iter().flatten() {
+                let other =
+                    sources.insert((&input.path, file), &input.task).filter(|other| **other != input.task);
+                remarks.extend(other.map(|other| {
+                    let [one, other, file] = [other.as_str(), &input.task, file].map(shown);
+                    format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give them different `to`")
+                }));
+            }
+        }
+    }
+    remarks
 }
 
 /// The message for a file that several tasks leave under one name.
@@ -121,6 +146,21 @@ mod tests {
             [&[(3, &["*.txt"][..])][..], &[(1, &["a.c"])], &[(1, &["a.c"]), (1, &["b.c"])], &[(9, &[])]]
         {
             assert_eq!(gathered(sources), [], "{sources:?}");
+        }
+    }
+
+    #[test]
+    fn one_file_of_different_tasks_for_one_directory_gets_a_remark() {
+        let source = |name: &str| TaskRequest {
+            name: Some(name.into()),
+            outputs: vec!["r.txt".into()],
+            ..TaskRequest::default()
+        };
+        for (path, count) in [("in", 1), ("other", 0)] {
+            let inputs = [("a", "in"), ("b", path)]
+                .map(|(task, path)| OutputsRequest { task: task.into(), path: path.into() });
+            let last = TaskRequest { inputs_from: inputs.into(), ..TaskRequest::default() };
+            assert_eq!(remarks(Format::Toml, &[source("a"), source("b"), last]).len(), count, "{path}");
         }
     }
 

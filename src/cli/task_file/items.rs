@@ -1,10 +1,11 @@
 //! The items of `each`.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use grey_request::text;
 use serde::Deserialize;
 
+use super::file_search::files;
 use super::keys::MAX_ITEMS;
 use crate::cli::inputs::Inputs;
 use crate::cli::object_storage::is_object;
@@ -159,61 +160,4 @@ pub fn variable_in_output(pattern: &str) -> Option<String> {
     }
     let repaired = (repaired != pattern).then(|| super::problems::shown(&repaired))?;
     Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
-}
-
-/// Refuses files whose names are not UTF-8 text. A search by pattern leaves them out.
-fn refuse_other_names(pattern: &str, directory: &Path) -> Result<(), String> {
-    let (parents, last) = pattern.rsplit_once('/').unwrap_or(("", pattern));
-    let last = glob::Pattern::new(last).map_err(|error| error.to_string())?;
-    let base = glob::Pattern::escape(&directory.to_string_lossy());
-    let below = if parents.is_empty() { None } else { glob::glob(&format!("{base}/{parents}")).ok() };
-    // `**` also stands for no directory.
-    let above = parents.strip_suffix("**").map(|above| directory.join(above));
-    let parents = below
-        .into_iter()
-        .flatten()
-        .flatten()
-        .chain(above)
-        .chain(parents.is_empty().then(|| directory.to_owned()));
-    for entry in parents.filter_map(|parent| parent.read_dir().ok()).flatten().flatten() {
-        let name = entry.file_name();
-        if name.to_str().is_none() && last.matches(&name.to_string_lossy()) {
-            let path = entry.path();
-            return Err(format!("the name of {} is not UTF-8 text; rename the file", path.display()));
-        }
-    }
-    Ok(())
-}
-
-/// Files below the directory that match, in the order of their names.
-fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
-    if Path::new(pattern).is_absolute() || pattern.split('/').any(|part| part == "..") {
-        return Err("the pattern must stay below the task file's directory".to_owned());
-    }
-    // For `glob`, a final `**` matches only directories.
-    let is_recursive = pattern.rsplit('/').next() == Some("**");
-    let pattern = &format!("{pattern}{}", if is_recursive { "/*" } else { "" });
-    refuse_other_names(pattern, directory)?;
-    let base = glob::Pattern::escape(&directory.to_string_lossy());
-    let found = glob::glob(&format!("{base}/{pattern}")).map_err(|error| error.to_string())?;
-    // `glob` drops some parts `.` of the paths, such as that of `./jobs`.
-    let plain =
-        |path: &Path| path.components().filter(|part| *part != Component::CurDir).collect::<PathBuf>();
-    let (mut names, mut dangling, directory) = (Vec::new(), Vec::new(), plain(directory));
-    for path in found {
-        let path = plain(&path.map_err(|error| error.to_string())?);
-        let name = path.strip_prefix(&directory).unwrap_or(&path);
-        if !path.exists() {
-            dangling.push(name.display().to_string());
-        } else if path.is_file() {
-            let name =
-                name.to_str().ok_or_else(|| format!("the name of {} is not UTF-8 text", path.display()))?;
-            names.push(name.to_owned());
-        }
-    }
-    if let Some(first) = dangling.first() {
-        notes.push(format!("skipped {} link(s) without a target, first {first}", dangling.len()));
-    }
-    names.sort();
-    Ok(names)
 }

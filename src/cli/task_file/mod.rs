@@ -10,6 +10,7 @@ mod amounts;
 mod conversion;
 mod document;
 mod empty;
+mod file_search;
 mod gather;
 mod items;
 mod keys;

@@ -121,8 +121,13 @@ impl<'a> Reader<'a> {
                 self.wrong(format!("it is `{}`; it must {}", shown(text), rule.must));
                 None
             }
-            None if matches!(node.value, Value::Null(_)) => {
-                self.wrong("a text is expected, and nothing is there; write \"\" for an empty text");
+            None if let Value::Null(written) = node.value => {
+                self.wrong(match written {
+                    "" => "a text is expected, and nothing is there; write \"\" for an empty text".to_owned(),
+                    _ => format!(
+                        "a text is expected, and `{written}` stands for no value; write \"\" or \"{written}\""
+                    ),
+                });
                 None
             }
             None => {
@@ -426,6 +431,10 @@ impl<'a> Reader<'a> {
         match &node.value {
             Value::Null(_) => text.push_str("null"),
             Value::Text(content) => text.push_str(&json!(content).to_string()),
+            // Only TOML has `_` between the digits of a number.
+            Value::Bare(content) if self.format == Format::Yaml && content.contains('_') => {
+                text.push_str(&json!(content).to_string())
+            }
             Value::Bare(content) => text.push_str(&json_scalar(content)),
             Value::List(items) => {
                 text.push('[');
@@ -460,6 +469,7 @@ fn json_scalar(text: &str) -> String {
         word @ ("true" | "false") => word.to_owned(),
         _ if is_number(text) => text.to_owned(),
         _ if is_number(&plain) => plain,
+        _ if matches!(plain.as_bytes(), [b'0', b'0'..=b'9', ..]) => json!(text).to_string(),
         _ => whole(text)
             .map(|number| number.to_string())
             .or_else(|| with_digits_at_point(&plain).filter(|number| is_number(number)))

@@ -267,7 +267,7 @@ fn wrong_schedule_is_found_without_a_cluster() {
 
 #[test]
 fn items_reach_the_task_as_typed() {
-    let yaml = "version: 1\ntask:\n- command: [x]\n  each: [3.9, 3.10, 007, 0644, no, yes, 1e3, 0x10, 1_000, 2026-12-17, 12:30, ~, null, \"\", 123456789012345678901234567890, .inf, {b: 1, a: 2.50, c: 007, d: no}, [x, True]]\n";
+    let yaml = "version: 1\ntask:\n- command: [x]\n  each: [3.9, 3.10, 007, 0644, no, yes, 1e3, 0x10, 1_000, 2026-12-17, 12:30, ~, null, \"\", 123456789012345678901234567890, .inf, {b: 1, a: 2.50, c: 007, d: no}, [x, True, 2024_01, 01e2, 00.0]]\n";
     assert_eq!(
         items_of("job.yaml", yaml),
         [
@@ -288,7 +288,7 @@ fn items_reach_the_task_as_typed() {
             "123456789012345678901234567890",
             ".inf",
             r#"{"b":1,"a":2.50,"c":"007","d":"no"}"#,
-            r#"["x",true]"#
+            r#"["x",true,"2024_01","01e2","00.0"]"#
         ]
     );
     let toml = "version = 1\n[[task]]\ncommand = [\"x\"]\neach = [3.10, 1e3, 0x10, 1_000, 2026-12-17, 2026-12-17T12:30:00Z, 12:30:00, true, { b = 1, a = 2.50, d = 2026-12-17, n = 0x10 }]\n";
@@ -629,4 +629,13 @@ fn long_lists_of_problems_are_cut() {
     let message = prepared(directory.path(), "job.yaml", &text).err().unwrap().message;
     assert!(message.ends_with("and 950 more problem(s)"), "{message}");
     assert_eq!(message.lines().count(), 52);
+}
+
+#[test]
+fn null_in_a_command_is_named_with_its_quotes() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("job.yaml");
+    std::fs::write(&path, "version: 1\ntask:\n- command: [ls, ~]\n").unwrap();
+    let message = read(&path).map(drop).unwrap_err().message;
+    assert!(message.contains("or \"~\""), "{message}");
 }

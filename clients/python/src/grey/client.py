@@ -463,6 +463,7 @@ class Client(Operations):
         body = programs.request_frame(command) + programs.frame(b"i", stdin) + programs.frame(b"z")
         headers = {"Content-Type": "application/octet-stream"}
         response = self._transport.request("POST", f"/v1/tasks/{task}/exec", body=body, headers=headers)
+        response.wait_forever()
         content, begin = response.read(), programs.HEAD_BYTES
         streams = {b"o": bytearray(), b"e": bytearray()}
         while begin <= len(content):

@@ -92,3 +92,37 @@ fn cancelled_attempts_do_not_start_again() {
     assert!(!state.live().is_empty(), "attempts are stopping");
     assert!(simulate(state, 3_600_000, u64::MAX).tenants.values().all(|tenant| tenant.started == 0));
 }
+
+#[test]
+fn tasks_of_a_job_without_an_ended_one_take_twice_the_time_so_far() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    let long = grey_core::TaskSpec { timeout_ms: 3_600_000, ..spec("long") };
+    applied(&mut state, Command::Submit(submit(vec![(long, 30)]))).answer.unwrap();
+    let planned = plan(&state, 10);
+    let tasks = planned.placements[0].tasks.tasks();
+    let started = tasks.map(|task| grey_core::AttemptId { task, epoch: Epoch(1) }).collect();
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    let started = report(&state, WorkerId(1), started, Vec::new());
+    applied(&mut state, Command::Report(started)).answer.unwrap();
+    state.pass_time_until(state.meta().time_ms + 300_000);
+    let outlook = simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    assert_eq!((outlook.started, outlook.last_start_ms), (20, Some(300_000 + 600_000)));
+}
+
+#[test]
+fn prefetched_attempts_move_to_a_new_worker_and_leave_a_cordoned_one() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    applied(&mut state, Command::Submit(submit(vec![(spec("long"), 11)]))).answer.unwrap();
+    let planned = plan(&state, 100);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    assert_eq!(state.live().len(), 11, "1 more than the worker has room for");
+    let outlook = |state: State| simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    assert_eq!(outlook(state.clone()).last_start_ms, Some(1_000));
+    let mut larger = state.clone();
+    larger.add_worker_like(WorkerId(1)).unwrap();
+    assert_eq!(outlook(larger).last_start_ms, Some(0));
+    state.cordon_worker(WorkerId(1)).unwrap();
+    assert_eq!(outlook(state).waiting, 1);
+}

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use super::attempts::ended_attempts;
 use super::jobs::{JobFinder, Waits};
 use super::timeline::Timeline;
-use super::{Period, damaged, narrow};
+use super::{Period, damaged, incomplete_before, narrow};
 use crate::control_client::ControlClient;
 use crate::records::{LastBlock, Records};
 
@@ -110,10 +110,11 @@ fn assigned(state: &State, from: TaskId) -> (Vec<LiveTasks>, Option<TaskId>) {
         let job = group.and_then(|group| state.jobs().get(&group.job));
         let (Some(group), Some(job), Some(spec)) = (group, job, state.spec(live.group)) else { continue };
         let started_ms = live.clock.map(|clock| clock.started_ms);
-        let waits_for_others = Waits::of_live(state, group.job).for_others(*task);
+        // The failed attempts of a task count from their reports.
+        let is_owed_from_start = live.failures > 0 || Waits::of_live(state, group.job).for_others(*task);
         let queued_at_ms = match started_ms {
-            Some(started_ms) if waits_for_others => started_ms,
-            None if waits_for_others => continue,
+            Some(started_ms) if is_owed_from_start => started_ms,
+            None if is_owed_from_start => continue,
             _ => group.queued_at_ms,
         };
         found.push(LiveTasks {
@@ -284,7 +285,10 @@ pub(crate) fn fairness(
     };
     live_tasks(control, runtime, waiting, &mut add)?;
     live_tasks(control, runtime, assigned, &mut add)?;
-    Ok(report(&present, &accounts, period))
+    Ok(FairnessReport {
+        incomplete_before_ms: incomplete_before(records, period),
+        ..report(&present, &accounts, period)
+    })
 }
 
 fn report(present: &Present, accounts: &Accounts, period: Period) -> FairnessReport {
@@ -319,6 +323,7 @@ fn report(present: &Present, accounts: &Accounts, period: Period) -> FairnessRep
         cpu_millicores,
         memory_bytes,
         fairness_index: fairness_index(&parts),
+        incomplete_before_ms: None,
         tenants,
     }
 }

@@ -15,6 +15,9 @@ pub(crate) use fairness::fairness;
 pub(crate) use jobs::JobFinder;
 pub(crate) use usage::{Grouping, UsageQuery, usage};
 
+/// The label of a re-execution's job, beside those of the verified job. Its value is the verified task.
+pub(crate) const VERIFIES_LABEL: &str = "verifies";
+
 /// A period of the wall clock, in milliseconds since 1970. Its end does not belong to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Period {

@@ -7,7 +7,7 @@ use grey_core::{Outcome, Resources};
 
 use super::attempts::{ReportedAttempt, ended_attempts};
 use super::jobs::{JobFacts, JobFinder};
-use super::{Period, damaged, incomplete_before, narrow};
+use super::{Period, VERIFIES_LABEL, damaged, incomplete_before, narrow};
 use crate::config::Prices;
 use crate::records::{LastBlock, Records};
 
@@ -39,8 +39,15 @@ impl Grouping {
             }
             Grouping::Labels => {
                 let labels = info.map_or(&[][..], |info| &info.labels);
-                let labels: Vec<String> =
-                    labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                // Each re-execution would make a row of its own.
+                let names_task = |key: &str, value: &str| {
+                    key == VERIFIES_LABEL && value.parse::<grey_core::TaskId>().is_ok()
+                };
+                let labels: Vec<String> = labels
+                    .iter()
+                    .filter(|(key, value)| !names_task(key, value))
+                    .map(|(key, value)| format!("{key}={value}"))
+                    .collect();
                 labels.join(",")
             }
             Grouping::Label(wanted) => {

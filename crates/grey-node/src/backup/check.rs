@@ -64,6 +64,8 @@ pub struct SnapshotSummary {
     pub contents: u64,
     /// Number of blobs that had not expired, and are not in it.
     pub missing_contents: u64,
+    /// Whether its server had not received all records of ended jobs.
+    pub lacks_history: bool,
     /// Length of the file, in bytes.
     pub bytes: u64,
 }
@@ -185,8 +187,16 @@ pub(crate) fn walk(path: &Path, visitor: &mut impl Visitor) -> Result<(Header, S
     };
     let (cluster, taken_wall_ms) = (header.cluster, header.taken_wall_ms);
     let (index, missing_contents) = (facts.index, visitor.missing_contents(taken_wall_ms));
-    let summary =
-        SnapshotSummary { cluster, index, taken_wall_ms, records, contents, missing_contents, bytes };
+    let summary = SnapshotSummary {
+        cluster,
+        index,
+        taken_wall_ms,
+        records,
+        contents,
+        missing_contents,
+        lacks_history: !facts.tree_absent.is_empty(),
+        bytes,
+    };
     Ok((header, summary))
 }
 

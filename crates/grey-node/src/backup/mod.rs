@@ -309,6 +309,8 @@ impl Backups {
             return Ok(self.cadence.look());
         }
         let begun = Instant::now();
+        // The directory may be full after `keep` was lowered, or of the remains of a lost server.
+        self.remove_old().await?;
         let backup = self.back_up(snapshots, applied_index).await?;
         tracing::info!(
             name = backup.name,
@@ -317,14 +319,19 @@ impl Backups {
             "backup written in {}",
             about(begun.elapsed())
         );
-        let keep = usize::try_from(self.config.keep).unwrap_or(usize::MAX);
-        let removal = self.begin(move |folder, _| folder.keep(keep))?;
-        if let Err(error) = self.end(removal).await {
-            tracing::warn!(%error, "backups beyond `backup.keep` were not removed; retrying after the next backup");
-        }
+        self.remove_old().await?;
         self.see(sight).await?;
         // If backups take longer than the interval between them, the server rests for as long as it worked.
         Ok(begun.elapsed().max(self.cadence.look()))
+    }
+
+    async fn remove_old(&self) -> Result<(), BackupError> {
+        let keep = usize::try_from(self.config.keep).unwrap_or(usize::MAX);
+        let removal = self.begin(move |folder, _| folder.keep(keep))?;
+        if let Err(error) = self.end(removal).await {
+            tracing::warn!(%error, "backups beyond `backup.keep` were not removed; retrying at the next backup");
+        }
+        Ok(())
     }
 
     /// Reads the directory and updates the view of the backups.

@@ -76,7 +76,7 @@ pub(crate) async fn begin(
     }
 }
 
-fn is_entering(disk: &dyn Disk) -> Result<bool, NodeError> {
+pub(crate) fn is_entering(disk: &dyn Disk) -> Result<bool, NodeError> {
     let names = disk.list().map_err(NodeError::io("list", "the data directory"))?;
     Ok(names.iter().any(|name| name == ENTERING_FILE))
 }

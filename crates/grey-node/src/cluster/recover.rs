@@ -5,13 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use grey_core::{Command, Entry, NodeRole, Recover, RecoverySource};
+use grey_core::{Command, Entry, NodeRole, NodeStanding, Recover, RecoverySource, SetNodeStanding};
 use grey_proof::Digest;
 use grey_replica::{Replica, ServerOptions};
 use grey_store::{DirectoryDisk, DirectoryLock, Disk, Storage, StorageOptions};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 
+use crate::agreement::must_not_have_diverged;
+use crate::catch_up::initial_sync::is_entering;
 use crate::clock::wall_ms;
 use crate::config::CHECKPOINT_BYTES;
 use crate::credentials::NodeCredentials;
@@ -47,14 +49,17 @@ struct Found {
     term: u64,
     time_ms: u64,
     voters: Vec<u64>,
-    nodes: Vec<(Digest, String)>,
+    nodes: Vec<(Digest, String, NodeStanding)>,
+    /// Whether it has installed a snapshot, and not yet received the history before it.
+    lacks_history: bool,
 }
 
 fn look(threads: &ServerThreads) -> Result<Found, NodeError> {
     let (reply, answer) = oneshot::channel();
+    let gap = threads.gap.subscribe();
     let read = Box::new(move |replica: &Replica| {
         let state = replica.state();
-        let nodes = state.nodes().map(|row| (row.node, row.name.clone()));
+        let nodes = state.nodes().map(|row| (row.node, row.name.clone(), row.standing));
         drop(reply.send(Found {
             applied: state.applied_index(),
             committed: replica.commit_index(),
@@ -62,6 +67,7 @@ fn look(threads: &ServerThreads) -> Result<Found, NodeError> {
             time_ms: state.meta().time_ms,
             voters: replica.membership().voters,
             nodes: nodes.collect(),
+            lacks_history: gap.borrow().index > 0,
         }));
     });
     let gone = || NodeError::ThreadEnded("control");
@@ -98,14 +104,39 @@ fn apply_all(directory: &Path, disk: &Arc<dyn Disk>, papers: &NodeCredentials) -
     ended.map(|()| found)
 }
 
+/// The commands that make a server the only one.
+fn commands(found: &Found, survivor: Digest, accepts_gap: bool) -> Result<Vec<Command>, NodeError> {
+    let own = found.nodes.iter().find(|(node, ..)| *node == survivor);
+    let (.., standing) =
+        own.ok_or(NodeError::NoSurvivor("the cluster has removed it, or had not admitted it yet"))?;
+    if found.lacks_history && !accepts_gap {
+        return Err(NodeError::NoSurvivor(
+            "it had not received all records of ended jobs (`--without-history` accepts that, but proofs and \
+             audit exports can then fail)",
+        ));
+    }
+    let mut commands =
+        vec![Command::Recover(Recover { keeper: RecoverySource::Survivor(survivor), wall_ms: wall_ms() })];
+    // A leader that is leaving adds no voters.
+    if *standing != NodeStanding::Admitted {
+        commands.push(Command::SetNodeStanding(SetNodeStanding {
+            node: survivor,
+            standing: NodeStanding::Admitted,
+        }));
+    }
+    Ok(commands)
+}
+
 /// Continues a cluster with only the server in this directory. All entries of its log count as committed. Entries that
-/// only other servers had are lost.
+/// only other servers had are lost. `accepts_gap` allows a server that lacks a part of the history.
 ///
 /// # Errors
-/// When the directory belongs to no server, another server answers, this one is the only voter, or the disk fails.
-pub fn recover(directory: &Path) -> Result<Recovery, NodeError> {
+/// When the directory belongs to no server, another server answers, this one is the only voter or has incomplete
+/// data, or the disk fails.
+pub fn recover(directory: &Path, accepts_gap: bool) -> Result<Recovery, NodeError> {
     let _lock = DirectoryLock::take(directory)?;
     check_format(directory)?;
+    must_not_have_diverged(directory)?;
     let papers = NodeCredentials::open(directory, NodeRole::Server)?.ok_or_else(|| NodeError::NoCluster {
         directory: directory.display().to_string(),
         hint: "give the data directory of a server of the cluster to recover",
@@ -124,26 +155,55 @@ pub fn recover(directory: &Path) -> Result<Recovery, NodeError> {
     let _entered = runtime.enter();
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
+    if is_entering(disk.as_ref())? {
+        return Err(NodeError::NoSurvivor("it had not received the cluster's state"));
+    }
     let found = apply_all(directory, &disk, &papers)?;
     if found.voters == [own] {
         return Err(NodeError::Alone { directory: directory.display().to_string() });
     }
     let survivor = papers.proof_key().verifying_key().id();
-    let command =
-        Command::Recover(Recover { keeper: RecoverySource::Survivor(survivor), wall_ms: wall_ms() });
-    let entry = Entry { time_ms: found.time_ms, command }.encode();
-    let entry = entry.map_err(|error| NodeError::Config(error.to_string()))?;
-    Storage::go_on_alone(disk, &StorageOptions::default(), own, entry)?;
+    let encode = |command| Entry { time_ms: found.time_ms, command }.encode();
+    let entries: Result<_, _> = commands(&found, survivor, accepts_gap)?.into_iter().map(encode).collect();
+    let entries = entries.map_err(|error| NodeError::Config(error.to_string()))?;
+    Storage::go_on_alone(disk, &StorageOptions::default(), own, entries)?;
     let mut papers = papers;
     let places = papers.servers();
     let left: Vec<_> = places.into_iter().filter(|place| place.number == own).collect();
     papers.know(&left)?;
-    let others = found.nodes.into_iter().filter(|(node, _)| *node != survivor);
+    let others = found.nodes.into_iter().filter(|(node, ..)| *node != survivor);
     Ok(Recovery {
         cluster: papers.cluster(),
         server: own,
         index: found.applied,
         term: found.term,
-        forgotten: others.map(|(_, name)| name).collect(),
+        forgotten: others.map(|(_, name, _)| name).collect(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(standing: NodeStanding, lacks_history: bool) -> Found {
+        let nodes = vec![(Digest::ZERO, "s1".to_owned(), standing)];
+        Found { applied: 9, committed: 9, term: 1, time_ms: 0, voters: vec![1, 2], nodes, lacks_history }
+    }
+
+    #[test]
+    fn survivor_needs_its_row_and_all_history_or_the_consent_of_the_operator() {
+        let incomplete = found(NodeStanding::Admitted, true);
+        assert!(
+            commands(&incomplete, Digest::ZERO, false).unwrap_err().to_string().contains("--without-history")
+        );
+        assert_eq!(commands(&incomplete, Digest::ZERO, true).unwrap().len(), 1);
+        assert!(commands(&incomplete, Digest::of(b"other"), true).is_err());
+    }
+
+    #[test]
+    fn survivor_that_was_leaving_stays() {
+        let commands = commands(&found(NodeStanding::Leaving, false), Digest::ZERO, false).unwrap();
+        let stays = SetNodeStanding { node: Digest::ZERO, standing: NodeStanding::Admitted };
+        assert_eq!(commands.get(1), Some(&Command::SetNodeStanding(stays)));
+    }
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_blob::BlobStore;
-use grey_core::{Command, Entry, Recover, RecoverySource, State};
+use grey_core::{Command, Entry, Recover, RecoverySource, Retained, SetRetention, State, limits};
 use grey_proof::{Digest, RootClass, SigningKey};
 use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, Storage, StorageOptions};
 use grey_trust::Authority;
@@ -17,13 +17,14 @@ use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};
 use crate::error::NodeError;
-use crate::files::root_key_in;
-use crate::format::check_format;
+use crate::files::{root_key_in, sync_directory, write_new};
+use crate::format::{FORMAT_FILE, RESTORING_FILE, check_format, check_restore};
 use crate::random::random;
 use crate::startup::runtime;
 
 /// The file of the blob that is being restored.
 const CONTENT_FILE: &str = "restoring.part";
+const DAY_MS: u64 = 86_400_000;
 
 /// A cluster that was restored from a backup.
 #[derive(Debug, Clone)]
@@ -34,6 +35,8 @@ pub struct Restored {
     pub server: u64,
     /// The contents of the backup.
     pub summary: SnapshotSummary,
+    /// Whether the backup is so old that the server will soon remove much of its content.
+    pub is_expiring: bool,
 }
 
 /// Restores a backup into a directory.
@@ -80,31 +83,49 @@ impl Visitor for Restores<'_> {
 }
 
 /// Restores a backup into a directory, as its cluster's first server. It checks the whole backup before it writes.
+/// `extends_retention` adds the backup's age to the cluster's retention times.
 ///
 /// # Errors
 /// When the directory is not empty, the backup is damaged, the root key is that of another cluster, or the disk fails.
-pub fn restore(config: &ServerConfig, snapshot: &Path, root_key: &Path) -> Result<Restored, NodeError> {
+pub fn restore(
+    config: &ServerConfig,
+    snapshot: &Path,
+    root_key: &Path,
+    extends_retention: bool,
+) -> Result<Restored, NodeError> {
     let directory = config.data_dir.as_path();
+    if snapshot.metadata().is_ok_and(|facts| !facts.is_file()) {
+        let snapshot = snapshot.display();
+        return Err(NodeError::Config(format!(
+            "{snapshot} is not a regular file; a restore reads the backup twice, so save it first"
+        )));
+    }
     let root_key = root_key_in(root_key)?;
     let (header, summary) = walk(snapshot, &mut Inventory::default())?;
     if root_key.verifying_key().id() != header.cluster {
         return Err(NodeError::ForeignRootKey { snapshot: snapshot.display().to_string() });
     }
     let _lock = DirectoryLock::take(directory)?;
-    if !contents(directory)?.is_empty() {
+    check_restore(directory)?;
+    // A server that was started too early leaves these.
+    let is_unused = |path: &PathBuf| path.ends_with(FORMAT_FILE) || path.ends_with("node.key");
+    if !contents(directory)?.iter().all(is_unused) {
         return Err(NodeError::NotEmpty { directory: directory.display().to_string() });
     }
-    let written = write_server(config, snapshot, &root_key, &header);
+    let age_ms = wall_ms().saturating_sub(summary.taken_wall_ms);
+    let written = write_server(config, snapshot, &root_key, &header, extends_retention.then_some(age_ms));
     if written.is_err() {
         // A repetition needs an empty directory.
         for path in contents(directory).unwrap_or_default() {
             drop(std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path)));
         }
     }
+    let (server, shortest_retention_ms) = written?;
     Ok(Restored {
         founded: Founded::in_directory(directory, header.cluster, false),
-        server: written?,
+        server,
         summary,
+        is_expiring: !extends_retention && age_ms > shortest_retention_ms / 2,
     })
 }
 
@@ -115,15 +136,18 @@ fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
     Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
 }
 
-/// Writes a backup and new credentials into an empty directory. Returns the number of the server.
+/// Writes a backup and new credentials into an empty directory. Returns the number of the server, and the shortest
+/// retention time of results in the backup.
 fn write_server(
     config: &ServerConfig,
     snapshot: &Path,
     root_key: &SigningKey,
     header: &Header,
-) -> Result<u64, NodeError> {
+    extension_ms: Option<u64>,
+) -> Result<(u64, u64), NodeError> {
     let directory = config.data_dir.as_path();
     check_format(directory)?;
+    write_new(directory, RESTORING_FILE, b"")?;
     let runtime = runtime()?;
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
@@ -155,11 +179,28 @@ fn write_server(
         token: first.token.clone(),
         issuers: issuers?,
     };
-    let command = Command::Recover(Recover { keeper, wall_ms: wall_ms() });
-    let entry = Entry { time_ms, command }.encode().map_err(|error| damaged(snapshot, &error.to_string()))?;
-    Storage::go_on_alone(disk, &StorageOptions::default(), server, entry)?;
+    let mut commands = vec![Command::Recover(Recover { keeper, wall_ms: wall_ms() })];
+    // Without the row, the server's configuration has the times.
+    let time_ms_of =
+        |retained| state.retention().map_or(config.retention.time_ms(retained), |row| row.time_ms(retained));
+    if let Some(extension_ms) = extension_ms.filter(|_| state.retention().is_some()) {
+        let extended = |retained| {
+            (
+                retained,
+                time_ms_of(retained)
+                    .saturating_add(extension_ms.next_multiple_of(DAY_MS))
+                    .min(limits::RETENTION_MS),
+            )
+        };
+        commands.push(Command::SetRetention(SetRetention { times_ms: Retained::ALL.map(extended).into() }));
+    }
+    let entries: Result<_, _> =
+        commands.into_iter().map(|command| Entry { time_ms, command }.encode()).collect();
+    let entries = entries.map_err(|error| damaged(snapshot, &error.to_string()))?;
+    Storage::go_on_alone(disk, &StorageOptions::default(), server, entries)?;
     first.keep_token(directory)?;
-    // The credentials are written last: without them, the directory belongs to no server.
     NodeCredentials::accepted(directory, grey_core::NodeRole::Server, &first.accept)?;
-    Ok(server)
+    std::fs::remove_file(directory.join(RESTORING_FILE)).map_err(NodeError::io("remove", RESTORING_FILE))?;
+    sync_directory(directory)?;
+    Ok((server, time_ms_of(Retained::Logs).min(time_ms_of(Retained::Results))))
 }

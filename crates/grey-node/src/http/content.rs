@@ -14,8 +14,9 @@ use grey_request::rejected;
 
 use super::job_filter::{JobFilter, LabelFilter};
 use super::reply::{Refusal, blocking, json, value};
-use super::verification::{VERIFIES_LABEL, reexecution_name};
+use super::verification::reexecution_name;
 use super::views::{self, TASKS_READ};
+use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::node::Node;
 use crate::problems::unreadable;

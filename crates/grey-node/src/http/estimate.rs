@@ -42,7 +42,7 @@ pub(crate) enum Basis {
     /// Several tenants wait, and the planner's rule determines when the task starts.
     Share(Estimate),
     /// Nothing is known: several tenants wait and it is open which of their tasks start first, no worker takes tasks,
-    /// or stored content fills the quota.
+    /// stored content fills the quota, or the task alone exceeds it.
     Nothing,
 }
 
@@ -51,6 +51,7 @@ pub(crate) fn basis(state: &State, task: TaskId) -> Option<Basis> {
     let spec = state.group_of(task).and_then(|(first, _)| state.spec(first));
     if spec.is_some_and(|spec| state.waits_for_secrets_key(spec) || closed_reason(state, spec).is_some())
         || waits_for_removal(state, task)
+        || state.lacking_quota(task).is_some_and(|(usage, needed)| needed > usage.limit)
     {
         return Some(Basis::Nothing);
     }

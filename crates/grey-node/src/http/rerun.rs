@@ -195,6 +195,8 @@ pub(super) async fn alone(
     // The webhook belongs to the job.
     spec.options.webhook = None;
     let mut set = |name: &str, value: String| {
+        // The item replaces a variable of its name, as on the worker.
+        spec.environment.retain(|(other, _)| name != "GREY_ITEM" || other != name);
         if let Err(place) = spec.environment.binary_search_by(|(other, _)| other.as_str().cmp(name)) {
             spec.environment.insert(place, (name.to_owned(), value));
         }
@@ -224,7 +226,7 @@ pub(super) async fn alone(
                 Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string()).into()),
             };
             set("GREY_ITEM", item.text);
-            spec.inputs.extend(item.file);
+            spec.add_file_of_item(item.file);
         }
     }
     Ok(spec)

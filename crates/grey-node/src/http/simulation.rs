@@ -99,18 +99,31 @@ fn shown(tenant: Option<&TenantOutlook>) -> Outlook {
     }
 }
 
-fn compare(present: CoreState, request: &WhatIfRequest, over_ms: u64) -> Result<WhatIf, Problem> {
+fn compare(
+    present: CoreState,
+    request: &WhatIfRequest,
+    over_ms: u64,
+    most_attempts: u64,
+) -> Result<WhatIf, Problem> {
     let mut changed = present.clone();
     change(&mut changed, request)?;
     let names: BTreeMap<String, TenantId> =
         present.tenants().iter().map(|(id, tenant)| (tenant.name.as_ref().to_owned(), *id)).collect();
-    let now = grey_core::simulate(present, over_ms, MAX_ATTEMPTS);
-    let then = grey_core::simulate(changed, over_ms, MAX_ATTEMPTS);
+    let mut now = grey_core::simulate(present.clone(), over_ms, most_attempts);
+    // Both must cover the same time.
+    let covered_ms =
+        |outlook: &grey_core::Outlook, asked_ms| if outlook.is_cut { outlook.simulated_ms } else { asked_ms };
+    let first_ms = covered_ms(&now, over_ms);
+    let then = grey_core::simulate(changed, first_ms, most_attempts);
+    let (is_cut, over_ms) = (now.is_cut || then.is_cut, covered_ms(&then, first_ms));
+    if over_ms < first_ms {
+        now = grey_core::simulate(present, over_ms, most_attempts);
+    }
     let tenants = names.into_iter().filter_map(|(name, id)| {
         let (now, then) = (now.tenants.get(&id), then.tenants.get(&id));
         (now.is_some() || then.is_some()).then(|| TenantWhatIf { name, now: shown(now), then: shown(then) })
     });
-    Ok(WhatIf { over_ms, is_cut: now.is_cut || then.is_cut, tenants: tenants.collect() })
+    Ok(WhatIf { over_ms, is_cut, tenants: tenants.collect() })
 }
 
 /// `POST /v1/whatif`, which changes nothing.
@@ -131,13 +144,17 @@ pub(crate) async fn simulate(
         }
     }
     let place = node.simulations.take(principal.scope()).await?;
-    let index = node.control.read_linearizable(|replica| replica.state().applied_index()).await?;
+    let (index, now_ms) = node
+        .control
+        .read_linearizable(|replica| (replica.state().applied_index(), replica.cluster_ms()))
+        .await?;
     let taken = node.snapshots.source.take(index).await?;
     let compared = blocking(move || {
         let _place = place;
-        let present = load(&taken.frozen)?;
+        let mut present = load(&taken.frozen)?;
         drop(taken);
-        compare(present, &request, over_ms)
+        present.pass_time_until(now_ms);
+        compare(present, &request, over_ms, MAX_ATTEMPTS)
     });
     json(&compared.await?)
 }

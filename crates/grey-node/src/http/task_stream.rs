@@ -22,6 +22,7 @@ use grey_health::{Advice, Backpressure};
 use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_request::{Heading, Run};
+use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -90,18 +91,23 @@ enum Cut {
     Tasks(u64),
 }
 
-/// The number of tasks that a line makes.
-fn tasks_of(line: &[u8]) -> u64 {
-    #[derive(serde::Deserialize)]
-    struct Counted {
-        count: Option<u32>,
+/// The fields of a line that decide where a job ends.
+#[derive(Default, serde::Deserialize)]
+struct Extent {
+    count: Option<u32>,
+    first_item: Option<IgnoredAny>,
+    items: Option<IgnoredAny>,
+}
+
+impl Extent {
+    fn of(line: &[u8]) -> Extent {
+        // Most lines are no arrays, and need no second parse. An escape can spell a key, too.
+        let is_key = |part: &[u8]| matches!(part, b"count" | b"_item" | b"items");
+        if !line.contains(&b'\\') && !line.windows(5).any(is_key) {
+            return Extent::default();
+        }
+        objects::from_slice(line).unwrap_or_default()
     }
-    // Most lines are no arrays, and need no second parse. An escape can spell the key, too.
-    if !line.contains(&b'\\') && !line.windows(7).any(|part| part == b"\"count\"") {
-        return 1;
-    }
-    let read = objects::from_slice::<Counted>(line);
-    read.ok().and_then(|read| read.count).map_or(1, u64::from)
 }
 
 /// Cuts a stream into lines and these into batches.
@@ -128,16 +134,24 @@ where
 
     /// The next batch, or `None` after the last. `line` is the number of lines before it.
     async fn next(&mut self, line: u64, cut: Cut) -> Result<Option<Batch>, Problem> {
-        let (mut made, mut is_complete, mut due) = (0u64, false, None);
+        let (mut made, mut is_complete, mut has_items, mut due) = (0u64, false, false, None);
         loop {
             while let Some(end) = self.line_end() {
                 let text = self.rest.get(self.begins..end).unwrap_or_default();
                 let is_blank = text.iter().all(u8::is_ascii_whitespace);
                 let too_long = self.next.bytes.len() + text.len() > BATCH_BYTES;
+                let extent = Extent::of(text);
                 // Blank lines belong to the batch before them.
-                made = made.saturating_add(if is_blank { 0 } else { tasks_of(text) });
+                made = made.saturating_add(if is_blank { 0 } else { extent.count.map_or(1, u64::from) });
+                // In a job with items, each line may be a stage. A job that exists already keeps its lines.
+                has_items |= extent.first_item.is_some() || extent.items.is_some();
+                let most_lines = if has_items && !matches!(cut, Cut::Tasks(_)) {
+                    limits::STAGES
+                } else {
+                    limits::BATCH_TASKS
+                };
                 let exceeds_quota = matches!(cut, Cut::Gathered(most) if made > most);
-                let is_full = is_complete || exceeds_quota || self.next.tasks >= limits::BATCH_TASKS;
+                let is_full = is_complete || exceeds_quota || self.next.tasks >= most_lines;
                 if self.next.tasks > 0 && (too_long || !is_blank && is_full) {
                     return Ok(Some(core::mem::take(&mut self.next)));
                 }
@@ -516,6 +530,13 @@ mod tests {
         }
         let joined: Vec<u8> = whole.into_iter().flat_map(|(_, _, bytes)| bytes).collect();
         assert_eq!(joined, text, "not a byte is lost");
+    }
+
+    #[tokio::test]
+    async fn batch_with_items_has_no_more_lines_than_a_job_has_stages() {
+        let text = ["{}\n".repeat(1_100), "{\"first_item\":1}\n".repeat(1_500)].concat();
+        let found = batches(vec![text.into_bytes()]).await.ok().unwrap();
+        assert_eq!(found.iter().map(|(_, tasks, _)| *tasks).collect::<Vec<_>>(), [1_100, 1_024, 476]);
     }
 
     #[tokio::test]

@@ -75,6 +75,12 @@ pub(crate) async fn show(
     let (mut status, attempt) = views::status_and_attempt(&node, &facts, &mut LastReport::default())?;
     status.verification = verification::of_task(&node, id).await?;
     status.resources = Some(resources(&facts.spec));
+    if status.state == "running" {
+        let running_ms = node.control.read_local(move |replica| {
+            Some(replica.cluster_ms().saturating_sub(replica.state().live().get(&id)?.clock?.started_ms))
+        });
+        status.running_ms = running_ms.await?;
+    }
     if let Some(attempt) = attempt {
         note_shown(&node, principal.scope(), id, &attempt);
     }

@@ -83,7 +83,9 @@ pub(crate) async fn show(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let (period, tenant) = (period(&query)?, only_tenant(&node, &principal, &query)?);
+    let (mut period, tenant) = (period(&query)?, only_tenant(&node, &principal, &query)?);
+    // The proofs of the report's period must be those of its attempts, also when they are fetched later.
+    period.until_ms = period.until_ms.min(wall_ms().max(period.from_ms.saturating_add(1)));
     let grouping = grouping(query.get("by").map(String::as_str))?;
     let place = node.reports.take(principal.scope()).await?;
     complete_history(&node).await?;

@@ -20,6 +20,7 @@ use super::jobs::{Parameters, wait};
 use super::reply::{Refusal, json, parse, value, whole};
 use super::submit::propose_as;
 use super::{flow, rerun, views};
+use crate::accounting::VERIFIES_LABEL;
 use crate::auth;
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
@@ -34,9 +35,6 @@ const PAGE: usize = 256;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that are read at once.
 const EVENTS_READ: usize = 256;
-
-/// The label of a re-execution's job. Its value is the verified task.
-pub(super) const VERIFIES_LABEL: &str = "verifies";
 
 /// The name of the job that runs a task again.
 pub(super) fn reexecution_name(task: TaskId) -> String {
@@ -332,11 +330,15 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
     let flow = views::flow(node, facts.job).await?;
     let spec = rerun::alone(node, facts, flow.as_ref()).await?;
     let task = facts.task;
+    // Bills by label include the re-executions.
+    let mut labels: BTreeMap<String, String> =
+        facts.info.labels.iter().take(limits::LABELS - 1).cloned().collect();
+    labels.insert(VERIFIES_LABEL.to_owned(), task.to_string());
     Ok(Submit {
         tenant: facts.info.tenant,
         submitter: if submitter.is_empty() { facts.info.submitter.clone() } else { submitter },
         name: reexecution_name(task),
-        labels: vec![(VERIFIES_LABEL.to_owned(), task.to_string())],
+        labels: labels.into_iter().collect(),
         key: None,
         groups: vec![GroupSubmission { spec, count: 1 }],
         flow: flow.map(|flow| flow::again(&flow, &[task])).unwrap_or_default(),

@@ -27,6 +27,8 @@ use crate::retention::Class;
 
 /// The most tasks that are scanned to count those ahead of another. The scan blocks the control thread.
 const MAX_TASKS_CHECKED: usize = 20_000;
+/// The most comparisons of these tasks with workers.
+const MAX_WORKERS_CHECKED: usize = 200_000;
 
 /// Tasks that are looked up at once. The control thread does nothing else meanwhile.
 pub(super) const TASKS_READ: usize = 2_500;
@@ -565,7 +567,8 @@ fn is_feasible(state: &State, task: TaskId) -> Option<bool> {
     Some(state.workers().values().any(|worker| worker.suits(spec)))
 }
 
-/// How many tasks of its tenant are ahead of a waiting one in the queue, and whether that is only a lower bound.
+/// How many tasks of its tenant are ahead of a waiting one in the queue, and whether that is only a lower bound. Tasks
+/// that no worker suits delay no other one.
 fn tasks_ahead(state: &State, task: TaskId) -> Option<(u64, bool)> {
     let (first, group) = state.group_of(task)?;
     let tenant = state.jobs().get(&group.job)?.info.tenant;
@@ -574,7 +577,8 @@ fn tasks_ahead(state: &State, task: TaskId) -> Option<(u64, bool)> {
     if !waits_in_group && !waits_again {
         return None;
     }
-    let mut ahead = 0u64;
+    let is_suited = is_feasible(state, task)?;
+    let (mut ahead, mut workers_checked) = (0u64, 0);
     for (looked_at, key) in state.ready().get(&tenant)?.iter().enumerate() {
         if (waits_again && key.task == task) || (waits_in_group && key.group == first) {
             let within = group.pending.ranges().iter().map(|range| {
@@ -583,8 +587,13 @@ fn tasks_ahead(state: &State, task: TaskId) -> Option<(u64, bool)> {
             });
             return Some((ahead + within.sum::<u64>(), false));
         }
-        if looked_at >= MAX_TASKS_CHECKED {
+        if looked_at >= MAX_TASKS_CHECKED || workers_checked >= MAX_WORKERS_CHECKED {
             return Some((ahead, true));
+        }
+        let spec = state.spec(key.group)?;
+        let mut workers = state.workers().values().inspect(|_| workers_checked += 1);
+        if is_suited && !workers.any(|worker| worker.suits(spec)) {
+            continue;
         }
         let alone = state.live().contains_key(&key.task);
         ahead += if alone { 1 } else { state.groups().get(&key.group)?.pending.count() };
@@ -693,6 +702,7 @@ pub(super) fn status_and_attempt(
         result,
         verification: None,
         resources: None,
+        running_ms: None,
     };
     Ok((status, latest))
 }

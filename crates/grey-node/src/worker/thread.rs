@@ -12,8 +12,8 @@ use grey_agent::{
     Surroundings,
 };
 use grey_core::{
-    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, InputFile, Items, Outcome, SandboxLevel,
-    Stage, TaskSpec, Usage, UsageSource, limits,
+    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, Items, Outcome, SandboxLevel, Stage,
+    TaskSpec, Usage, UsageSource, limits,
 };
 use grey_store::Journal;
 use tokio::runtime::Handle;
@@ -504,12 +504,7 @@ async fn prepare(
             Some(Items::Numbers(first)) => Some(first.saturating_add(i64::from(execution.index)).to_string()),
             Some(Items::Listed(list)) => {
                 let item = inputs.item(list, execution.index, &mut hold).await?;
-                // A directory of `inputs` may have the item's file, too.
-                let is_given = |file: &InputFile| {
-                    spec.inputs.iter().any(|given| given.path == file.path && given.blob == file.blob)
-                };
-                let file = item.file.filter(|file| !is_given(file));
-                spec.inputs.extend(file);
+                spec.add_file_of_item(item.file);
                 Some(item.text)
             }
         };

@@ -156,7 +156,7 @@ fn recovery_to_single_voter_survives_power_cut_and_needs_applied_log() {
     let disk = ForgetfulDisk::default();
     drop(server(&disk));
     let done = disk.copy();
-    Storage::go_on_alone(shared(&done), &OPTIONS, 2, b"recover".to_vec()).unwrap();
+    Storage::go_on_alone(shared(&done), &OPTIONS, 2, vec![b"recover".to_vec()]).unwrap();
     let total = done.changes();
     let last = |storage: &Storage, index| storage.log.reader().entries(index, index + 1, 1_000);
     let alone = Membership { voters: vec![2], ..Membership::default() };
@@ -167,14 +167,14 @@ fn recovery_to_single_voter_survives_power_cut_and_needs_applied_log() {
     assert_eq!((entry.term, entry.data.as_ref()), (4, b"recover".as_slice()));
     drop(storage);
     // An entry after the checkpoint has to be applied first.
-    let error = Storage::go_on_alone(shared(&done), &OPTIONS, 2, b"again".to_vec()).unwrap_err();
+    let error = Storage::go_on_alone(shared(&done), &OPTIONS, 2, vec![b"again".to_vec()]).unwrap_err();
     assert!(error.to_string().contains("behind the checkpoint"), "{error}");
     // Whenever the power fails: a single voter always has the entry that made it one.
     let mut seen = [0, 0];
     for cut in 0..=total {
         let trial = disk.copy();
         trial.set_fault(Some(crate::support::Fault::PowerOff(cut)));
-        let outcome = Storage::go_on_alone(shared(&trial), &OPTIONS, 2, b"recover".to_vec());
+        let outcome = Storage::go_on_alone(shared(&trial), &OPTIONS, 2, vec![b"recover".to_vec()]);
         trial.set_fault(None);
         let left = trial.after_power_cut(&mut Choices::new(cut));
         let (storage, after) = found(&left);

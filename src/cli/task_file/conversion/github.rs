@@ -98,14 +98,18 @@ fn with_matrix(text: &str, combination: &Combination) -> String {
 }
 
 /// The commands of a step. Its directory, its variables and its `exit` end with it, so it runs in a subshell unless it
-/// is one plain command.
+/// is one plain command. `set -e` ignores a failure before `&&` or after `!`, but not that of a subshell.
 fn step(run: &str) -> String {
     let run = run.trim_end();
     let changes_shell = run
         .split(|letter: char| letter.is_whitespace() || ";&|(){}".contains(letter))
         .any(|word| CHANGES.contains(&word))
         || run.split_whitespace().next().is_some_and(|word| word.contains('='));
-    if run.lines().count() > 1 || changes_shell { format!("(\n{run}\n)") } else { run.to_owned() }
+    if run.lines().count() > 1 || changes_shell || run.contains("&&") || run.starts_with('!') {
+        format!("(\n{run}\n)")
+    } else {
+        run.to_owned()
+    }
 }
 
 fn script(job: &Node, converted: &mut Converted) -> String {
@@ -218,6 +222,19 @@ jobs:
             "`runs-on` of `build` is left out",
         ] {
             assert!(hint.contains(part), "{part}: {hint}");
+        }
+    }
+
+    #[test]
+    fn failed_step_ends_the_script() {
+        for failing in ["false && true", "'! true'", "false"] {
+            let (_, prepared) = converted(
+                "ci.yml",
+                &format!("jobs:\n  t:\n    steps: [{{ run: {failing} }}, {{ run: 'true' }}]\n"),
+            );
+            let ran =
+                std::process::Command::new("bash").args(&prepared.request.tasks[0].command[1..]).status();
+            assert_eq!(ran.unwrap().code(), Some(1), "{failing}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Pipelines of GitLab CI.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::{Converted, Variables, at, entries, env, list, number, scalar, text, texts};
@@ -125,6 +127,7 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
         let name = job.at("stage").and_then(scalar).unwrap_or("test");
         stages.iter().position(|stage| *stage == name)
     };
+    let names: BTreeSet<&str> = jobs.iter().map(|job| job.name).collect();
     for job in &jobs {
         let place = format!("`{}`", job.name);
         let before = job.at("before_script").or_else(|| at(document, &["default", "before_script"]));
@@ -141,7 +144,12 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
         }
         // The default shell of its runner.
         let mut task = vec![("name", json!(job.name)), ("command", json!(["bash", "-c", script]))];
-        let after = needed(job, &jobs, stage);
+        let is_job = |name: &String| names.contains(name.as_str());
+        let (after, absent): (Vec<String>, Vec<String>) =
+            needed(job, &jobs, stage).into_iter().partition(is_job);
+        for name in absent {
+            converted.note(format!("{place} does not wait for `{name}`, which is no task here"));
+        }
         if !after.is_empty() {
             task.push(("after", json!(after)));
         }
@@ -188,7 +196,7 @@ variables: { LEVEL: 1, TAG: { value: \"$LEVEL.0\", description: d } }
 build: { stage: build, script: [make], variables: { LEVEL: 2 } }
 lint: { stage: build, script: make lint, image: gcc }
 test: { script: [make test], parallel: 3 }
-ship: { script: [make ship $CI_COMMIT_SHA], needs: [build, { job: test }], retry: { max: 2, when: api_failure } }
+ship: { script: [make ship $CI_COMMIT_SHA], needs: [build, { job: test }, { job: gone, optional: true }], retry: { max: 2, when: api_failure } }
 ";
         let (hint, prepared) = converted(".gitlab-ci.yml", text);
         let [build, _, test, ship] = &prepared.request.tasks[..] else {
@@ -201,6 +209,7 @@ ship: { script: [make ship $CI_COMMIT_SHA], needs: [build, { job: test }], retry
         assert_eq!(ship.retries.as_ref().map(|retries| retries.failure), Some(2));
         for part in [
             "`image` of `lint` is left out",
+            "`ship` does not wait for `gone`",
             "no variable `CI_COMMIT_SHA`",
             "value of `TAG` has a variable",
             "`when` of `retry` of `ship`",

@@ -53,9 +53,10 @@ fn part(text: &str, begins_block: bool) -> Option<Part> {
 
 /// The parts of a document. Texts may have braces, and lists may have several lines.
 fn parts(text: &str) -> Vec<Part> {
-    let (mut parts, mut line, mut lists) = (Vec::new(), String::new(), 0u32);
+    let (mut parts, mut line, mut lists, mut calls) = (Vec::new(), String::new(), 0u32, 0u32);
     let (mut is_text, mut is_escaped, mut is_comment) = (false, false, false);
-    for letter in text.chars().chain(['\n']) {
+    let mut letters = text.chars().chain(['\n']);
+    while let Some(letter) = letters.next() {
         if is_comment && letter != '\n' {
             continue;
         }
@@ -72,6 +73,12 @@ fn parts(text: &str) -> Vec<Part> {
                 line.pop();
                 is_comment = true;
             }
+            '*' if line.ends_with('/') => {
+                line.pop();
+                let mut last = ' ';
+                letters.find(|letter| (std::mem::replace(&mut last, *letter), *letter) == ('*', '/'));
+            }
+            ',' if lists == 0 && calls == 0 => parts.extend(part(&std::mem::take(&mut line), false)),
             '\n' | '}' | '{' if lists == 0 => {
                 parts.extend(part(&std::mem::take(&mut line), letter == '{'));
                 parts.extend((letter == '}').then_some(Part::End));
@@ -80,6 +87,8 @@ fn parts(text: &str) -> Vec<Part> {
                 match letter {
                     '[' => lists += 1,
                     ']' => lists = lists.saturating_sub(1),
+                    '(' => calls += 1,
+                    ')' => calls = calls.saturating_sub(1),
                     _ => is_text = letter == '"',
                 }
                 line.push(letter);
@@ -146,7 +155,7 @@ pub(super) fn converted(text: &str) -> Converted {
                     of_group.drain(..).for_each(|task| task.finish(count, &mut converted));
                 }
             }
-            Part::Value(key, value) if value.contains(HEREDOC) => {
+            Part::Value(key, value) if value.ends_with(HEREDOC) => {
                 converted.note(format!("`{key}`, which has several lines, is left out"));
             }
             Part::Value(key, value) => match (blocks.last().map_or("", String::as_str), key.as_str()) {
@@ -201,6 +210,22 @@ mod tests {
         let (_, prepared) = converted("j.hcl", text);
         assert_eq!(prepared.request.tasks[0].count, Some(5));
         assert_eq!(prepared.schedule.unwrap().overlap.as_deref(), Some("allow"));
+    }
+
+    #[test]
+    fn comments_and_commas_end_values_but_not_inside_of_texts() {
+        let text = r#"
+job "j" {
+  /* task "old" { config { command = "y" } } */
+  task "t" {
+    config { command = "sh", args = ["-c", "echo $((1<<3)) /*"] }
+    env = { A = "1,(", B = "2" }
+  }
+}"#;
+        let (_, prepared) = converted("j.hcl", text);
+        let [task] = &prepared.request.tasks[..] else { panic!("{:?}", prepared.request.tasks) };
+        assert_eq!(task.command, ["sh", "-c", "echo $((1<<3)) /*"]);
+        assert_eq!((task.env["A"].as_str(), task.env["B"].as_str()), ("1,(", "2"));
     }
 
     #[test]

@@ -139,6 +139,12 @@ fn interpreter(text: &str) -> Vec<String> {
 pub(super) fn converted(path: &Path, text: &str) -> Converted {
     let mut converted = Converted::default();
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let file = if file == "-" {
+        converted.note("save the script as `script.sh`");
+        "script.sh".to_owned()
+    } else {
+        file
+    };
     let words = [interpreter(text), vec![file.clone()]].concat();
     let mut command = json!(words);
     let mut task = vec![("inputs", json!([file]))];
@@ -162,12 +168,13 @@ pub(super) fn converted(path: &Path, text: &str) -> Converted {
                     converted.note(format!("`{written}` is left out: `timeout` has a time such as 1h30m"))
                 }
             },
-            "--gres" if !value.starts_with("gpu") || value.contains(',') => {
+            "--gres" if value.split(':').next() != Some("gpu") || value.contains(',') => {
                 converted
                     .note(format!("`{written}` is left out: `devices` reserves devices, and `disk` space"));
             }
             "--gres" | "--gpus" => {
                 let count = value.rsplit(':').next().and_then(|count| count.parse().ok()).unwrap_or(1);
+                task.retain(|(key, _)| *key != "devices");
                 task.push(("devices", json!({ "gpu": count })));
             }
             "--array" => {
@@ -223,6 +230,9 @@ mod tests {
     fn other_generic_resource_is_no_gpu() {
         let (hint, prepared) = converted("fit.sh", "#!/bin/bash\n#SBATCH --gres=tmp:100G\n./fit\n");
         assert!(prepared.request.tasks[0].devices.is_empty() && hint.contains("--gres=tmp:100G"), "{hint}");
+        assert!(converted("fit.sh", "#SBATCH --gres=gpumem:20g\n").1.request.tasks[0].devices.is_empty());
+        let piped = of_text(Path::new("-"), "#SBATCH --gres=gpu:1\n#SBATCH --gpus=2\n").unwrap().message;
+        assert!(piped.matches("devices").count() == 1 && piped.contains("script.sh"), "{piped}");
     }
 
     #[test]
