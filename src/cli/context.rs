@@ -192,6 +192,10 @@ fn add(arguments: &AddArguments, mut contexts: Contexts, output: &Output) -> Res
     let token_file = arguments.token_file.as_deref().map(std::path::absolute).transpose();
     let token_file = token_file.map_err(|error| CliError::io("use", "--token-file", &error))?;
     if let Some(path) = &token_file {
+        if super::system::is_pipe(path) {
+            let error = CliError::usage("--token-file names a pipe, and each command reads that file again");
+            return Err(error.hint("`--token -` stores a token from standard input"));
+        }
         read_token(path)?;
     }
     let context = Context {

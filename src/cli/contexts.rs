@@ -176,7 +176,9 @@ impl Contexts {
 
     /// Replaces the user's file atomically.
     pub fn write(&self) -> Result<(), CliError> {
-        self.write_to(&file()?)
+        // A link stays, as managers of dotfiles make them.
+        let path = file()?;
+        self.write_to(&path.canonicalize().unwrap_or(path))
     }
 
     fn write_to(&self, path: &Path) -> Result<(), CliError> {

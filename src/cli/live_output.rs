@@ -5,14 +5,15 @@
 //! back what it got, so the command ends with an error there.
 
 use std::cell::Cell;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use grey_api::{Client, ContentStatus, TaskResult};
+use tokio::task::JoinHandle;
 
 use super::error::{CliError, RUN_FAILED};
 use super::logs::Stream;
-use super::output::{Output, harmless};
+use super::output::{Output, harmless, write_fully};
 use super::retry::BROKEN_RETRIES;
 use super::transcript::{Differs, Transcript};
 
@@ -47,12 +48,14 @@ struct Copy {
     is_complete: bool,
     /// Grey's reason for the end of the attempt before it, if there is one.
     earlier_end: String,
+    /// The write of the last piece. It has a thread of its own, so that a stalled reader does not delay signals.
+    writing: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl<'a> LiveOutput<'a> {
     /// The output of a task, without stdout if that is for a result in another format.
     pub fn new(client: &'a Client, task: &'a str, output: &'a Output) -> LiveOutput<'a> {
-        let stdout_is_terminal = std::io::stdout().is_terminal();
+        let stdout_is_terminal = io::stdout().is_terminal();
         let place = Place { client, task, output, stdout_is_terminal, announced: Cell::new(0) };
         let streams = if output.is_for_programs() {
             vec![Copy::new(Stream::Stderr)]
@@ -97,6 +100,7 @@ impl Copy {
             attempt: 0,
             is_complete: false,
             earlier_end: String::new(),
+            writing: None,
         }
     }
 
@@ -142,7 +146,7 @@ impl Copy {
             loop {
                 match body.next().await {
                     Ok(Some(piece)) => {
-                        if self.print(place, &piece)?.is_err() {
+                        if self.print(place, &piece).await?.is_err() {
                             break;
                         }
                     }
@@ -166,6 +170,7 @@ impl Copy {
         attempt: u32,
         content: &ContentStatus,
     ) -> Result<(), CliError> {
+        self.end_write(place).await?;
         let mut retries = 0..BROKEN_RETRIES;
         while self.has_reader(place) && !self.transcript.is_content(content.size_bytes, &content.digest) {
             if attempt != self.attempt {
@@ -181,7 +186,7 @@ impl Copy {
             let is_at_end = loop {
                 match body.next().await {
                     Ok(None) => break true,
-                    Ok(Some(piece)) if self.print(place, &piece)?.is_ok() => {}
+                    Ok(Some(piece)) if self.print(place, &piece).await?.is_ok() => {}
                     Err(error) if retries.next().is_none() => return Err(error.into()),
                     Ok(Some(_)) | Err(_) => break false,
                 }
@@ -197,17 +202,28 @@ impl Copy {
     }
 
     /// Prints the new part of a piece. After a different piece, the attempt must be printed from its beginning.
-    fn print(&mut self, place: &Place<'_>, piece: &[u8]) -> Result<Result<(), Differs>, CliError> {
+    async fn print(&mut self, place: &Place<'_>, piece: &[u8]) -> Result<Result<(), Differs>, CliError> {
         let Ok(new) = self.transcript.take(piece) else {
             return self.start_over(place).map(|()| Err(Differs));
         };
         if !new.is_empty() {
-            match self.stream {
-                Stream::Stdout => place.output.bytes(new)?,
-                Stream::Stderr => place.output.error_bytes(new),
-            }
+            let (stream, new) = (self.stream, new.to_vec());
+            let is_for_terminal =
+                if stream == Stream::Stdout { place.stdout_is_terminal } else { io::stderr().is_terminal() };
+            place.output.before_bytes(&new, is_for_terminal);
+            self.writing = Some(tokio::task::spawn_blocking(move || match stream {
+                Stream::Stdout => write_fully(io::stdout().lock(), &new),
+                Stream::Stderr => write_fully(io::stderr().lock(), &new),
+            }));
         }
-        Ok(Ok(()))
+        self.end_write(place).await.map(Ok)
+    }
+
+    async fn end_write(&mut self, place: &Place<'_>) -> Result<(), CliError> {
+        let Some(writing) = &mut self.writing else { return Ok(()) };
+        let written = writing.await.unwrap_or_else(|error| Err(error.into()));
+        self.writing = None;
+        if self.stream == Stream::Stdout { place.output.after_stdout(written) } else { Ok(()) }
     }
 
     /// Announces an attempt whose output differs from the printed one, or fails if stdout cannot tell them apart.

@@ -145,6 +145,10 @@ fn context(
     }
     if let Some(path) = &arguments.ca {
         context.ca = Some(read_trust(path)?.0);
+    } else if let (None, Some(path)) =
+        (&context.ca, std::env::var_os("GREY_CA").filter(|path| !path.is_empty()))
+    {
+        context.ca = Some(read_trust(path.as_ref())?.0);
     }
     Ok((name, context))
 }
@@ -327,6 +331,9 @@ pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result
     output.note(&format!("logged in as {}, {}{tenant}", harmless(&status.name), status.role_name()));
     let until = grey_proof::utc(status.expires_at_ms).unwrap_or_default();
     output.note(&format!("the token in the context `{name}` is valid until {until}"));
+    if std::env::var_os("GREY_TOKEN").is_some() {
+        output.note("GREY_TOKEN is set and takes precedence; unset it to use this login");
+    }
     if arguments.and_use {
         note_override(&name, output);
     }

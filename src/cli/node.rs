@@ -18,6 +18,8 @@ use super::units;
 const SHOWN_DIGITS: usize = 12;
 /// Poll interval for a worker that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time after `--wait` for the last request, which may meet an election.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CORDON_EXAMPLES: &str = "\
 Examples:
@@ -124,6 +126,9 @@ pub fn doing(node: &NodeStatus) -> String {
         (None, None) => "not announced".to_owned(),
     };
     match (node.standing.as_str(), node.cordoned) {
+        ("admitted", false) if node.slots == Some(0) && node.presence.as_deref() == Some("present") => {
+            format!("{does}, disk full or leaving")
+        }
         ("admitted", false) => does,
         ("admitted", true) => format!("{does}, cordoned"),
         (standing, _) => harmless(standing),
@@ -224,8 +229,21 @@ fn held(node: &NodeStatus) -> u32 {
     node.held.unwrap_or(0)
 }
 
-/// Cordons a worker and waits until it holds nothing, with its progress on a terminal.
+/// Like [`cordon_and_wait`], and gives up shortly after `wait_ms` if the cluster does not answer.
 async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, CliError> {
+    let limit = wait_ms
+        .map_or(Duration::MAX, |wait_ms| Duration::from_millis(wait_ms).saturating_add(LAST_ANSWER_TIMEOUT));
+    let drained = tokio::time::timeout(limit, cordon_and_wait(client, path, wait_ms, output)).await;
+    drained.map_err(|_| CliError::unreachable("the cluster has not answered within the time of --wait"))?
+}
+
+/// Cordons a worker and waits until it holds nothing, with its progress on a terminal.
+async fn cordon_and_wait(
+    client: &Client,
+    path: &str,
+    wait_ms: Option<u64>,
+    output: &Output,
+) -> Result<u8, CliError> {
     let mut interrupts = interrupts()?;
     let begun = Instant::now();
     let longest = wait_ms.map(Duration::from_millis);
@@ -261,7 +279,7 @@ async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Outpu
     Ok(ANSWER_IS_NO)
 }
 
-/// Removes a node. For a server, it waits until the others have copied its blobs.
+/// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's lease has ended.
 async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStatus, ClientError> {
     let (path, mut said) = (format!("{path}/remove"), String::new());
     loop {
@@ -347,6 +365,7 @@ mod tests {
             presence: presence.map(str::to_owned),
             health: None,
             held: None,
+            slots: None,
             shut_executors: Vec::new(),
             replication: None,
             sandbox: None,
@@ -364,6 +383,10 @@ mod tests {
             (
                 NodeStatus { cordoned: true, ..status("admitted", Some("present"), None, false) },
                 "present, cordoned",
+            ),
+            (
+                NodeStatus { slots: Some(0), ..status("admitted", Some("present"), None, false) },
+                "present, disk full or leaving",
             ),
             (NodeStatus { cordoned: true, ..status("blocked", Some("lost"), None, false) }, "blocked"),
             (status("admitted", None, Some(1), true), "leads"),

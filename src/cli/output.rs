@@ -24,6 +24,9 @@ const SILENCE_REMARK_AFTER: Duration = Duration::from_secs(30);
 /// How often a command that prints for a long time looks whether anything still reads its output.
 const CLOSED_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The pause before a write to a full non-blocking pipe is repeated.
+const FULL_PIPE_PAUSE: Duration = Duration::from_millis(1);
+
 /// How results are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -67,6 +70,22 @@ pub struct About<'a, T> {
 impl<'a, T> About<'a, T> {
     pub fn new(id: &'a str, what: &'a T) -> About<'a, T> {
         About { id, what }
+    }
+}
+
+/// Writes and flushes bytes, also to a pipe that another process has made non-blocking.
+pub fn write_fully(mut stream: impl Write, mut bytes: &[u8]) -> io::Result<()> {
+    loop {
+        let step =
+            if bytes.is_empty() { stream.flush().map(|()| None) } else { stream.write(bytes).map(Some) };
+        match step {
+            Ok(None) => return Ok(()),
+            Ok(Some(0)) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(Some(written)) => bytes = bytes.get(written..).unwrap_or_default(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(FULL_PIPE_PAUSE),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
     }
 }
 
@@ -125,13 +144,22 @@ impl Output {
 
     /// Bytes on stdout, as they are.
     pub fn bytes(&self, bytes: &[u8]) -> Result<(), CliError> {
+        self.before_bytes(bytes, io::stdout().is_terminal());
+        self.after_stdout(write_fully(io::stdout().lock(), bytes))
+    }
+
+    /// Prepares the terminal for bytes that [`write_fully`] writes.
+    pub fn before_bytes(&self, bytes: &[u8], is_for_terminal: bool) {
         self.has_output.store(true, Ordering::Relaxed);
         self.clear_progress();
-        if io::stdout().is_terminal() {
+        if is_for_terminal {
             self.note_line(bytes);
         }
-        let mut stdout = io::stdout().lock();
-        match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+    }
+
+    /// Judges a write to stdout.
+    pub fn after_stdout(&self, written: io::Result<()>) -> Result<(), CliError> {
+        match written {
             // A reader that closes the pipe has read enough.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 self.closed.store(true, Ordering::Relaxed);
@@ -317,12 +345,8 @@ impl Output {
 
     /// Bytes on stderr, as they are.
     pub fn error_bytes(&self, bytes: &[u8]) {
-        self.has_output.store(true, Ordering::Relaxed);
-        self.clear_progress();
-        if io::stderr().is_terminal() {
-            self.note_line(bytes);
-        }
-        drop(io::stderr().lock().write_all(bytes));
+        self.before_bytes(bytes, io::stderr().is_terminal());
+        drop(write_fully(io::stderr().lock(), bytes));
     }
 
     /// An error on stderr.

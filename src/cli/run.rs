@@ -1,5 +1,6 @@
 //! `grey run`: one task, its streams, its exit status.
 
+use std::cell::Cell;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -274,7 +275,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     // Progress would overwrite the text that a person types.
     let is_typed = arguments.stdin.as_deref() == Some(Path::new("-")) && std::io::stdin().is_terminal();
     let inputs = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
-    runtime()?.block_on(async {
+    let runtime = runtime()?;
+    let ran = runtime.block_on(async {
         let client = connect(target, output).await?;
         if let Target::Local(_) = target {
             check_devices(&client, &arguments.devices).await?;
@@ -294,6 +296,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         let created = created.map_err(with_options)?;
         note_duplicate(&created, output);
         output.note(&format!("task {} (job {})", created.first_task, created.job));
+        let is_over = Cell::new(false);
         let left = async {
             let mut live = LiveOutput::new(&client, &created.first_task, output);
             let task = &created.first_task;
@@ -311,11 +314,17 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             };
             // An error from here on would make the user run the command a second time.
             client.outlast_restarts();
-            if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
-                live.complete(result).await?;
-            }
+            is_over.set(true);
+            let is_asked = stops.has_come;
+            let rest = async {
+                if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
+                    live.complete(result).await?;
+                    return finish(arguments, results.as_ref(), &inputs, &client, result, output).await;
+                }
+                Ok(without_result(arguments, &status, is_asked, output))
+            };
             tokio::select! {
-                finished = finish(arguments, results.as_ref(), &inputs, &client, &status, output) => finished,
+                finished = rest => finished,
                 () = stops.recv() => {
                     output.note(&format!("the task has ended; `grey job result {}` has its results", created.job));
                     Ok(INTERRUPTED)
@@ -324,7 +333,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         };
         left.await.map_err(|error: CliError| {
             if !has_ended(&client) {
-                return error;
+                return if is_over.get() { error } else { still_running(error, &created.first_task) };
             }
             let error =
                 CliError { message: format!("the local cluster stopped: {}", error.message), ..error };
@@ -333,7 +342,20 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
                 created.first_task, created.first_task
             ))
         })
-    })
+    });
+    // A write to a stalled reader may be left.
+    runtime.shutdown_background();
+    ran
+}
+
+/// Adds to an error that the task goes on, so that the user does not start it again.
+fn still_running(error: CliError, task: &str) -> CliError {
+    let continues = format!("{task} continues: `grey task wait {task}` waits for it");
+    match &error.hint {
+        Some(hint) if hint.contains("grey task wait") => error,
+        Some(hint) => CliError { hint: Some(format!("{hint}; {continues}")), ..error },
+        None => error.hint(continues),
+    }
 }
 
 /// The options of the fields that a refusal can name.
@@ -395,7 +417,7 @@ pub fn writable(option: &str, path: Option<&Path>) -> Result<(), CliError> {
     let Some(path) = path else { return Ok(()) };
     must_be_local(path)?;
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if path.is_dir() || !directory.is_dir() {
+    if path.is_dir() || !directory.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator) {
         return Err(CliError::usage(format!(
             "{option} {}: the file cannot be written there",
             path.display()
@@ -470,12 +492,16 @@ async fn wait(
                     return Ok(None);
                 }
                 cancelling = true;
-                output.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
+                // A pipe at stderr may be stalled, so the request goes first there.
+                let is_terminal = std::io::stderr().is_terminal();
+                let note = || output.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
+                is_terminal.then(note);
                 let cancel = format!("/v1/tasks/{task}/cancel");
                 // The key makes a retry safe, such as when the leader changes.
                 let key = Some(fresh_key()?);
                 let _: grey_api::CancelResponse =
                     client.post(&cancel, &serde_json::json!({}), key.as_deref()).await?;
+                (!is_terminal).then(note);
             }
         }
     }
@@ -530,23 +556,32 @@ async fn follow_until_end(
     Ok(status)
 }
 
+/// Says why a task has no result, and returns the exit status. `is_asked` is true if this command has cancelled it.
+fn without_result(arguments: &RunArguments, status: &TaskStatus, is_asked: bool, output: &Output) -> u8 {
+    let why = status.reason.as_ref().map(|reason| format!(": {}", harmless(reason))).unwrap_or_default();
+    let end = format!("{} {}{why}", status.id, status.state);
+    if is_asked {
+        output.note(&end)
+    } else {
+        output.line_on_stderr(&end)
+    }
+    if arguments.buffered && status.attempt > 0 {
+        output.note(&format!("`grey task logs {}` has its output so far", status.id));
+    }
+    if arguments.proof.is_some() {
+        output.note("there is no proof: the cluster accepted no result of the task");
+    }
+    if status.state == "cancelled" { INTERRUPTED } else { RUN_FAILED }
+}
+
 async fn finish(
     arguments: &RunArguments,
     results: Option<&Destination>,
     inputs: &Inputs,
     client: &Client,
-    status: &TaskStatus,
+    result: &TaskResult,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let result = status.result.as_ref().filter(|_| status.state != "cancelled");
-    let Some(result) = result else {
-        let why = status.reason.as_ref().map(|reason| format!(": {}", harmless(reason))).unwrap_or_default();
-        output.note(&format!("{} {}{why}", status.id, status.state));
-        if arguments.proof.is_some() {
-            output.note("there is no proof: the cluster accepted no result of the task");
-        }
-        return Ok(if status.state == "cancelled" { INTERRUPTED } else { RUN_FAILED });
-    };
     if output.is_for_programs() {
         output.result(result, String::new)?;
     }
@@ -568,7 +603,7 @@ async fn finish(
         output.note(&advice);
     }
     if let Some(path) = &arguments.proof {
-        let root = save_proof(client, &status.id, None, path).await?;
+        let root = save_proof(client, &result.task, None, path).await?;
         output.note(&format!("proof {}, signed under a {root} root", path.display()));
         let root = match client.address() {
             Address::Http { .. } | Address::Https { .. } => {
@@ -578,7 +613,7 @@ async fn finish(
         };
         output.note(&format!("next: {root} {}", path.display()));
     } else if result.exit_code == 0 {
-        output.note(&format!("next: grey task proof {} --out proof.json", status.id));
+        output.note(&format!("next: grey task proof {} --out proof.json", result.task));
     }
     saved.map(|()| result.exit_code).map_err(|error| with_way_to_results(error, &result.job))
 }

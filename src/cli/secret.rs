@@ -79,11 +79,14 @@ pub struct SetArguments {
     tenant: TenantArgument,
 }
 
-/// Reads a value, and one byte more than it may have.
+/// The most bytes of a line that a terminal keeps. It drops the rest.
+const TYPED_LINE_BYTES: usize = 4_095;
+
+/// Reads a value with its line end, and one byte more than it may have.
 fn read(source: impl Read, what: impl core::fmt::Display) -> Result<Vec<u8>, CliError> {
     let mut value = Vec::new();
     let limit = limits::SECRET_BYTES;
-    let read = source.take(limit as u64 + 2).read_to_end(&mut value);
+    let read = source.take(limit as u64 + 3).read_to_end(&mut value);
     read.map_err(|error| CliError::io("read", what, &error))?;
     Ok(value)
 }
@@ -115,10 +118,17 @@ async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Opti
         line = line => Some(line),
         _ = interrupts.recv() => None,
     };
+    let has_more = line.is_some() && terminal.has_further_input();
     terminal.restore().map_err(|error| CliError::io("restore", "the terminal", &error))?;
     let Some(line) = line else { return Ok(None) };
     let line = line.map_err(|_| CliError::failed("the value was not read"))?;
-    line.map(Some).map_err(|error| CliError::io("read", "the value", &error))
+    let line = line.map_err(|error| CliError::io("read", "the value", &error))?;
+    if has_more || line.len() > TYPED_LINE_BYTES {
+        let message =
+            format!("a typed value is 1 line of fewer than {TYPED_LINE_BYTES} bytes; nothing was stored");
+        return Err(CliError::usage(message).hint("pipe the value, or use --from-file"));
+    }
+    Ok(Some(line))
 }
 
 async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u8>>, CliError> {

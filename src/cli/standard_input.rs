@@ -42,6 +42,11 @@ fn has_tasks(json: &str) -> Result<bool, serde_json::Error> {
     serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json).map(|keys| keys.contains_key("task"))
 }
 
+/// Whether a line of an invalid document begins with the key `task`. The error of a file names the wrong line.
+fn has_tasks_line(json: &str) -> bool {
+    json.lines().any(|line| line.trim_start().starts_with("\"task\":"))
+}
+
 fn sign_of(line: &str) -> Sign {
     let line = line.trim();
     if line.starts_with("#SBATCH") || line.starts_with("job \"") {
@@ -59,12 +64,14 @@ fn sign_of(line: &str) -> Sign {
     }
     let is_key = |character: char| character.is_alphanumeric() || "_-.\"'".contains(character);
     let rest = line.trim_start_matches(is_key);
-    let is_header = line.trim_start_matches('[').starts_with(char::is_alphabetic) && line.contains(']');
+    let is_header =
+        line.trim_start_matches(['[', ' ']).starts_with(char::is_alphabetic) && line.contains(']');
     if (line.starts_with('[') && is_header) || (rest.len() < line.len() && rest.trim_start().starts_with('='))
     {
         return Sign::TaskFile(Format::Toml);
     }
-    let is_yaml_key = rest.len() < line.len() && (rest == ":" || rest.starts_with(": "));
+    let is_yaml_key =
+        rest.len() < line.len() && (rest.trim_start() == ":" || rest.trim_start().starts_with(": "));
     if is_yaml_key || line.starts_with("---") || line.starts_with("%YAML") {
         return Sign::TaskFile(Format::Yaml);
     }
@@ -98,7 +105,8 @@ fn identify(reader: impl Read + Send + 'static) -> io::Result<Result<StandardInp
     let format = match sign {
         Sign::TaskFile(format) => Some(format),
         Sign::BegunObject if is_whole => {
-            let is_file = core::str::from_utf8(&text).is_ok_and(|text| has_tasks(text).unwrap_or(false));
+            let is_file = core::str::from_utf8(&text)
+                .is_ok_and(|text| has_tasks(text).unwrap_or_else(|_| has_tasks_line(text)));
             is_file.then_some(Format::Json)
         }
         _ => None,
@@ -151,16 +159,23 @@ mod tests {
             "version = 1\n[[task]]\ncommand = [\"true\"]\n",
             "\n# a job\r\n[[task]]\r\ncommand = [\"true\"]\r\n",
             "[defaults]\ncpu = 1\n",
+            "[[ task ]]\n",
             "\"name\"=\"a\"\n",
         ] {
             assert_eq!(format(text), Some(Format::Toml), "{text}");
         }
-        for text in ["version: 1\ntask:\n- command: [a]\n", "---\nname: a\n", "task:\n  - command: [a]\n"] {
+        for text in [
+            "version: 1\ntask:\n- command: [a]\n",
+            "---\nname: a\n",
+            "version : 1\n",
+            "task:\n  - command: [a]\n",
+        ] {
             assert_eq!(format(text), Some(Format::Yaml), "{text}");
         }
         for text in [
             "{\"version\":1,\"task\":[{\"command\":[\"true\"]}]}",
             "{\n  \"task\": [{\"command\": [\"true\"]}]\n}\n",
+            "{\n  \"task\": [{\"command\": [\"true\"]},]\n}\n",
         ] {
             assert_eq!(format(text), Some(Format::Json), "{text}");
         }

@@ -216,6 +216,7 @@ pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, 
     match worker {
         _ if worker.presence != "present" => None,
         _ if worker.tier == "none" => Some(("refused by the trust policy", true)),
+        _ if worker.tier == "blocked" && !worker.blocked => Some(("leaving", false)),
         _ if worker.slots == 0 => Some(("disk full or leaving", true)),
         _ if worker.cordoned => Some(("cordoned", false)),
         _ => worker.quarantined.then_some(("quarantined", false)),

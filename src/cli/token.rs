@@ -164,6 +164,8 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
         let client = connect(target, output).await?;
         match command {
             TokenCommand::Create(arguments) => {
+                // The name is the token's identity, and the token itself would be lost.
+                output.must_not_be_names()?;
                 let usual = || target.tenant().filter(|_| arguments.role.is_of_a_tenant());
                 let request = TokenRequest {
                     name: arguments.name.clone(),

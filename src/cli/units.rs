@@ -42,6 +42,7 @@ pub fn state(text: &str) -> Result<String, std::convert::Infallible> {
 pub fn repaired_size(text: &str) -> Option<String> {
     let (number, unit) = parts(text);
     let unit = match unit.as_str() {
+        "" if number.parse::<u64>().is_ok_and(|number| number >= 1 << 20) => "B",
         "" | "m" | "mb" | "mib" | "mi" | "mbyte" | "mbytes" => "MiB",
         "k" | "kb" | "kib" | "ki" | "kbyte" | "kbytes" => "KiB",
         "g" | "gb" | "gib" | "gi" | "gbyte" | "gbytes" => "GiB",

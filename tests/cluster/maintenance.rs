@@ -335,3 +335,72 @@ fn drain_fails_when_somebody_uncordons_the_worker() {
     });
     assert!(drained.status == 1 && drained.errors.contains("has uncordoned"), "{}", drained.errors);
 }
+
+#[test]
+fn idle_worker_that_drains_on_sigterm_ends_without_a_server_and_keeps_its_name() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    cluster.terminate("w1");
+    let mut command =
+        cluster.command(&["worker", "--name", "other", "--label", "again=yes", "--drain-on-term", "1h"]);
+    command.env("GREY_DATA", cluster.path("w1"));
+    cluster.spawn("w1", command);
+    let worker = || cluster.json(&["cluster", "status"]).unwrap()["workers"][0].clone();
+    wait_until("it is back", || worker()["labels"]["again"] == "yes");
+    assert_eq!(worker()["name"], "w1");
+    cluster.kill_9("s1");
+    kill(cluster.process_id("w1"), "TERM");
+    assert_eq!(cluster.status_of("w1"), Some(0));
+}
+
+#[test]
+fn removal_does_not_lift_the_block_of_a_worker() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
+    for order in ["block", "remove"] {
+        assert_eq!(cluster.grey(&["node", order, "w1"]).status, 0, "{order}");
+    }
+    assert_eq!(counts(&cluster, "j1")[0], 1, "the task waits for another worker");
+}
+
+#[test]
+fn doctor_names_a_leaving_worker_and_drain_gives_up_at_a_server_that_hangs() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
+    assert_eq!(cluster.grey(&["node", "remove", "w1"]).status, 0);
+    let doctor = cluster.grey(&["doctor"]).text;
+    assert!(doctor.contains("leaving (w1)"), "{doctor}");
+    kill(cluster.process_id("s1"), "STOP");
+    let drained = cluster.grey(&["node", "drain", "w1", "--wait", "1s"]);
+    kill(cluster.process_id("s1"), "CONT");
+    assert_eq!(drained.status, 4, "{}", drained.errors);
+}
+
+#[test]
+fn node_takes_empty_variables_as_unset_and_names_its_error_despite_a_filter() {
+    let cluster = TestCluster::founded(1);
+    let mut command = cluster.command(&["server", "--log-format", "json", "--log-level", "grey_node=debug"]);
+    command
+        .envs(["GREY_JOIN", "GREY_CONFIG", "GREY_BACKUP_TO"].map(|name| (name, "")))
+        .env("GREY_SPARE", "0");
+    let listen = cluster.address(1).trim_start_matches("https://").to_owned();
+    let ran = Ran::of(
+        command.env("GREY_DATA", cluster.path("second")).env("GREY_LISTEN", listen).output().unwrap(),
+    );
+    assert!(ran.status == 1 && ran.errors.contains("in use"), "{ran:?}");
+}
+
+#[test]
+fn node_warns_of_the_token_of_another_cluster() {
+    let (cluster, other) = (TestCluster::founded(1), TestCluster::founded(1));
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    cluster.terminate("w1");
+    cluster.start_worker_with("w1", &other.token("worker"));
+    wait_until("it warns", || cluster.said("w1").contains("the join token is of another cluster"));
+}

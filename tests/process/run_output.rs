@@ -205,3 +205,53 @@ fn verification_tells_directory_marks_from_added_files() {
         std::fs::remove_file(path).unwrap();
     }
 }
+
+#[test]
+fn signal_cancels_the_task_while_nothing_reads_its_output() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let mut command = home.command(&["run", "--", "sh", "-c", "seq 200000; sleep 600"]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let unread = child.stdout.take().unwrap();
+    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&unread).unwrap() > 32_768);
+    kill(child.id().try_into().unwrap(), "TERM");
+    wait_until("the command has ended", || child.try_wait().unwrap().is_some());
+    assert_eq!(home.json(&["task", "status", "t2", "--json"])["state"], "cancelled");
+}
+
+#[test]
+fn output_reaches_a_non_blocking_pipe_whole() {
+    let home = Home::new();
+    let (mut reader, writer) = std::io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&writer, true).unwrap();
+    let mut command = home.command(&["run", "-q", "--", "sh", "-c", "seq 200000; seq 200000 >&2"]);
+    let mut child = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    drop(command);
+    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&reader).unwrap() > 32_768);
+    let received_bytes = std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
+    assert_eq!((child.wait().unwrap().code(), received_bytes), (Some(0), 2 * 1_288_895));
+}
+
+#[test]
+fn quiet_run_says_why_it_has_no_result_and_that_its_task_continues() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "false"]).status, 1);
+    let ran = home.grey(&["run", "-q", "--after", "j1", "--", "true"]);
+    assert!(ran.status == 130 && ran.errors.contains("t2 cancelled"), "{ran:?}");
+    let mut command = home.command(&["run", "-q", "--", "sh", "-c", "echo x; sleep 600"]);
+    let ran = Ran::of(command.stdout(File::create("/dev/full").unwrap()).output().unwrap());
+    assert!(ran.status == 125 && ran.errors.contains("t3 continues"), "{ran:?}");
+}
+
+#[test]
+fn options_that_would_lose_a_result_are_refused_first() {
+    let home = Home::new();
+    for (arguments, said) in [
+        ("run --proof absent/ true", "cannot be written there"),
+        ("run --memory 1073741824 true", "1073741824B"),
+        ("token create ada --role operator -o name", "name"),
+    ] {
+        let ran = home.grey(&arguments.split(' ').collect::<Vec<_>>());
+        assert!(ran.status != 0 && ran.text.is_empty() && ran.errors.contains(said), "{ran:?}");
+    }
+}

@@ -162,6 +162,13 @@ fn typed_value_is_not_shown_and_the_terminal_shows_keys_again_afterwards() {
         }
         assert!(terminal.echoes_after_end(status));
     }
+    for pasted in ["first\nsecond".to_owned(), "x".repeat(5_000) + "\n"] {
+        let mut terminal = Terminal::with(home.command(&["secret", "set", "TYPED"]));
+        terminal.read_until("it is not shown");
+        terminal.type_keys(pasted.as_bytes());
+        terminal.read_until("nothing was stored");
+        assert!(terminal.echoes_after_end(2));
+    }
     let ran = home.grey(&["run", "--secret", "TYPED", "--", "sh", "-c", "echo $TYPED"]);
     assert_eq!(ran.text, "hunter2\n", "{}", ran.errors);
 }

@@ -318,6 +318,9 @@ pub struct NodeStatus {
     /// Attempts that the worker holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<u32>,
+    /// Number of attempts that its worker asks for; 0 while it drains or its disk is full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots: Option<u32>,
     /// Executors of the worker that failed too often recently, such as `process`. They get no work for about 30 s, and
     /// then a little as a test.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

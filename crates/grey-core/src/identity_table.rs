@@ -6,9 +6,11 @@ use grey_proof::Digest;
 
 use crate::audit::AuditRow;
 use crate::authority::AuthorityRow;
-use crate::identity::{IdentityKey, IdentityRow, JoinTokenRow, NodeRole, NodeRow, TokenRow};
+use crate::identity::{IdentityKey, IdentityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, TokenRow};
+use crate::level::FORGET_REMOVED_NODES_LEVEL;
 use crate::level::{AUDIT_LEVEL, AUTHORITY_LEVEL, NodeVersion};
 use crate::limits;
+use crate::rows::Presence;
 use crate::state::State;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -111,6 +113,16 @@ impl State {
             Some(IdentityRow::Node(row)) => Some(row),
             _ => None,
         }
+    }
+
+    /// The node of the lost worker that has registered first, if the state has at least `crowded` workers.
+    pub fn surplus_worker(&self, crowded: usize) -> Option<Digest> {
+        if self.workers.len() < crowded || self.feature_level() < FORGET_REMOVED_NODES_LEVEL {
+            return None;
+        }
+        let lost = self.workers.values().filter(|worker| worker.presence == Presence::Lost);
+        let mut nodes = lost.filter_map(|worker| self.node(&worker.node));
+        nodes.find(|row| row.standing == NodeStanding::Admitted).map(|row| row.node)
     }
 
     /// The node with this TLS key, by the digest of its SubjectPublicKeyInfo.

@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = CONTENTION_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = DRAINED_LOSS_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -149,6 +149,12 @@ pub(crate) const STOPPED_JOB_TIME_LEVEL: u16 = 27;
 
 /// Another key can replace a next secrets key that no secret has yet, so that its loss does not block replacements.
 pub(crate) const UNUSED_NEXT_KEY_LEVEL: u16 = 27;
+
+/// The loss of a drained worker is no failure, and lost workers do not raise the limit of quarantines.
+pub(crate) const DRAINED_LOSS_LEVEL: u16 = 28;
+
+/// A worker has the name of its node, whichever it announces.
+pub(crate) const NODE_NAME_LEVEL: u16 = 28;
 
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -122,7 +122,7 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
     }
     options.retention.check()?;
     let (labels, devices) = offered(options);
-    validate::worker(&Mounts::all_labels(&options.mounts, &labels), &devices)
+    validate::worker(&crate::config::all_labels(&options.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     check_local_directory(&options.data_dir)?;
     let _lock = DirectoryLock::take(&options.data_dir)?;

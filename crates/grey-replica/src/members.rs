@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use grey_core::{
-    Command, FORGET_REMOVED_NODES_LEVEL, ForgetNode, NodeRole, NodeRow, NodeStanding, SetNodeVersion,
-    SetSpare,
+    Command, FORGET_REMOVED_NODES_LEVEL, ForgetNode, NodeRole, NodeRow, NodeStanding, SetNodeStanding,
+    SetNodeVersion, SetSpare, limits,
 };
 use grey_proof::Digest;
 
@@ -21,6 +21,9 @@ use crate::spares::Misplaced;
 /// The reconciliation interval in milliseconds. A change takes a commit, and the next one starts only after it.
 pub(crate) const RECONCILE_INTERVAL_MS: u64 = 100;
 
+/// From this number of workers on, lost ones are removed, so that new ones can join a fleet that scales.
+const CROWDED_WORKERS: usize = limits::WORKERS - 100;
+
 /// The next step of the reconciliation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
@@ -28,6 +31,8 @@ enum Step {
     Change(Vec<MemberChange>),
     HandOver,
     Forget(Digest),
+    /// Begin the removal of a worker.
+    Remove(Digest),
     /// Store the version of a server in the state.
     Version(SetNodeVersion),
     /// Put a spare in the place of a lost server.
@@ -86,6 +91,11 @@ impl Server {
                 Ok(_) | Err(ReplicaError::NoSuccessor(_)) => Ok(()),
                 Err(error) => Err(error),
             },
+            Some(Step::Remove(node)) => {
+                let leaves = SetNodeStanding { node, standing: NodeStanding::Leaving };
+                self.propose_own(Pending::Member, Command::SetNodeStanding(leaves));
+                Ok(())
+            }
             Some(Step::Forget(node)) => {
                 self.propose_own(Pending::Member, Command::ForgetNode(ForgetNode { node }));
                 Ok(())
@@ -185,6 +195,7 @@ impl Server {
             .or_else(|| self.replacement().map(Step::Replace))
             .or_else(|| self.unkept_version().map(Step::Version))
             .or_else(|| self.removable_worker().map(Step::Forget))
+            .or_else(|| self.state().surplus_worker(CROWDED_WORKERS).map(Step::Remove))
     }
 
     /// A worker that has left and holds no attempts.

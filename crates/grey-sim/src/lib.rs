@@ -245,7 +245,7 @@ fn simulate(
     }
     let storm_us = options.seconds.max(3) * 1_000_000;
     world.queue.push(storm_us, Event::Heal);
-    let end_us = storm_us + storm::MAX_EXTENSION_US + 2 * storm::RECOVERY_US;
+    let end_us = storm_us + storm::MAX_EXTENSION_US + 2 * storm::recovery_us(options.workers);
     // A panic is a broken promise, and is reported with its seed.
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.run(end_us.min(stop_us)))) {
         let said = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());

@@ -15,8 +15,9 @@ use crate::network::NodeIndex;
 use crate::random::Stream;
 use crate::world::{Event, Input, Node, Process, World};
 
-/// Time after the storm in which the cluster must recover, in microseconds.
-pub const RECOVERY_US: u64 = 60_000_000;
+/// Time after the storm in which a cluster of [`USUAL_WORKERS`] must recover, in microseconds.
+const RECOVERY_US: u64 = 60_000_000;
+const USUAL_WORKERS: usize = 20;
 /// Extension of a storm while a class of fault has not fired, in microseconds, and the maximum number of extensions.
 const EXTENSION_US: u64 = 4_000_000;
 const MAX_EXTENSIONS: u32 = 9;
@@ -24,6 +25,11 @@ const MAX_EXTENSIONS: u32 = 9;
 pub const MAX_EXTENSION_US: u64 = EXTENSION_US * MAX_EXTENSIONS as u64;
 /// Interval between two checks for recovery, in microseconds.
 const RECOVERY_CHECK_US: u64 = 100_000;
+
+/// The time for the recovery. Clients submit the same work to fewer workers, which need longer for it.
+pub fn recovery_us(workers: usize) -> u64 {
+    RECOVERY_US * (USUAL_WORKERS / workers.max(1)).max(1) as u64
+}
 
 impl World {
     fn nodes_of(&self, from: usize, count: usize) -> Vec<NodeIndex> {
@@ -531,8 +537,11 @@ impl World {
                 self.finished = true;
                 self.tell_the_end();
             }
-            Some(what) if self.now_us >= self.healed_us + RECOVERY_US => {
-                self.break_promise("recovers", format!("a minute after the storm: {what}"));
+            Some(what) if self.now_us >= self.healed_us + recovery_us(self.workers) => {
+                self.break_promise(
+                    "recovers",
+                    format!("{} s after the storm: {what}", recovery_us(self.workers) / 1_000_000),
+                );
             }
             Some(_) => self.queue.push(self.now_us + RECOVERY_CHECK_US, Event::Look),
         }

@@ -31,7 +31,7 @@ Examples:
   grey dev --mount data=/data          a directory that tasks may name: `grey run --mount data ls /data`
   grey dev --metrics-listen 7655      metrics at http://127.0.0.1:7655/metrics
   grey dev --traces-endpoint http://127.0.0.1:4317     spans to an OpenTelemetry collector
-  grey dev --retain-logs 7d --retain-history 1000d     keep logs for a week, records and proofs for years")]
+  grey dev --retain-logs 7d --retain-history 1000d     other retention times, until a start without them")]
 pub struct DevArguments {
     /// Loopback address to listen on
     #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS")]

@@ -15,7 +15,7 @@ pub struct NodeArguments {
     /// Configuration file of the node (TOML); flags and variables override it
     #[arg(long, env = "GREY_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Name of the node [default: the host's name]
+    /// Name under which the node joins; it keeps that one [default: the host's name]
     #[arg(long, env = "GREY_NODE_NAME", value_name = "NAME")]
     name: Option<String>,
     /// Servers of the cluster, separated by commas; one reachable server is enough
@@ -138,8 +138,15 @@ fn absolute(path: &Path) -> Result<String, CliError> {
         .map_err(|path| CliError::usage(format!("{} is not UTF-8 text", Path::new(&path).display())))
 }
 
+/// An empty variable counts as unset. Compose and templates make them from `${NAME:-}`.
+fn without_empty_variable(argument: clap::Arg) -> clap::Arg {
+    let is_empty = argument.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
+    if is_empty { argument.env(None) } else { argument }
+}
+
 /// Arguments of `grey server`.
 #[derive(Debug, Default, clap::Args)]
+#[command(mut_args = without_empty_variable)]
 pub struct ServerArguments {
     #[command(flatten)]
     node: NodeArguments,
@@ -190,7 +197,7 @@ pub struct ServerArguments {
     #[arg(long, env = "GREY_HEARTBEAT_TIMEOUT", value_name = "TIME")]
     heartbeat_timeout: Option<String>,
     /// Join as a spare: a server without a vote, until it replaces a lost voter or is promoted
-    #[arg(long, env = "GREY_SPARE")]
+    #[arg(long, env = "GREY_SPARE", value_parser = clap::builder::BoolishValueParser::new())]
     spare: bool,
     /// Time after which a spare replaces a lost voter [default: 10m]
     #[arg(long, env = "GREY_REPLACE_LOST_AFTER", value_name = "TIME")]
@@ -221,6 +228,7 @@ pub struct ServerArguments {
 
 /// Arguments of `grey worker`.
 #[derive(Debug, Default, clap::Args)]
+#[command(mut_args = without_empty_variable)]
 pub struct WorkerArguments {
     #[command(flatten)]
     node: NodeArguments,
@@ -230,8 +238,8 @@ pub struct WorkerArguments {
     /// Devices for tasks, such as gpu=2; may be repeated
     #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT")]
     devices: Vec<(String, u32)>,
-    /// Directory that tasks of all tenants may name, such as data=/data, or data=/data:rw to let them write; may be
-    /// repeated
+    /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; for all tenants, unless
+    /// the file names some; may be repeated
     #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]")]
     mounts: Vec<units::Mount>,
     /// Private addresses that tasks with the network `internet` may reach, such as 10.1.0.0/16; may be repeated
@@ -273,7 +281,8 @@ impl NodeArguments {
             configuration.set(&[table, "data_dir"], absolute(directory)?);
         }
         if !self.join.is_empty() {
-            configuration.set(&in_join("servers"), self.join.clone());
+            configuration
+                .set(&in_join("servers"), self.join.iter().map(|server| server.trim()).collect::<Vec<_>>());
         }
         // `token` and `token_file` exclude each other, so an argument removes the other one of the file.
         if let Some(token) = &self.join_token {

@@ -9,6 +9,7 @@ use grey_exec::AddressRange;
 use grey_node::config::{Configuration, LogConfig, LogFormat, MountConfig, WebhookHost, WebhookHosts};
 use grey_node::{Intake, LocalOptions, NodeError, Ready, Retention, run_local, run_server, run_worker};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::error::{ANSWER_IS_NO, CliError, REFUSED};
 use super::node_config::{self, ServerArguments, wrong};
@@ -161,8 +162,8 @@ impl WebhookArguments {
 
 /// Writes structured logs to stderr.
 pub fn log_to_stderr(default_level: &str) {
-    let filter = EnvFilter::try_from_env("GREY_LOG").unwrap_or_else(|_| EnvFilter::new(default_level));
-    start_log(filter, LogFormat::Text);
+    let given = std::env::var("GREY_LOG").ok().filter(|level| !level.is_empty());
+    start_log(given.as_deref().unwrap_or(default_level), default_level, LogFormat::Text);
 }
 
 fn tell(report: &StartReport) {
@@ -174,11 +175,23 @@ fn tell(report: &StartReport) {
 
 /// Configures the log of a server or a worker.
 fn log_as(log: &LogConfig) {
-    let filter = EnvFilter::try_new(&log.level).unwrap_or_else(|_| EnvFilter::new("info"));
-    start_log(filter, log.format);
+    start_log(&log.level, "info", log.format);
 }
 
-fn start_log(filter: EnvFilter, format: LogFormat) {
+/// The filter of a text such as `warn, grey_node=debug`.
+fn log_filter(text: &str) -> Option<EnvFilter> {
+    let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    // The library takes any other word for the name of a module, and then logs nothing.
+    let is_valid = |part: &&str| {
+        part.contains(['=', '[']) || part.starts_with("grey") || part.parse::<LevelFilter>().is_ok()
+    };
+    EnvFilter::try_new(parts.join(",")).ok().filter(|_| parts.iter().all(is_valid))
+}
+
+fn start_log(level: &str, default_level: &str, format: LogFormat) {
+    let filter = log_filter(level);
+    let is_invalid = filter.is_none();
+    let filter = filter.unwrap_or_else(|| EnvFilter::new(default_level));
     // The subscriber would report a failed write to stderr, and panic if that is a file on a full disk.
     let subscriber = tracing_subscriber::fmt().log_internal_errors(false);
     let subscriber = subscriber.with_env_filter(filter).with_writer(std::io::stderr);
@@ -186,6 +199,12 @@ fn start_log(filter: EnvFilter, format: LogFormat) {
     match format {
         LogFormat::Text => drop(subscriber.with_ansi(false).try_init()),
         LogFormat::Json => drop(subscriber.json().try_init()),
+    }
+    if is_invalid {
+        tracing::warn!(
+            level,
+            "the log level is invalid, so `{default_level}` applies; write one such as `info,grey_node=debug`"
+        );
     }
 }
 
@@ -212,10 +231,10 @@ fn ended(outcome: Result<(), NodeError>) -> Result<u8, CliError> {
     }
 }
 
-/// Like `ended`, but a node with a JSON log writes the error to its log.
+/// Like `ended`, but a node with a JSON log writes the error to its log, unless the filter would drop it.
 fn ended_as_logged(outcome: Result<(), NodeError>, log: &LogConfig) -> Result<u8, CliError> {
     match (ended(outcome), log.format) {
-        (Err(error), LogFormat::Json) => {
+        (Err(error), LogFormat::Json) if tracing::enabled!(tracing::Level::ERROR) => {
             tracing::error!(error = %error.message, "ended");
             Ok(error.exit_status)
         }
@@ -296,5 +315,16 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
             }
             1
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_filter_may_have_spaces_and_no_unknown_level() {
+        assert_eq!(log_filter("warn, grey_node=debug").unwrap().to_string(), "grey_node=debug,warn");
+        assert!(["warning", "warn,grey_node=verbose"].map(log_filter).iter().all(Option::is_none));
     }
 }

@@ -30,7 +30,7 @@ Examples:
 Exit status: 0 every promise held, 1 one was broken.")]
 pub struct SimArguments {
     /// Run one seed
-    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes"], value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     seed: Option<u64>,
     /// Range of seeds, without the last [default: 1..21]
     #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with = "minutes")]

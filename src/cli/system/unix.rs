@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Read};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -14,6 +14,9 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// The most pasted input that is kept from reaching the shell.
+const MAX_PASTED_BYTES: u64 = 1 << 20;
 
 /// Signals of Ctrl-C.
 pub type Interrupts = Signal;
@@ -149,6 +152,20 @@ impl InputMode {
         let mut hidden = self.0.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         Ok(tcsetattr(io::stdin(), OptionalActions::Flush, &hidden)?)
+    }
+
+    /// Whether more than line ends follows the line that was read, as after a paste. It takes that input.
+    pub fn has_further_input(&self) -> bool {
+        // In the mode of lines, an unfinished one cannot be read. A read ends after 0.1 s without input.
+        let mut bytes = self.0.clone();
+        bytes.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
+        bytes.special_codes[SpecialCodeIndex::VMIN] = 0;
+        bytes.special_codes[SpecialCodeIndex::VTIME] = 1;
+        let mut rest = Vec::new();
+        if tcsetattr(io::stdin(), OptionalActions::Now, &bytes).is_ok() {
+            drop(io::stdin().take(MAX_PASTED_BYTES).read_to_end(&mut rest));
+        }
+        !rest.trim_ascii().is_empty()
     }
 
     /// Passes everything on as it was typed, for a program that has a terminal elsewhere.

@@ -125,6 +125,11 @@ impl InputMode {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// No line is read from a console.
+    pub fn has_further_input(&self) -> bool {
+        false
+    }
+
     /// Leaves the settings as they are: the program gets whole lines.
     pub fn pass_all(&self) -> io::Result<()> {
         Ok(())

@@ -114,7 +114,7 @@ const BAD: [(&str, &str); 75] = [
     (r#"{"command":["x"],"env":{"A=B":"b"}}"#, "a variable's name"),
     (r#"{"command":["x"],"env":{"GREY_TASK":"b"}}"#, "GREY_"),
     (r#"{"command":["x"],"env":{"A":["b"]}}"#, "a text is expected"),
-    (r#"{"command":["x"],"env":{"A":null}}"#, "nothing is there"),
+    (r#"{"command":["x"],"env":{"A":null}}"#, "stands for no value"),
     (r#"{"command":["x"],"cpu":"half"}"#, "500m"),
     (r#"{"command":["x"],"cpu":-1}"#, "500m"),
     (r#"{"command":["x"],"cpu":[2]}"#, "500m"),

@@ -314,6 +314,7 @@ mod tests {
             presence: worker.map(|_| "present".to_owned()),
             health: None,
             held: None,
+            slots: None,
             shut_executors: Vec::new(),
             replication: None,
             sandbox: None,

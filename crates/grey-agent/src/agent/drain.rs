@@ -68,6 +68,13 @@ impl Agent {
         self.held.is_empty() && self.holds_only_running()
     }
 
+    /// Whether a draining worker has neither attempts nor anything that the cluster has to learn of them.
+    pub fn is_empty(&self) -> bool {
+        self.held.is_empty()
+            && self.is_reported()
+            && self.drain.as_ref().is_some_and(|drain| drain.ended_early.is_empty())
+    }
+
     /// Whether a draining worker holds only attempts that run, and the cluster has everything else from it.
     pub fn holds_only_running(&self) -> bool {
         let runs = |phase| matches!(phase, HeldPhase::Running | HeldPhase::Unwanted);

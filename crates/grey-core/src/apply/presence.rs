@@ -7,7 +7,7 @@ use crate::attempt::AttemptId;
 use crate::command::{LoseWorker, QuarantineWorker, SetQuarantine, SuspectWorker};
 use crate::effect::{Answer, Effect, Event, EventKind};
 use crate::ids::{JobId, WorkerId};
-use crate::level::{QUARANTINE_TIME_LEVEL, WORKER_RECOVERY_LEVEL};
+use crate::level::{DRAINED_LOSS_LEVEL, QUARANTINE_TIME_LEVEL, WORKER_RECOVERY_LEVEL};
 use crate::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, WorkerHealth};
 use crate::rejection::Rejection;
 use crate::rows::{Phase, Presence, Worker};
@@ -63,7 +63,7 @@ impl Application<'_> {
     /// Applies the quarantine policy to an event of a worker.
     pub(super) fn judge(&mut self, worker: WorkerId, event: HealthEvent) -> Result<(), Stop> {
         let options = QuarantineOptions::default();
-        let room = event != HealthEvent::Failed || self.has_quarantine_room(&options);
+        let room = event != HealthEvent::Failed || self.has_quarantine_room(worker, &options);
         let begins = matches!(event, HealthEvent::Failed | HealthEvent::QuarantineOrdered);
         let now_ms = match begins && self.rows.meta.feature_level >= QUARANTINE_TIME_LEVEL {
             true => self.deadline_base_ms(),
@@ -78,11 +78,18 @@ impl Application<'_> {
         Ok(())
     }
 
-    fn has_quarantine_room(&self, options: &QuarantineOptions) -> bool {
+    fn has_quarantine_room(&self, judged: WorkerId, options: &QuarantineOptions) -> bool {
         let workers = &self.rows.base.workers;
         let in_quarantine =
-            |row: &&Worker| matches!(row.quarantine.standing, WorkerHealth::Quarantined { .. });
-        options.has_room(workers.values().filter(in_quarantine).count() as u64, workers.len() as u64)
+            |row: &Worker| matches!(row.quarantine.standing, WorkerHealth::Quarantined { .. });
+        let counts_all = self.rows.meta.feature_level < DRAINED_LOSS_LEVEL;
+        let counted = workers.iter().filter(|(id, row)| {
+            counts_all || **id == judged || row.presence != Presence::Lost || in_quarantine(row)
+        });
+        options.has_room(
+            workers.values().filter(|row| in_quarantine(row)).count() as u64,
+            counted.count() as u64,
+        )
     }
 
     /// Whether any other worker is reachable. If none is, the fault is not this worker's, and no other worker could
@@ -104,13 +111,17 @@ impl Application<'_> {
             .filter(|(_, live)| live.phase.worker() == Some(worker))
             .map(|(task, live)| AttemptId { task: *task, epoch: live.epoch })
             .collect();
+        let level = self.rows.meta.feature_level;
+        let was_drained = level >= DRAINED_LOSS_LEVEL
+            && held.is_empty()
+            && self.rows.workers.get(&worker).is_some_and(|row| row.slots == 0);
         let mut jobs = BTreeSet::new();
         for attempt in held {
             jobs.insert(self.lose_held(attempt)?);
         }
         self.worker_mut(worker)?.presence = Presence::Lost;
         self.judge(worker, HealthEvent::Suspected)?;
-        if self.rows.meta.feature_level < WORKER_RECOVERY_LEVEL || self.is_another_heard(worker) {
+        if level < WORKER_RECOVERY_LEVEL || !was_drained && self.is_another_heard(worker) {
             self.judge(worker, HealthEvent::Failed)?;
         }
         for job in jobs {

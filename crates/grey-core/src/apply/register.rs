@@ -8,7 +8,7 @@ use crate::command::RegisterWorker;
 use crate::constraint::{Devices, Tier};
 use crate::effect::{Answer, Assignment, Effect};
 use crate::ids::{TaskId, TaskRange, WorkerId};
-use crate::level::FORMER_LEASE_LEVEL;
+use crate::level::{FORMER_LEASE_LEVEL, NODE_NAME_LEVEL};
 use crate::limits;
 use crate::quarantine::{HealthEvent, Quarantine};
 use crate::rejection::Rejection;
@@ -17,10 +17,14 @@ use crate::spec::Resources;
 use crate::validate;
 
 impl Application<'_> {
-    pub(super) fn register_worker(&mut self, body: RegisterWorker) -> Result<Answer, Stop> {
+    pub(super) fn register_worker(&mut self, mut body: RegisterWorker) -> Result<Answer, Stop> {
         bounds(&body)?;
         let tier = self.admitted_tier(&body.node, &body.certificate)?;
-        let cordoned = self.rows.base.node(&body.node).is_some_and(|row| row.cordoned);
+        let node = self.rows.base.node(&body.node);
+        let cordoned = node.is_some_and(|row| row.cordoned);
+        if let Some(row) = node.filter(|_| self.rows.meta.feature_level >= NODE_NAME_LEVEL) {
+            body.name.clone_from(&row.name);
+        }
         let known = self.rows.base.workers.iter().find(|(_, worker)| worker.node == body.node);
         let worker = match known {
             Some((worker, row)) if body.incarnation < row.incarnation => {

@@ -454,3 +454,24 @@ fn overdue_attempt_does_not_quarantine_only_worker() {
     pass(&mut state, 60_000 + 2 * limits::TIMEOUT_GRACE_MS);
     assert!(!is_quarantined(&state, WORKER));
 }
+
+#[test]
+fn drained_workers_end_without_quarantine_and_do_not_raise_its_limit() {
+    let (mut state, _) = founded_at_newest();
+    for node in 1..=33 {
+        applied(&mut state, register(node, 1, 4, vec![])).answer.unwrap();
+    }
+    let lose = |state: &mut State, worker| {
+        applied(state, Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }))
+            .answer
+            .unwrap();
+        matches!(state.workers()[&worker].quarantine.standing, WorkerHealth::Quarantined { .. })
+    };
+    for worker in (1..=30).map(WorkerId) {
+        let drains = grey_core::Report { slots: 0, ..report(&state, worker, vec![], vec![]) };
+        applied(&mut state, Command::Report(drains)).answer.unwrap();
+        assert!(!lose(&mut state, worker), "{worker}");
+    }
+    assert_eq!(state.meta().quarantine_alerts, 0);
+    assert_eq!([31, 32].map(|worker| lose(&mut state, WorkerId(worker))), [true, false], "1 of 3");
+}

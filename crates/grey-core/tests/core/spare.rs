@@ -136,3 +136,18 @@ fn spare_encoding_is_stable_and_needs_its_feature_level() {
         "{refused}"
     );
 }
+
+#[test]
+fn only_a_lost_worker_is_surplus_and_only_in_a_crowded_cluster() {
+    let mut state = with_servers(founded_at_newest().0);
+    applied(&mut state, crate::support::announcement(4)).answer.unwrap();
+    assert_eq!(state.surplus_worker(1), None);
+    let lose = grey_core::LoseWorker { worker: grey_core::WorkerId(1), incarnation: 1, session: 1 };
+    applied(&mut state, Command::LoseWorker(lose)).answer.unwrap();
+    assert_eq!([2, 1].map(|crowded| state.surplus_worker(crowded)), [None, Some(node(4))]);
+    let leaves = SetNodeStanding { node: node(4), standing: NodeStanding::Leaving };
+    applied(&mut state, Command::SetNodeStanding(leaves)).answer.unwrap();
+    assert_eq!(state.surplus_worker(1), None);
+    applied(&mut state, Command::ForgetNode(ForgetNode { node: node(4) })).answer.unwrap();
+    assert!(state.workers().is_empty());
+}

@@ -28,7 +28,8 @@ pub(super) async fn log_leadership(mut role: watch::Receiver<Role>) {
             Err(_) => {}
         }
         tracing::warn!(
-            "no server leads: this server does not reach a majority of the servers, so the cluster accepts no changes"
+            "no server leads, as far as this one knows: either a majority of the servers is lost and the cluster \
+             accepts no changes, or the leader cannot connect to this server's `--advertise`"
         );
         match role.wait_for(|role| role.leader != 0).await {
             Ok(role) => tracing::info!(leader = role.leader, "a server leads again"),

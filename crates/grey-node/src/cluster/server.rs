@@ -121,6 +121,14 @@ pub(super) fn papers(
     join: Option<&Join>,
 ) -> Result<NodeCredentials, NodeError> {
     if let Some(papers) = NodeCredentials::open(directory, joining.role)? {
+        let token = join.and_then(|join| join.token.as_ref()?.read().ok()?.parse::<JoinToken>().ok());
+        if let Some(other) = token.map(|token| token.cluster()).filter(|other| *other != papers.cluster()) {
+            tracing::warn!(
+                cluster = %papers.cluster(),
+                %other,
+                "the join token is of another cluster, and this node stays in its own; empty its data directory to join"
+            );
+        }
         return Ok(papers);
     }
     let missing = |hint| NodeError::NoCluster { directory: directory.display().to_string(), hint };
@@ -541,8 +549,9 @@ async fn check_address(
         let way = if found.servers().count() > 1 {
             "remove it with `grey node remove` and let it join again with an empty data directory"
         } else {
-            "write a backup with `grey cluster snapshot`, and restore it at the new address. This server cannot renew \
-             its certificate: if that has expired, give the command GREY_ACCEPT_EXPIRED=true"
+            "write a backup with `grey cluster snapshot` at the known address (`ip address add ADDRESS dev lo` lends it \
+             to this machine), and restore it at the new address. This server cannot renew its certificate: if \
+             that has expired, give the command GREY_ACCEPT_EXPIRED=true"
         };
         tracing::error!(
             known,

@@ -76,7 +76,7 @@ pub fn run_worker(
     let labels: Vec<(String, String)> = config.labels.clone().into_iter().collect();
     let devices = config.devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count });
     let devices: Vec<Devices> = devices.collect();
-    validate::worker(&Mounts::all_labels(&config.mounts, &labels), &devices)
+    validate::worker(&crate::config::all_labels(&config.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
     let _lock = lock_after_predecessor(directory)?;

@@ -2,6 +2,7 @@
 
 mod attestation;
 mod backup;
+mod host_port;
 mod intake;
 mod limits;
 mod log;
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use grey_api::{Address, DEFAULT_PORT};
+use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
@@ -33,11 +34,13 @@ use toml::{Table, Value};
 
 pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
+pub use host_port::HostPort;
 pub use intake::Intake;
 use intake::intake;
 use log::log;
 pub use log::{LogConfig, LogFormat};
 pub use mounts::MountConfig;
+pub(crate) use mounts::all_labels;
 pub use oidc::{OidcProvider, OidcRule, RuleTenant};
 pub use prices::Prices;
 use reader::{Problems, Section};
@@ -51,8 +54,6 @@ const MAX_FILE_BYTES: u64 = 1024 * 1024;
 const MAX_TOKEN_BYTES: u64 = 4 * 1024;
 /// The longest name of a node, in bytes.
 const MAX_NAME_BYTES: usize = 64;
-/// The longest name of a host, in bytes (RFC 1035).
-const MAX_HOST_BYTES: usize = 253;
 /// The default of `WorkerConfig::cache_time`.
 const CACHE_TIME: Duration = Duration::from_secs(3_600);
 /// Log after which a checkpoint is due, in bytes.
@@ -107,54 +108,6 @@ pub struct ConfigError(pub Vec<ConfigProblem>);
 impl ConfigError {
     fn whole(problem: impl Into<String>) -> ConfigError {
         ConfigError(vec![ConfigProblem { field: String::new(), problem: problem.into() }])
-    }
-}
-
-/// A host and a port at which others reach a server.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct HostPort {
-    /// A name or an address, without brackets.
-    pub host: String,
-    pub port: u16,
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            return write!(formatter, "[{}]:{}", self.host, self.port);
-        }
-        write!(formatter, "{}:{}", self.host, self.port)
-    }
-}
-
-impl FromStr for HostPort {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<HostPort, String> {
-        let shown: String = text.chars().take(MAX_HOST_BYTES).collect();
-        let wrong = |reason: &str| {
-            format!(
-                "`{shown}` is not a host and port: {reason}; examples: grey.example.com:{DEFAULT_PORT}, \
-                 10.0.0.1"
-            )
-        };
-        if text.contains("://") {
-            return Err(wrong("write the host without a scheme"));
-        }
-        let Address::Https { host, port } =
-            format!("https://{text}").parse().map_err(|error: grey_api::AddressError| wrong(error.reason))?
-        else {
-            return Err(wrong("the host is neither a name nor an address"));
-        };
-        let address = host.parse::<std::net::IpAddr>().ok();
-        if address.is_some_and(|address| address.is_unspecified()) {
-            return Err(wrong("other nodes cannot connect to an unspecified address"));
-        }
-        let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-        if address.is_none() && !(host.len() <= MAX_HOST_BYTES && host.bytes().all(plain)) {
-            return Err(wrong("the host is neither a name nor an address"));
-        }
-        Ok(HostPort { host, port })
     }
 }
 
@@ -425,7 +378,9 @@ impl Configuration {
         let log = log(&mut root);
         let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
         let attestation = attestation::attestation(root.section("attestation"));
-        let config = worker(root.section("worker"), log, traces);
+        let of_server =
+            self.table.get("server").and_then(|server| directory(server.get("data_dir")?.as_str()?).ok());
+        let config = worker(root.section("worker"), of_server.as_deref(), log, traces);
         let config = config.map(|config| WorkerConfig { attestation, ..config });
         root.section("server");
         // A worker ignores the settings for backups, the key of secrets, webhooks and logins.
@@ -515,7 +470,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let replace_lost_after_ms =
         section.parsed("replace_lost_after", replace_lost_after_ms).unwrap_or(REPLACE_LOST_AFTER_MS);
     let feature_level_limit = feature_level_limit(&mut section);
-    let metrics_listen = section.parsed("metrics_listen", metrics_listen);
+    let metrics_listen = section.decimal("metrics_listen", metrics_listen);
     section.end();
     Some(ServerConfig {
         name,
@@ -592,7 +547,12 @@ fn feature_level_limit(section: &mut Section<'_>) -> Option<u16> {
     level
 }
 
-fn worker(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>) -> Option<WorkerConfig> {
+fn worker(
+    mut section: Section<'_>,
+    server_data_dir: Option<&Path>,
+    log: LogConfig,
+    traces: Option<TracesConfig>,
+) -> Option<WorkerConfig> {
     let name = section.parsed("name", node_name).unwrap_or_else(host_name);
     let data_dir = section.required("data_dir", "\"/var/lib/grey/worker\"", directory);
     // A worker that has joined knows the servers.
@@ -602,7 +562,7 @@ fn worker(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let devices = section.entries("devices", &format!("a whole number from 1 to {}", u32::MAX), |value| {
         u32::try_from(value.as_integer()?).ok().filter(|count| *count > 0)
     });
-    let mounts = mounts::mounts(section.section("mounts"), data_dir.as_deref());
+    let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
     let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
@@ -612,10 +572,13 @@ fn worker(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let sorted: Vec<(String, String)> = labels.clone().into_iter().collect();
     let counted: Vec<Devices> =
         devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count }).collect();
-    if let Err(rejection) = validate::worker(&sorted, &counted) {
-        section.wrong("labels", rejection.to_string());
+    let with_mounts = all_labels(&mounts, &sorted);
+    for (key, checked) in
+        [("labels", validate::worker(&with_mounts, &[])), ("devices", validate::worker(&[], &counted))]
+    {
+        checked.unwrap_or_else(|rejection| section.wrong(key, rejection.to_string()));
     }
-    let metrics_listen = section.parsed("metrics_listen", metrics_listen);
+    let metrics_listen = section.decimal("metrics_listen", metrics_listen);
     section.end();
     let data_dir = data_dir?;
     Some(WorkerConfig {

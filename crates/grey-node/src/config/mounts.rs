@@ -1,7 +1,9 @@
 //! Directories of a worker that tasks may name.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use grey_core::DeclaredMount;
 use grey_core::{is_mount_name, limits};
 
 use super::reader::{Problems, Section};
@@ -31,15 +33,15 @@ impl Configuration {
     pub fn mounts(&self, data_dir: &Path) -> Result<Vec<MountConfig>, ConfigError> {
         let problems = Problems::default();
         let mut root = Section::root(&self.table, &problems);
-        let found = mounts(root.section("worker").section("mounts"), Some(data_dir));
+        let found = mounts(root.section("worker").section("mounts"), &[Some(data_dir)]);
         finished(Some(found), problems)
     }
 }
 
 /// Reads `[worker.mounts]`. A directory that shows Grey's own data is refused.
-pub(super) fn mounts(mut section: Section<'_>, data_dir: Option<&Path>) -> Vec<MountConfig> {
+pub(super) fn mounts(mut section: Section<'_>, data_dirs: &[Option<&Path>]) -> Vec<MountConfig> {
     let mut found = Vec::new();
-    for (name, mut table) in section.tables() {
+    for (name, mut table) in section.tables("a table such as { path = \"/data\" }") {
         if !is_mount_name(&name) {
             let problem = "a name has 1 to 32 lower-case letters, digits, `-` and `_`";
             table.wrong_itself(problem);
@@ -48,8 +50,11 @@ pub(super) fn mounts(mut section: Section<'_>, data_dir: Option<&Path>) -> Vec<M
         let has_tenants = table.has("tenants");
         let tenants = table.list("tenants", tenant);
         let writable = table.flag("writable").unwrap_or(false);
-        if let (Some(path), Some(data_dir)) = (&path, data_dir)
-            && (data_dir.starts_with(path) || path.starts_with(data_dir))
+        if let Some(path) = &path
+            && let Some(data_dir) = data_dirs
+                .iter()
+                .flatten()
+                .find(|data_dir| data_dir.starts_with(path) || path.starts_with(data_dir))
         {
             table.wrong(
                 "path",
@@ -70,7 +75,18 @@ pub(super) fn mounts(mut section: Section<'_>, data_dir: Option<&Path>) -> Vec<M
     found
 }
 
-fn tenant(text: &str) -> Result<String, String> {
+/// The labels with all directories, to check them at the start.
+pub(crate) fn all_labels(configs: &[MountConfig], own: &[(String, String)]) -> Vec<(String, String)> {
+    let declared = configs.iter().map(|config| DeclaredMount {
+        name: config.name.clone(),
+        writable: config.writable,
+        tenants: config.tenants.clone(),
+    });
+    let labels = declared.flat_map(|declared| declared.labels());
+    own.iter().cloned().chain(labels).collect::<BTreeMap<_, _>>().into_iter().collect()
+}
+
+pub(super) fn tenant(text: &str) -> Result<String, String> {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if (1..=MAX_TENANT_BYTES).contains(&text.len()) && text.bytes().all(is_plain) {
         return Ok(text.to_owned());

@@ -115,7 +115,7 @@ fn rule(mut section: Section<'_>) -> Option<OidcRule> {
     }
     let role = section
         .required("role", "\"submitter\"", |text| Role::from_str(text).map_err(|error| error.to_string()));
-    let named = section.parsed("tenant", filled).map(RuleTenant::Named);
+    let named = section.parsed("tenant", super::mounts::tenant).map(RuleTenant::Named);
     let of_claim = section.parsed("tenant_claim", filled).map(RuleTenant::OfClaim);
     if named.is_some() && of_claim.is_some() {
         section.wrong("tenant", "`tenant` and `tenant_claim` exclude one another");
@@ -179,7 +179,7 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
 
 /// Reads the tables below `[oidc]`.
 pub(super) fn providers(mut section: Section<'_>) -> Vec<OidcProvider> {
-    let tables = section.tables();
+    let tables = section.tables("a table for each provider, such as [oidc.company],");
     if tables.len() > MAX_PROVIDERS {
         section.wrong_itself(format!("it has {} providers; the limit is {MAX_PROVIDERS}", tables.len()));
     }

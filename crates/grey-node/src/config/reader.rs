@@ -70,8 +70,8 @@ impl<'a> Section<'a> {
         self.problems.note(self.path.clone(), problem);
     }
 
-    /// The tables of the user's own keys in this one.
-    pub(super) fn tables(&mut self) -> Vec<(String, Section<'a>)> {
+    /// The tables of the user's own keys in this one. `expected` describes one.
+    pub(super) fn tables(&mut self, expected: &str) -> Vec<(String, Section<'a>)> {
         let mut found = Vec::new();
         for (key, value) in self.table.into_iter().flatten() {
             let path = self.field(&shown(key));
@@ -81,7 +81,7 @@ impl<'a> Section<'a> {
                         Section { path, table: Some(table), known: Vec::new(), problems: self.problems };
                     found.push((key.clone(), section));
                 }
-                other => self.expected(&shown(key), "a table such as { path = \"/data\" }", other),
+                other => self.expected(&shown(key), expected, other),
             }
         }
         found

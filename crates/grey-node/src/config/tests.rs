@@ -327,3 +327,23 @@ fn worker_limits_are_read_and_bounded() {
         assert_eq!(error.0.iter().map(|problem| problem.field.as_str()).collect::<Vec<_>>(), [field]);
     }
 }
+
+#[test]
+fn settings_that_cannot_work_are_named() {
+    for host in ["31016", "10.0.0.256", "a..b"] {
+        assert_eq!(
+            fields(parse(&SERVER.replace("s1.example.com", host)).server()),
+            ["server.advertise"],
+            "{host}"
+        );
+    }
+    let labels: String = (0..32).map(|number| format!("labels.l{number} = 'x'\n")).collect();
+    for (more, field) in [
+        (format!("{labels}mounts.data.path = '/data'"), "worker.labels"),
+        ("devices.'a b' = 1".to_owned(), "worker.devices"),
+        ("mounts.all.path = '/srv'\n[server]\ndata_dir = '/srv/grey'".to_owned(), "worker.mounts.all.path"),
+    ] {
+        assert_eq!(fields(parse(&format!("{WORKER}{more}")).worker()), [field]);
+    }
+    assert!(parse(&format!("{SERVER}metrics_listen = 7655")).server().is_ok());
+}

@@ -28,6 +28,7 @@ struct Announced {
     presence: &'static str,
     health: &'static str,
     held: u32,
+    slots: u32,
     shut_executors: Vec<String>,
     sandbox: &'static str,
     limits_missing: Option<&'static str>,
@@ -57,6 +58,7 @@ fn status(
         presence: announced.map(|announced| announced.presence.to_owned()),
         health: announced.map(|announced| announced.health.to_owned()),
         held: announced.map(|announced| announced.held),
+        slots: announced.map(|announced| announced.slots),
         shut_executors: announced.map(|announced| announced.shut_executors.clone()).unwrap_or_default(),
         replication: None,
         sandbox: announced.map(|announced| announced.sandbox.to_owned()),
@@ -82,6 +84,7 @@ pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
                 presence,
                 health,
                 held: worker.held,
+                slots: worker.slots,
                 shut_executors,
                 sandbox: worker.isolation().name(),
                 limits_missing: obstacle.map(LimitsObstacle::explanation),
@@ -161,6 +164,11 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
         NodeStanding::Blocked => must_keep_majority(&nodes, &before)?,
         NodeStanding::Leaving => {
             must_keep_a_server(&nodes, &before)?;
+            // The cluster accepts the reports of a leaving worker.
+            if before.standing == NodeStanding::Blocked.name() && before.held > Some(0) {
+                let detail = format!("the blocked worker `{}` has tasks until its lease ends", before.name);
+                return Err(Problem::new(ErrorCode::Conflict, detail).retry_after_ms(500).into());
+            }
             let gives_blobs = before.standing == NodeStanding::Admitted.name() && !is_lost_server(&before);
             if let Some(number) = before.server.filter(|_| gives_blobs) {
                 until_others_have_blobs(node, number, &before.name).await?;
@@ -372,6 +380,7 @@ mod tests {
             presence: "present",
             health: "suspect",
             held: 3,
+            slots: 4,
             shut_executors: vec!["process".to_owned()],
             sandbox: "pid-namespace",
             limits_missing: Some("no groups"),

@@ -94,6 +94,7 @@ mod tests {
             presence: None,
             health: None,
             held: None,
+            slots: None,
             shut_executors: Vec::new(),
             replication: None,
             sandbox: None,

@@ -176,17 +176,6 @@ impl Mounts {
         own.iter().cloned().chain(announced).collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
-    /// The labels with all directories, to check them at the start.
-    pub(crate) fn all_labels(configs: &[MountConfig], own: &[(String, String)]) -> Vec<(String, String)> {
-        let declared = configs.iter().map(|config| DeclaredMount {
-            name: config.name.clone(),
-            writable: config.writable,
-            tenants: config.tenants.clone(),
-        });
-        let labels = declared.flat_map(|declared| declared.labels());
-        own.iter().cloned().chain(labels).collect::<BTreeMap<_, _>>().into_iter().collect()
-    }
-
     /// The directories that a task names, as it sees them.
     pub(crate) fn directories(
         &self,

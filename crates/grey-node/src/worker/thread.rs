@@ -190,6 +190,10 @@ impl Worker {
             tracing::info!(attempts = self.agent.held(), "returning the tasks that have not ended");
             self.agent.give_back();
         }
+        // Without a leader, the worker would wait for the whole time.
+        if self.agent.is_empty() && !self.connected {
+            drain.end_at = drain.end_at.min(now + LEAVE_TIMEOUT);
+        }
         let is_done =
             if drain.keeps_running { self.agent.holds_only_running() } else { self.agent.is_drained() };
         if is_done || drain.end_at <= now {
