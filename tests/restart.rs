@@ -432,3 +432,23 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     let fairness = cluster.json(&["tenant", "fairness"]).unwrap();
     assert!(fairness["tenants"][0]["owed_cpu_ms"].as_u64() > Some(450), "{fairness}");
 }
+
+#[test]
+fn task_that_is_lost_in_its_retry_does_not_end_with_its_earlier_failure() {
+    let cluster = with_worker();
+    let task = serde_json::json!({
+        "command": ["sh", "-c", "[ $GREY_ATTEMPT = 1 ] && exit 7; sleep 600"],
+        "retries": { "failure": 1, "infrastructure": 0 },
+    });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    wait_until("the retry runs", || {
+        cluster
+            .json(&["task", "status", "t1"])
+            .is_some_and(|task| task["state"] == "running" && task["attempt"] == 2)
+    });
+    cluster.kill_9("w1");
+    assert_eq!(cluster.grey(&["task", "wait", "t1"]).status, 125);
+    assert!(cluster.grey(&["job", "wait", "j1"]).errors.contains("lost its worker"));
+}

@@ -267,6 +267,13 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
 
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    use ClusterCommand::{HalfLife, Isolation, Network, Quota, Retention, Upgrade};
+    if matches!(
+        command,
+        Upgrade | HalfLife { .. } | Isolation { .. } | Network { .. } | Retention(_) | Quota(_)
+    ) {
+        output.must_not_be_names()?;
+    }
     runtime()?.block_on(async {
         let client = connect(target, output).await?;
         match command {

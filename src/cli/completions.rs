@@ -113,11 +113,16 @@ pub fn live(what: Live, target: Result<Target, CliError>, output: &Output) -> Re
         let contexts = Contexts::read()?;
         return contexts.named.keys().try_for_each(|name| output.line(name)).map(|()| 0);
     }
-    let client = target?.client(output).with_retries(None);
+    let target = target?;
+    let of_tenant = target
+        .tenant()
+        .map(|tenant| format!("?tenant={}", grey_api::percent_encoded(&tenant)))
+        .unwrap_or_default();
+    let client = target.client(output).with_retries(None);
     runtime()?.block_on(async {
         let offered = async {
             if what == Live::Schedules {
-                let list: ScheduleList = client.get("/v1/schedules").await?;
+                let list: ScheduleList = client.get(&format!("/v1/schedules{of_tenant}")).await?;
                 return list.schedules.iter().try_for_each(|schedule| output.line(&harmless(&schedule.name)));
             }
             let jobs: JobList = client.get(&format!("/v1/jobs?limit={OFFERED}")).await?;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use grey_api::{Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::error::CliError;
-use super::output::{Output, harmless};
+use super::error::{CliError, TERMINATED};
+use super::output::{Output, harmless, write_fully};
 use super::retry::again;
-use super::system::{InputMode, window_size};
+use super::system::{InputMode, watch_end_requests, window_size};
 
 pub const EXEC_EXAMPLES: &str = "\
 Examples:
@@ -26,6 +26,10 @@ const PIECE_BYTES: usize = 32 * 1024;
 const PIECES_WAITING: usize = 4;
 /// How often the size of this terminal is compared.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause before a read from an empty non-blocking pipe is repeated.
+const EMPTY_PIPE_PAUSE: Duration = Duration::from_millis(5);
+/// The exit status of a program whose reader has closed its pipe, as in a shell.
+const BROKEN_PIPE: u8 = 141;
 
 /// Arguments of `grey task exec`.
 #[derive(clap::Args)]
@@ -69,7 +73,7 @@ fn terminal() -> ExecTerminal {
 }
 
 /// Sends standard input until its end. It blocks, so it has a thread of its own, which may outlive the program.
-fn send_input(pieces: &Sender<io::Result<Bytes>>) {
+fn send_input(pieces: &Sender<io::Result<Bytes>>) -> io::Result<()> {
     let mut buffer = vec![0; PIECE_BYTES];
     loop {
         let frame = match io::stdin().lock().read(&mut buffer) {
@@ -77,18 +81,27 @@ fn send_input(pieces: &Sender<io::Result<Bytes>>) {
                 ExecFrame::Input(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default()))
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            _ => ExecFrame::EndOfInput,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                std::thread::sleep(EMPTY_PIPE_PAUSE);
+                continue;
+            }
+            Err(error) => return Err(error),
+            Ok(0) => ExecFrame::EndOfInput,
         };
         let is_end = frame == ExecFrame::EndOfInput;
         if pieces.blocking_send(Ok(frame.encode())).is_err() || is_end {
-            return;
+            return Ok(());
         }
     }
 }
 
-fn write(mut stream: impl Write, data: &[u8]) -> Result<(), CliError> {
-    let written = stream.write_all(data).and_then(|()| stream.flush());
-    written.map_err(|error| CliError::io("write", "the program's output", &error))
+/// Returns whether the stream still has a reader.
+fn write(stream: impl Write, data: &[u8]) -> Result<bool, CliError> {
+    match write_fully(stream, data) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(CliError::io("write", "the program's output", &error).in_run()),
+    }
 }
 
 /// Runs the program, and returns its exit status.
@@ -119,18 +132,21 @@ pub async fn exec(
         }
     };
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
-    let input = pieces.clone();
+    // The default action of the signal would leave the terminal raw.
+    let end_requests = raw.0.as_ref().map(|_| watch_end_requests()).transpose();
+    let mut end_requests = end_requests.map_err(|error| CliError::io("watch", "for signals", &error))?;
+    let (input, (unreadable, mut input_errors)) = (pieces.clone(), channel(1));
     if arguments.interactive {
-        std::thread::spawn(move || send_input(&input));
+        std::thread::spawn(move || send_input(&input).map_err(|error| unreadable.blocking_send(error)));
     } else if !arguments.tty {
         drop(input.send(Ok(ExecFrame::EndOfInput.encode())).await);
     }
-    let mut frames = ExecFrames::default();
+    let (mut frames, mut resize_polls) = (ExecFrames::default(), tokio::time::interval(RESIZE_POLL_INTERVAL));
     loop {
         while let Some(frame) = frames.next_frame().map_err(|error| CliError::failed(error.to_string()))? {
             match frame {
-                ExecFrame::Stdout(data) => write(io::stdout().lock(), &data)?,
-                ExecFrame::Stderr(data) => write(io::stderr().lock(), &data)?,
+                ExecFrame::Stdout(data) if !write(io::stdout().lock(), &data)? => return Ok(BROKEN_PIPE),
+                ExecFrame::Stderr(data) if !write(io::stderr().lock(), &data)? => return Ok(BROKEN_PIPE),
                 ExecFrame::End(ExecEnd { exit_code, problem }) => {
                     drop(raw);
                     problem.iter().for_each(|problem| output.line_on_stderr(&harmless(problem)));
@@ -145,7 +161,9 @@ pub async fn exec(
                 Ok(None) => return Err(broken().in_run()),
                 Err(error) => return Err(CliError::failed(format!("the program's end is unknown: {error}")).in_run()),
             },
-            () = tokio::time::sleep(RESIZE_POLL_INTERVAL), if size.is_some() => {
+            Some(error) = input_errors.recv() => return Err(CliError::io("read", "standard input", &error).in_run()),
+            Some(()) = async { end_requests.as_mut()?.recv().await } => return Ok(TERMINATED),
+            _ = resize_polls.tick(), if size.is_some() => {
                 let now = terminal();
                 if size.as_ref() != Some(&now) {
                     drop(pieces.send(Ok(ExecFrame::Resize(now.clone()).encode())).await);

@@ -15,14 +15,15 @@ use super::events;
 use super::expired::Expired;
 use super::job_results::{save_proofs, save_results};
 use super::junit;
-use super::listing;
+use super::listing::{self, TaskPrinter};
 use super::logs::{self, Route};
 use super::output::{Output, harmless, table};
 use super::retry::again;
 use super::run::{connect, fresh_key, outcome};
 use super::session::{Target, runtime};
+use super::stop_signals::StopSignals;
 use super::system::interrupts;
-use super::task::{cancel, change_timeout, segment, tasks_table};
+use super::task::{cancel, change_timeout, segment};
 use super::units;
 
 /// Subcommands of `grey job`.
@@ -327,36 +328,42 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
             JobCommand::Result { job, state, junit, results } => {
+                let results = results.as_deref().map(Destination::of).transpose()?;
+                if let Some(results) = &results {
+                    results.check().await?;
+                }
                 if let Some(path) = junit {
+                    // The report may lie among the results.
+                    if let Some(Destination::Directory(directory)) = &results {
+                        std::fs::create_dir_all(directory)
+                            .map_err(|error| CliError::io("write", directory.display(), &error))?;
+                    }
                     junit::write(&client, segment(job)?, path).await?;
                 }
                 let state = state.as_ref().map(|state| segment(state)).transpose()?;
                 let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
-                let mut tasks = Vec::new();
-                let reading = async {
-                    if let Some(results) = results {
-                        let results = Destination::of(results)?;
-                        results.check().await?;
-                        let listed = |page| tasks.extend(page);
-                        return save_results(&client, segment(job)?, &filter, &results, output, listed).await;
+                let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
+                if let Some(results) = &results {
+                    // The default action of a signal would leave a part of a file.
+                    let mut stops = StopSignals::watch()?;
+                    let saving = save_results(&client, segment(job)?, &filter, results, output, |page| {
+                        tasks.add(page)
+                    });
+                    tokio::select! {
+                        saved = saving => expired.tolerate(saved)?,
+                        () = stops.recv() => return Ok(stops.exit_status),
                     }
-                    every_task(&client, segment(job)?, &filter, async |task| {
-                        tasks.push(task);
+                } else {
+                    let listing = every_task(&client, segment(job)?, &filter, async |task| {
+                        tasks.add([task]);
                         Ok(())
-                    })
-                    .await
-                };
-                // The default action of the signal would leave a part of a file.
-                let mut interrupts = interrupts()?;
-                let expired = Expired::default();
-                tokio::select! {
-                    read = reading => expired.tolerate(read)?,
-                    _ = interrupts.recv() => return Ok(INTERRUPTED),
+                    });
+                    expired.tolerate(listing.await)?;
                 }
                 let finished = expired.finish();
                 // Without tasks, the record of the job itself has expired.
                 if finished.is_ok() || !tasks.is_empty() {
-                    output.results(&tasks, || tasks_table(&tasks, output))?;
+                    tasks.finish()?;
                 }
                 finished.map(|()| 0)
             }
@@ -458,7 +465,7 @@ async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Res
         let path = format!("/v1/jobs/{job}/tasks?limit=500&state=failed{from}");
         let list: TaskList = client.get(&path).await?;
         for task in list.tasks {
-            let cause = task.result.as_ref().map_or_else(|| "lost its worker too often".to_owned(), outcome);
+            let cause = task.last_result().map_or_else(|| "lost its worker too often".to_owned(), outcome);
             causes.entry(cause).or_insert((0, task.id)).0 += 1;
             read += 1;
         }

@@ -134,13 +134,12 @@ fn report(job: &str, cases: &[Case]) -> String {
             seconds(time)
         );
         let reason = escaped(task.reason.as_deref().unwrap_or_default());
-        let _ = match (task.state.as_str(), &task.result) {
+        let _ = match (task.state.as_str(), task.last_result()) {
             ("completed", _) => writeln!(text, "/>"),
             ("failed", result) => {
-                let (kind, message) =
-                    result.as_ref().map_or(("lost", "lost its worker".to_owned()), |result| {
-                        (result.outcome.as_str(), failure(&result.outcome, result.exit_code))
-                    });
+                let (kind, message) = result.map_or(("lost", "lost its worker".to_owned()), |result| {
+                    (result.outcome.as_str(), failure(&result.outcome, result.exit_code))
+                });
                 let (kind, message) = (escaped(kind), escaped(&message));
                 let _ = write!(
                     text,

@@ -11,6 +11,8 @@ use super::task::{tasks_header, tasks_rows};
 
 /// The most items of a page.
 const MAX_PAGE: u64 = 1_000;
+/// The tasks of a job that are printed together.
+const PART_TASKS: usize = 10_000;
 
 /// A page of a listing.
 pub trait Page: Serialize + DeserializeOwned {
@@ -55,6 +57,44 @@ impl Page for TaskList {
     }
     fn rows(items: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
         tasks_rows(items, wide)
+    }
+}
+
+/// Prints the tasks of a job in parts, so that their number costs no memory. JSON and YAML are one document at the end.
+pub struct TaskPrinter<'a> {
+    output: &'a Output,
+    waiting: Vec<TaskStatus>,
+    /// The widths of the table's columns.
+    widths: Vec<usize>,
+    /// The outcome of the parts so far; `None` before the first.
+    printed: Option<Result<(), CliError>>,
+}
+
+impl<'a> TaskPrinter<'a> {
+    pub fn new(output: &'a Output) -> TaskPrinter<'a> {
+        TaskPrinter { output, waiting: Vec::new(), widths: Vec::new(), printed: None }
+    }
+
+    pub fn add(&mut self, tasks: impl IntoIterator<Item = TaskStatus>) {
+        if self.waiting.len() >= PART_TASKS && !self.output.is_one_document() {
+            self.printed = Some(self.print());
+        }
+        self.waiting.extend(tasks);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.printed.is_none()
+    }
+
+    pub fn finish(mut self) -> Result<(), CliError> {
+        self.print()
+    }
+
+    fn print(&mut self) -> Result<(), CliError> {
+        let (tasks, is_wide) = (std::mem::take(&mut self.waiting), self.output.is_wide());
+        let header =
+            if self.printed.take().transpose()?.is_some() { Vec::new() } else { tasks_header(is_wide) };
+        self.output.results(&tasks, || table_part(&mut self.widths, &header, &tasks_rows(&tasks, is_wide)))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use grey_api::{Client, ContentStatus, TaskResult};
@@ -211,9 +212,14 @@ impl Copy {
             let is_for_terminal =
                 if stream == Stream::Stdout { place.stdout_is_terminal } else { io::stderr().is_terminal() };
             place.output.before_bytes(&new, is_for_terminal);
-            self.writing = Some(tokio::task::spawn_blocking(move || match stream {
-                Stream::Stdout => write_fully(io::stdout().lock(), &new),
-                Stream::Stderr => write_fully(io::stderr().lock(), &new),
+            self.writing = Some(tokio::task::spawn_blocking(move || {
+                // Both streams may lead to 1 pipe, which would mix 2 writes at any byte.
+                static WRITING: Mutex<()> = Mutex::new(());
+                let _alone = WRITING.lock();
+                match stream {
+                    Stream::Stdout => write_fully(io::stdout().lock(), &new),
+                    Stream::Stderr => write_fully(io::stderr().lock(), &new),
+                }
             }));
         }
         self.end_write(place).await.map(Ok)

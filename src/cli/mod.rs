@@ -383,7 +383,10 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
 
 /// Data directory of a node, if `--data-dir` or `GREY_DATA` names one.
 fn node_directory(global: &Global) -> Option<PathBuf> {
-    global.data_dir.clone().or_else(|| std::env::var_os("GREY_DATA").map(PathBuf::from))
+    global
+        .data_dir
+        .clone()
+        .or_else(|| std::env::var_os("GREY_DATA").filter(|path| !path.is_empty()).map(PathBuf::from))
 }
 
 #[cfg(test)]

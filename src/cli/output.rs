@@ -27,6 +27,20 @@ const CLOSED_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause before a write to a full non-blocking pipe is repeated.
 const FULL_PIPE_PAUSE: Duration = Duration::from_millis(1);
 
+/// The time for a line to stderr after a signal.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether a signal has asked this process to stop.
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+pub fn note_stop_signal() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+pub fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
+
 /// How results are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -57,6 +71,8 @@ pub struct Output {
     has_progress: AtomicBool,
     /// Whether the terminal's last line is output without a line end.
     is_mid_line: AtomicBool,
+    /// Whether a line for stderr has waited in vain after a signal.
+    is_stderr_stalled: AtomicBool,
 }
 
 /// A result about one thing, with its identifier.
@@ -119,6 +135,7 @@ impl Output {
             has_output: no(),
             has_progress: no(),
             is_mid_line: no(),
+            is_stderr_stalled: no(),
         }
     }
 
@@ -255,7 +272,23 @@ impl Output {
         self.clear_progress();
         let is_mid_line = self.is_mid_line.swap(false, Ordering::Relaxed) && io::stderr().is_terminal();
         let begin = if is_mid_line { "\n" } else { "" };
-        drop(writeln!(io::stderr().lock(), "{begin}{}", self.dim(&format!("grey: {text}"))));
+        self.write_line(format!("{begin}{}\n", self.dim(&format!("grey: {text}"))));
+    }
+
+    /// Writes to stderr. After a signal it waits only briefly for a stalled reader, so that the command can end.
+    fn write_line(&self, line: String) {
+        let write = move || drop(write_fully(io::stderr().lock(), line.as_bytes()));
+        if !is_stopping() {
+            return write();
+        }
+        if !self.is_stderr_stalled.load(Ordering::Relaxed) {
+            let (written, has_written) = std::sync::mpsc::channel();
+            std::thread::spawn(move || {
+                write();
+                written.send(())
+            });
+            self.is_stderr_stalled.store(has_written.recv_timeout(STALL_TIMEOUT).is_err(), Ordering::Relaxed);
+        }
     }
 
     /// Whether progress is shown: to a person at a terminal only.
@@ -355,7 +388,7 @@ impl Output {
             let body = serde_json::json!({
                 "error": { "code": error.code, "message": error.message, "hint": error.hint }
             });
-            drop(writeln!(io::stderr().lock(), "{body}"));
+            self.write_line(format!("{body}\n"));
             return;
         }
         let head = if self.colour { "\u{1b}[31merror:\u{1b}[0m" } else { "error:" };
@@ -364,7 +397,8 @@ impl Output {
         if let Some(hint) = &error.hint {
             text.push_str(&format!("  {hint}\n"));
         }
-        self.error_bytes(text.as_bytes());
+        self.before_bytes(text.as_bytes(), io::stderr().is_terminal());
+        self.write_line(text);
     }
 
     fn dim(&self, text: &str) -> String {

@@ -17,7 +17,7 @@ use super::inputs::Inputs;
 use super::job::note_duplicate;
 use super::live_output::LiveOutput;
 use super::object_storage::must_be_local;
-use super::output::{Output, harmless};
+use super::output::{Output, harmless, is_stopping};
 use super::retry::{again, has_ended};
 use super::run_advice::{advice, unsent_stdin};
 use super::session::{Target, runtime};
@@ -315,13 +315,12 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             // An error from here on would make the user run the command a second time.
             client.outlast_restarts();
             is_over.set(true);
-            let is_asked = stops.has_come;
             let rest = async {
-                if let Some(result) = status.result.as_ref().filter(|_| status.state != "cancelled") {
+                if let Some(result) = status.last_result().filter(|_| status.state != "cancelled") {
                     live.complete(result).await?;
                     return finish(arguments, results.as_ref(), &inputs, &client, result, output).await;
                 }
-                Ok(without_result(arguments, &status, is_asked, output))
+                Ok(without_result(arguments, &status, output))
             };
             tokio::select! {
                 finished = rest => finished,
@@ -492,16 +491,12 @@ async fn wait(
                     return Ok(None);
                 }
                 cancelling = true;
-                // A pipe at stderr may be stalled, so the request goes first there.
-                let is_terminal = std::io::stderr().is_terminal();
-                let note = || output.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
-                is_terminal.then(note);
+                output.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
                 let cancel = format!("/v1/tasks/{task}/cancel");
                 // The key makes a retry safe, such as when the leader changes.
                 let key = Some(fresh_key()?);
                 let _: grey_api::CancelResponse =
                     client.post(&cancel, &serde_json::json!({}), key.as_deref()).await?;
-                (!is_terminal).then(note);
             }
         }
     }
@@ -556,11 +551,12 @@ async fn follow_until_end(
     Ok(status)
 }
 
-/// Says why a task has no result, and returns the exit status. `is_asked` is true if this command has cancelled it.
-fn without_result(arguments: &RunArguments, status: &TaskStatus, is_asked: bool, output: &Output) -> u8 {
+/// Says why a task has no result, and returns the exit status.
+fn without_result(arguments: &RunArguments, status: &TaskStatus, output: &Output) -> u8 {
     let why = status.reason.as_ref().map(|reason| format!(": {}", harmless(reason))).unwrap_or_default();
     let end = format!("{} {}{why}", status.id, status.state);
-    if is_asked {
+    // After a signal, the user knows the reason.
+    if is_stopping() {
         output.note(&end)
     } else {
         output.line_on_stderr(&end)

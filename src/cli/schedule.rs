@@ -114,7 +114,10 @@ struct Since {
 
 impl Since {
     fn parse(text: &str) -> Result<Since, String> {
-        let is_local = text.contains('-') && !text.trim().ends_with(['Z', 'z']);
+        let text = text.trim();
+        let has_zone =
+            text.ends_with(['Z', 'z']) || text.ends_with(" UTC") || text.parse::<jiff::Timestamp>().is_ok();
+        let is_local = text.contains('-') && !has_zone;
         Ok(Since { time_ms: time_ms(text).map_err(|error| error.replace(" (UTC)", ""))?, is_local })
     }
 
@@ -322,4 +325,19 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
         }
         Ok(0)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn since_takes_the_zone_of_the_schedule_only_if_it_has_none() {
+        for text in
+            ["2026-12-27T09:00:00Z", "2026-12-27T10:00", "2026-12-27T10:00:00+01:00", "2026-12-27 09:00 UTC"]
+        {
+            let since_ms = Since::parse(text).unwrap().time_ms("@hourly", Some("Europe/Berlin"));
+            assert_eq!(Some(since_ms), grey_proof::utc_ms("2026-12-27T09:00:00.000Z"), "{text}");
+        }
+    }
 }

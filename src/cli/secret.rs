@@ -123,7 +123,7 @@ async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Opti
     let Some(line) = line else { return Ok(None) };
     let line = line.map_err(|_| CliError::failed("the value was not read"))?;
     let line = line.map_err(|error| CliError::io("read", "the value", &error))?;
-    if has_more || line.len() > TYPED_LINE_BYTES {
+    if has_more || line.strip_suffix(b"\n").unwrap_or(&line).len() >= TYPED_LINE_BYTES {
         let message =
             format!("a typed value is 1 line of fewer than {TYPED_LINE_BYTES} bytes; nothing was stored");
         return Err(CliError::usage(message).hint("pipe the value, or use --from-file"));

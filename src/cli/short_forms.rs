@@ -66,7 +66,10 @@ pub fn advice(unknown: &str, arguments: &[OsString]) -> Option<String> {
         "start" | "up" => {
             "the local cluster starts by itself with the first task: `grey run echo hello`".to_owned()
         }
-        "exec" | "start-task" => "`grey run COMMAND`".to_owned(),
+        "exec" => {
+            "`grey task exec TASK COMMAND` inside of a task, `grey run COMMAND` as a new one".to_owned()
+        }
+        "start-task" => "`grey run COMMAND`".to_owned(),
         "remove" | "delete" | "rm" if arguments.windows(2).any(|words| words == ["tenant", unknown]) => {
             "tenants cannot be removed; `grey tenant suspend NAME` refuses their new jobs".to_owned()
         }

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use super::error::{CliError, INTERRUPTED, TERMINATED};
-use super::output::Output;
+use super::output::{Output, note_stop_signal};
 use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
 
 /// Ctrl-C and SIGTERM. The first signal cancels the work of a command, and the second one ends the command.
@@ -12,8 +12,6 @@ pub struct StopSignals {
     end_requests: EndRequests,
     /// A signal came before the task existed.
     is_early: bool,
-    /// Whether any signal has come.
-    pub has_come: bool,
     /// The exit status that tells a shell of the last signal.
     pub exit_status: u8,
 }
@@ -22,13 +20,7 @@ impl StopSignals {
     pub fn watch() -> Result<StopSignals, CliError> {
         let end_requests =
             watch_end_requests().map_err(|error| CliError::io("watch", "for signals", &error))?;
-        Ok(StopSignals {
-            interrupts: interrupts()?,
-            end_requests,
-            is_early: false,
-            has_come: false,
-            exit_status: INTERRUPTED,
-        })
+        Ok(StopSignals { interrupts: interrupts()?, end_requests, is_early: false, exit_status: INTERRUPTED })
     }
 
     pub async fn recv(&mut self) {
@@ -39,7 +31,7 @@ impl StopSignals {
             _ = self.interrupts.recv() => INTERRUPTED,
             _ = self.end_requests.recv() => TERMINATED,
         };
-        self.has_come = true;
+        note_stop_signal();
     }
 
     /// Awaits a submission. A signal takes effect once the task exists. `None` after a second signal.

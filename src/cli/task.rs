@@ -16,10 +16,11 @@ use super::expired::Expired;
 use super::listing;
 use super::logs::{self, Route};
 use super::object_storage::must_be_local;
-use super::output::{About, Output, harmless, table};
+use super::output::{About, Output, harmless};
 use super::retry::get_patiently;
 use super::run::{connect, failure, summarise};
 use super::session::{Target, runtime};
+use super::stop_signals::StopSignals;
 use super::system::{interrupts, path_of};
 use super::task_verify::{self, VerifyTaskArguments};
 use super::units;
@@ -179,8 +180,7 @@ pub fn tasks_header(wide: bool) -> Vec<&'static str> {
 
 pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
     let row = |task: &TaskStatus| {
-        // The row names one attempt, and the result may be that of an earlier one.
-        let result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
+        let result = task.last_result();
         let (exit, time) = result.map_or((String::new(), String::new()), |result| {
             (result.exit_code.to_string(), units::shown_time(result.duration_us))
         });
@@ -199,10 +199,6 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
         row
     };
     tasks.iter().map(row).collect()
-}
-
-pub fn tasks_table(tasks: &[TaskStatus], output: &Output) -> String {
-    table(&tasks_header(output.is_wide()), &tasks_rows(tasks, output.is_wide()))
 }
 
 /// An attempt's result as text.
@@ -239,7 +235,7 @@ fn exec_key_text(key: &ExecutionKey) -> String {
 }
 
 fn status_text(status: &TaskStatus) -> String {
-    let failed = status.result.as_ref().filter(|_| status.state == "failed");
+    let failed = status.last_result().filter(|_| status.state == "failed");
     let cause = failed.map(|result| failure(&result.outcome, result.exit_code));
     let mut text = format!(
         "task      {} (job {}, tenant {})\nstate     {}{}, attempt {}\ncommand   {}\n",
@@ -347,7 +343,12 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 let path = format!("/v1/tasks/{}/result{query}", segment(task)?);
                 let result: TaskResult = client.get(&path).await?;
                 if let Some(directory) = results {
-                    save_outputs(&client, &result, &Destination::of(directory)?).await?;
+                    // The default action of a signal would leave a part of a file.
+                    let (destination, mut stops) = (Destination::of(directory)?, StopSignals::watch()?);
+                    tokio::select! {
+                        saved = save_outputs(&client, &result, &destination) => saved?,
+                        () = stops.recv() => return Ok(stops.exit_status),
+                    }
                 }
                 output.result(&result, || result_text(&result))?;
                 Ok(0)
@@ -430,10 +431,12 @@ async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Cl
         }
     }
     output.result(&status, || format!("{} {}\n", status.id, status.state))?;
-    if let Some(result) = &status.result {
-        summarise(result, output);
+    match (status.last_result(), &status.reason) {
+        (Some(result), _) => summarise(result, output),
+        (None, Some(reason)) => output.line_on_stderr(&harmless(reason)),
+        (None, None) => {}
     }
-    Ok(match (&status.result, status.state.as_str()) {
+    Ok(match (status.last_result(), status.state.as_str()) {
         (_, "cancelled") => INTERRUPTED,
         (Some(result), _) => result.exit_code,
         (None, _) => 125,

@@ -177,8 +177,9 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     if arguments.proof.is_dir() {
         let directory = arguments.proof.display();
         let error = CliError::usage(format!("{directory} is a directory, not a proof"));
+        let find = format!("find {directory} -name proof.json -o -name 't[0-9]*.json'");
         return Err(
-            error.hint(format!("for all tasks: find {directory} -name proof.json | xargs -n1 grey verify"))
+            error.hint(format!("for all tasks, with the same options: {find} | xargs -n1 grey verify"))
         );
     }
     let root = trusted_root(arguments.root.as_deref(), target, output)?;
@@ -186,7 +187,9 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.0);
     let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
     let has_several = verify_usage::has_several_proofs(path)?;
-    if has_several || (!compares && verify_usage::is_bill(&arguments.proof)) {
+    if has_several
+        || (!compares && verify_usage::is_bill(&arguments.proof) && !verify_usage::is_indented(path)?)
+    {
         if compares {
             let message = format!(
                 "{} has several proofs; --stdout, --results and --exec-key compare one",
@@ -194,7 +197,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
             );
             return Err(CliError::usage(message));
         }
-        return verify_usage::verify_all(path, &root, arguments.quorum, output);
+        return verify_usage::verify_all(path, &arguments.proof, &root, arguments.quorum, output);
     }
     let bytes = root::read_text(path, MAX_BUNDLE_BYTES as u64)?;
     let proof = Proof::decode(&bytes).map_err(|error| {

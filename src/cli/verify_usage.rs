@@ -89,21 +89,28 @@ pub fn is_bill(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("jsonl"))
 }
 
-/// Whether the first 2 lines of a file are a proof each.
+/// Whether a file has 1 document on several lines, as `grey task proof` writes it.
+pub fn is_indented(path: &Path) -> Result<bool, CliError> {
+    Ok(Lines::open(path)?.next(path)? == Some(b"{"))
+}
+
+/// Whether the first 2 lines of a file that are not blank are a proof each.
 pub fn has_several_proofs(path: &Path) -> Result<bool, CliError> {
-    let mut lines = Lines::open(path)?;
-    for _ in 0..2 {
-        let is_proof = lines.next(path)?.is_some_and(|line| Proof::decode(line).is_ok());
-        if !is_proof {
-            return Ok(false);
+    let (mut lines, mut proofs) = (Lines::open(path)?, 0);
+    while proofs < 2 {
+        match lines.next(path)? {
+            Some([]) => {}
+            Some(line) if Proof::decode(line).is_ok() => proofs += 1,
+            _ => return Ok(false),
         }
     }
     Ok(true)
 }
 
-/// Verifies each proof of a file, and sums up the usage of each tenant.
+/// Verifies each proof of a file, and sums up the usage of each tenant. `name` is the path that the user gave.
 pub fn verify_all(
     path: &Path,
+    name: &Path,
     root: &RootFile,
     quorum: Option<u32>,
     output: &Output,
@@ -151,7 +158,7 @@ pub fn verify_all(
         "usage": report.rows,
     });
     output.result(&document, || match &refusal {
-        Some(refusal) => format!("REFUSED  {}: {}\n", path.display(), harmless(refusal)),
+        Some(refusal) => format!("REFUSED  {}: {}\n", name.display(), harmless(refusal)),
         None if places.is_empty() => "There are no proofs, so the file proves no usage.\n".to_owned(),
         None => {
             let hold = if places.len() == 1 { "The proof holds" } else { "All proofs hold" };

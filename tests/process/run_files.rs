@@ -331,3 +331,24 @@ fn fetch_keeps_the_output_files_of_another_cluster_with_the_same_task_id() {
     }
     assert!(saved.join("t1/out/one").exists() && saved.join("t1/out/two").exists());
 }
+
+#[test]
+fn exec_takes_non_blocking_pipes_and_names_unreadable_input() {
+    let home = Home::new();
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    let exec = |script| home.command(&["task", "exec", "-i", "t1", "--", "sh", "-c", script]);
+    let ((input, mut typed), (mut printed, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+    rustix::io::ioctl_fionbio(&input, true).unwrap();
+    rustix::io::ioctl_fionbio(&output, true).unwrap();
+    let mut child = exec("seq 200000; cat").stdin(input).stdout(output).spawn().unwrap();
+    crate::support::wait_until("output arrives", || rustix::io::ioctl_fionread(&printed).unwrap() > 16_384);
+    std::io::Write::write_all(&mut typed, b"late").unwrap();
+    drop(typed);
+    assert!(std::io::read_to_string(&mut printed).unwrap().ends_with("200000\nlate"));
+    assert!(child.wait().unwrap().success());
+    let directory = std::fs::File::open(home.data()).unwrap();
+    assert_eq!(exec("cat").stdin(directory).output().unwrap().status.code(), Some(125));
+    assert!(home.grey(&["task", "exec", "t99", "--", "true"]).errors.contains("not_found"));
+}

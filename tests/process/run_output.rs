@@ -210,10 +210,10 @@ fn verification_tells_directory_marks_from_added_files() {
 fn signal_cancels_the_task_while_nothing_reads_its_output() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    let mut command = home.command(&["run", "--", "sh", "-c", "seq 200000; sleep 600"]);
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-    let unread = child.stdout.take().unwrap();
-    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&unread).unwrap() > 32_768);
+    let mut command = home.command(&["run", "--", "sh", "-c", "seq 200000 >&2; sleep 600"]);
+    let (unread, writer) = std::io::pipe().unwrap();
+    let mut child = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
+    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&unread).unwrap() > 16_384);
     kill(child.id().try_into().unwrap(), "TERM");
     wait_until("the command has ended", || child.try_wait().unwrap().is_some());
     assert_eq!(home.json(&["task", "status", "t2", "--json"])["state"], "cancelled");
@@ -227,7 +227,7 @@ fn output_reaches_a_non_blocking_pipe_whole() {
     let mut command = home.command(&["run", "-q", "--", "sh", "-c", "seq 200000; seq 200000 >&2"]);
     let mut child = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
     drop(command);
-    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&reader).unwrap() > 32_768);
+    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&reader).unwrap() > 16_384);
     let received_bytes = std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
     assert_eq!((child.wait().unwrap().code(), received_bytes), (Some(0), 2 * 1_288_895));
 }
@@ -254,4 +254,6 @@ fn options_that_would_lose_a_result_are_refused_first() {
         let ran = home.grey(&arguments.split(' ').collect::<Vec<_>>());
         assert!(ran.status != 0 && ran.text.is_empty() && ran.errors.contains(said), "{ran:?}");
     }
+    assert_eq!(home.grey(&["cluster", "retention", "--logs", "9d", "-o", "name"]).status, 2);
+    assert_ne!(home.json(&["cluster", "retention", "--json"])["logs_ms"], 9 * 86_400_000);
 }

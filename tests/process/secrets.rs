@@ -162,7 +162,7 @@ fn typed_value_is_not_shown_and_the_terminal_shows_keys_again_afterwards() {
         }
         assert!(terminal.echoes_after_end(status));
     }
-    for pasted in ["first\nsecond".to_owned(), "x".repeat(5_000) + "\n"] {
+    for pasted in ["first\nsecond".to_owned(), "x".repeat(5_000) + "\n", "x".repeat(5_000) + "\x04\x04"] {
         let mut terminal = Terminal::with(home.command(&["secret", "set", "TYPED"]));
         terminal.read_until("it is not shown");
         terminal.type_keys(pasted.as_bytes());

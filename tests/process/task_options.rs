@@ -71,6 +71,8 @@ fn array_longer_than_submission_limit_stays_one_job() {
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let job: JobStatus = home.get("/v1/jobs/j1").unwrap();
     assert_eq!((job.tasks, job.counts.completed), (12_345, 12_345));
+    // The table is printed in parts, and has 1 header.
+    assert_eq!(home.grey(&["job", "result", "j1"]).text.lines().count(), 1 + 12_345);
 }
 
 #[test]

@@ -304,8 +304,7 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     };
     // The assumed duration grows while the first task runs, so that only the figures of 1 call are comparable.
     let weighed = started(&["--weight", "red=3000"]);
-    assert!(weighed[0][0].abs_diff(weighed[1][0]) <= 3, "{weighed:?}");
-    assert!(weighed[1][1] > weighed[0][1] * 2, "{weighed:?}");
+    assert!(weighed[1][1] > weighed[1][0] && weighed[0][1] < weighed[0][0], "{weighed:?}");
     let more = started(&["--more", &format!("{worker}=1")]);
     assert!(more[0][1] + more[1][1] > (more[0][0] + more[1][0]) * 3 / 2, "{more:?}");
     let twice = started(&["--more", &format!("{worker}=1"), "--more", &format!("{worker}=1")]);
@@ -334,4 +333,20 @@ fn cancelled_tasks_that_waited_on_their_worker_do_not_count() {
     home.grey(&["job", "wait", "j1"]);
     wait_until("the report has the attempts", || !rows(&home, &[]).is_empty());
     assert_eq!(rows(&home, &[])[0]["cancelled"], running);
+}
+
+#[test]
+fn proofs_verify_under_any_name_and_with_blank_lines() {
+    let home = Home::new();
+    let proof = |task: &str| {
+        assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+        home.grey(&["task", "proof", task]).text
+    };
+    let proofs = [proof("t1"), proof("t2")];
+    let lines = proofs.each_ref().map(|proof| serde_json::from_str::<Value>(proof).unwrap().to_string());
+    for (name, text) in [("one.jsonl", proofs[0].clone()), ("two.txt", lines.join("\n\n"))] {
+        fs::write(home.path(name), text).unwrap();
+        let ran = home.grey(&["verify", name]);
+        assert_eq!(ran.status, 0, "{name}: {ran:?}");
+    }
 }

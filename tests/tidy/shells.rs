@@ -14,11 +14,12 @@ const START_PROCESSES: [&str; 4] = [
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
 ];
-/// The pipelines' files that run a script. `check_words` and `is_tag` check what becomes part of one.
-const RUN_SCRIPTS: [&str; 4] = [
+/// The pipelines' files that run a script. `check_words` and `is_tag` check the texts that become part of one.
+const RUN_SCRIPTS: [&str; 5] = [
     "xtask/src/deploy/chaos.rs",
     "xtask/src/deploy/docker.rs",
     "xtask/src/deploy/kubernetes.rs",
+    "xtask/src/process.rs",
     "xtask/src/release/task.rs",
 ];
 /// Functions of the C library that call a shell.

@@ -145,7 +145,8 @@ fn system_component(package: &str, license: &str) -> Option<Value> {
     let format = "${source:Package} ${source:Version}";
     let found = text_of(Command::new("dpkg-query").args(["--show", "--showformat", format, package])).ok()?;
     let (name, version) = found.split_once(' ')?;
-    let system = text_of(Command::new("sh").args(["-c", ". /etc/os-release && echo $ID"])).ok()?;
+    let release = read_text("/etc/os-release".as_ref()).ok()?;
+    let system = release.lines().find_map(|line| line.strip_prefix("ID="))?.trim_matches('"');
     let purl = format!("{}?arch=source", purl(&format!("deb/{system}/{name}"), version));
     Some(json!({
         "type": "library",

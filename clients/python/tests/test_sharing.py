@@ -152,15 +152,11 @@ def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch
     task = client.submit({"command": ["sleep", "600"]})["first_task"]
     while client.task(task)["state"] != "running":
         time.sleep(0.01)
-    monkeypatch.setattr("grey.transport.ANSWER_TIMEOUT", 3)
-    client.close()
-    try:
-        assert client.exec(task, ["sleep", "4"]).exit_code == 0
-        assert client.task(task)["running_ms"] > 3000
-    finally:
-        monkeypatch.undo()
-        client.close()
-        client.cancel_task(task)
+    with monkeypatch.context() as patch:
+        patch.setattr("grey.transport.ANSWER_TIMEOUT", 10)
+        assert client.exec(task, ["sleep", "11"]).exit_code == 0
+    assert client.task(task)["running_ms"] > 10_000
+    client.cancel_task(task)
 
 
 def test_calls_behind_a_slow_one_share_tasks_again(executor):

@@ -7,10 +7,10 @@ use crate::description;
 use crate::problem::{ErrorCode, Problem};
 use crate::rights::{Right, Role};
 use crate::types::{
-    BlobRequest, CancelResponse, ClusterStatus, ConstraintsRequest, ContentStatus, DeviceStatus,
-    EventMessage, FileStatus, InputRequest, JobCounts, JobCreated, JobList, JobRequest, JobStatus,
-    OutputsRequest, RetriesRequest, StreamEnd, StreamName, StreamedJob, TaskExplanation, TaskList,
-    TaskRequest, TaskResult, TaskStatus, TimeoutChanged, TimeoutRequest, WorkerStatus,
+    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
+    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
+    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
 };
 use crate::types_access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
@@ -22,6 +22,7 @@ use crate::types_audit::{AuditEntry, AuditList};
 use crate::types_authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types_backup::BackupStatus;
 use crate::types_blobs::{BlobCreated, BlobQuery, BlobsMissing};
+use crate::types_cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types_ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
 use crate::types_login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 use crate::types_page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};

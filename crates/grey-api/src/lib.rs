@@ -32,6 +32,7 @@ mod types_audit;
 mod types_authority;
 mod types_backup;
 mod types_blobs;
+mod types_cluster;
 mod types_ended;
 mod types_login;
 mod types_page;
@@ -64,10 +65,10 @@ pub use suggest::closest_match;
 pub use task_stream::{TaskStream, TaskStreamError};
 pub use trust::{MAX_TRUST_BYTES, Trust, TrustError};
 pub use types::{
-    BlobRequest, CancelResponse, ClusterStatus, ConstraintsRequest, ContentStatus, DeviceStatus,
-    EventMessage, FileStatus, InputRequest, JobCounts, JobCreated, JobList, JobRequest, JobStatus,
-    OutputsRequest, RetriesRequest, StreamEnd, StreamName, StreamedJob, TaskExplanation, TaskList,
-    TaskRequest, TaskResult, TaskStatus, TimeoutChanged, TimeoutRequest, WorkerStatus,
+    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
+    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
+    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
 };
 pub use types_access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
@@ -79,6 +80,7 @@ pub use types_audit::{AuditEntry, AuditList};
 pub use types_authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types_backup::BackupStatus;
 pub use types_blobs::{BlobCreated, BlobQuery, BlobsMissing};
+pub use types_cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 pub use types_ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
 pub use types_login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 pub use types_page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};

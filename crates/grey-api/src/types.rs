@@ -1,24 +1,19 @@
 //! Requests and responses. Identifiers are texts such as `j17` and `t42`, digests 64 hexadecimal digits, times
 //! milliseconds since 1970.
 
-use crate::types_authority::IssuingKeyStatus;
-use crate::types_backup::BackupStatus;
-use crate::types_page::{CommitTimes, TaskResources};
-use crate::types_secrets::SecretsKeyStatus;
-use crate::types_servers::ServerStatus;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::problem::Problem;
-use crate::types_retention::RetentionStatus;
+use crate::types_page::TaskResources;
 use crate::types_surroundings::{MountRequest, TreeRequest};
 use crate::types_verification::{TaskVerification, VerdictCounts};
 use crate::types_webhooks::WebhookStatus;
 use crate::words::{
-    AttemptOutcome, EstimateSource, EventName, ExecutorName, JobState, NetworkName, PresenceName,
-    PressureLevel, RequiredTier, RootClassName, SandboxName, TaskState, TierName, VerdictName, VerifyPolicy,
+    AttemptOutcome, EstimateSource, EventName, ExecutorName, JobState, NetworkName, RequiredTier,
+    SandboxName, TaskState, VerdictName, VerifyPolicy,
 };
 
 /// Number of retries of a task, by cause of the failure.
@@ -448,6 +443,11 @@ impl TaskStatus {
     pub fn ended(&self) -> bool {
         matches!(self.state.as_str(), "completed" | "failed" | "cancelled")
     }
+
+    /// The result of the attempt that `attempt` names. It has none while it runs, or if its worker was lost.
+    pub fn last_result(&self) -> Option<&TaskResult> {
+        self.result.as_ref().filter(|result| result.attempt == self.attempt)
+    }
 }
 
 /// An explanation of a task's state.
@@ -620,179 +620,3 @@ pub struct EventMessage {
     #[schema(value_type = Option<VerdictName>)]
     pub verdict: Option<String>,
 }
-
-/// A worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct WorkerStatus {
-    /// Its number.
-    pub id: String,
-    /// The node's identity.
-    pub node: String,
-    /// The host's name.
-    pub name: String,
-    /// The sandbox that the worker can enforce.
-    #[schema(value_type = SandboxName)]
-    pub sandbox: String,
-    /// Whether it can be reached: `present` or `lost`.
-    #[serde(default)]
-    #[schema(value_type = PresenceName)]
-    pub presence: String,
-    /// Whether an operator has cordoned or drained it, so that it gets no new tasks.
-    #[serde(default)]
-    pub cordoned: bool,
-    /// Whether it is in quarantine, and gets no new tasks.
-    #[serde(default)]
-    pub quarantined: bool,
-    /// Whether it is on probation after a quarantine.
-    #[serde(default)]
-    pub on_probation: bool,
-    /// Whether an operator has blocked its node. Servers refuse it, so it counts as `lost`.
-    #[serde(default)]
-    pub blocked: bool,
-    /// Attempts that it holds.
-    pub held: u32,
-    /// Running attempts. Other held attempts start within moments, or wait until a running one ends.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub running: Option<u32>,
-    /// Number of attempts that the worker asks for.
-    pub slots: u32,
-    /// Thousandths of processor cores.
-    pub cpu_millicores: u64,
-    /// Memory in bytes.
-    pub memory_bytes: u64,
-    /// Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
-    /// wait for others.
-    #[serde(default)]
-    pub asked_cpu_millicores: u64,
-    /// Memory in bytes that the held attempts ask for.
-    #[serde(default)]
-    pub asked_memory_bytes: u64,
-    /// The worker's trust tier.
-    #[serde(default)]
-    #[schema(value_type = TierName)]
-    pub tier: String,
-    /// Its labels.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
-    /// Its devices by kind.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub devices: BTreeMap<String, DeviceStatus>,
-}
-
-/// Devices of a kind that a worker has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DeviceStatus {
-    /// Number of devices.
-    pub count: u32,
-    /// Number that the held attempts ask for. It exceeds `count` when some attempts wait for others.
-    pub asked_for: u64,
-}
-
-/// The state of the cluster, reported by this node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ClusterStatus {
-    /// The cluster's identity.
-    pub cluster: String,
-    /// The class of the cluster's root: `local`, `lab` or `production`.
-    #[schema(value_type = RootClassName)]
-    pub class: String,
-    /// Version of this node.
-    pub version: String,
-    /// This server's number.
-    pub server: u64,
-    /// This server's name; absent in a local cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub server_name: Option<String>,
-    /// The leader's number; null when this server knows no leader. Older servers send 0 instead.
-    #[serde(default, deserialize_with = "known_leader")]
-    pub leader: Option<u64>,
-    /// The term.
-    pub term: u64,
-    /// Servers that vote, by their numbers.
-    #[serde(default)]
-    pub voters: Vec<u64>,
-    /// Servers that receive the log and do not vote yet.
-    #[serde(default)]
-    pub learners: Vec<u64>,
-    /// Replication state of the servers. Only the leader has it; absent in answers of other servers.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub servers: Vec<ServerStatus>,
-    /// Number of further servers that the cluster can lose without stopping. Only the leader has it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub losses_tolerated: Option<u64>,
-    /// The feature level in force, which limits the formats that servers write.
-    #[serde(default)]
-    pub feature_level: u16,
-    /// Least sandbox level of all tasks, if one is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<SandboxName>)]
-    pub least_isolation: Option<String>,
-    /// Widest network of tenants without a setting of their own, if one is set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<NetworkName>)]
-    pub widest_network: Option<String>,
-    /// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
-    /// Absent if there is none, or only 1 tenant.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unisolated_tenants: Option<u64>,
-    /// The newest feature level that every server understands.
-    #[serde(default)]
-    pub understood_by_all: u16,
-    /// Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub service_half_life_ms: Option<u64>,
-    /// The key that issues certificates; absent in a local cluster, which has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub issuing_key: Option<IssuingKeyStatus>,
-    /// Automatic backups; absent when none are configured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupStatus>,
-    /// The key of the tenants' secrets; absent while there are no secrets.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub secrets: Option<SecretsKeyStatus>,
-    /// Index of the last applied entry.
-    pub applied_index: u64,
-    /// Hash of the state at that index: equal on every server.
-    pub state_hash: String,
-    /// Reports of results and audit records in the cluster's log.
-    pub reports: u64,
-    /// Jobs submitted so far. A restored cluster skips 1,000,000,000 numbers, which count here.
-    pub jobs_submitted: u64,
-    /// Tasks submitted so far. A restored cluster skips 1,000,000,000 numbers, which count here.
-    pub tasks_submitted: u64,
-    /// Jobs that have not ended.
-    pub jobs_live: u64,
-    /// Placements that were dropped because the state had changed.
-    pub stale_placements: u64,
-    /// Results that were refused.
-    pub refused_results: u64,
-    /// Attempts that ended within the last minute, or since this server started if that is later.
-    #[serde(default)]
-    pub attempts_ended_in_last_minute: u64,
-    /// Times of the latest commits. Absent until this server has led and committed something.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub commit_times: Option<CommitTimes>,
-    /// Pressure level of this server's admission control: `normal`, `warning`, `critical` or `blocked`.
-    #[serde(default)]
-    #[schema(value_type = PressureLevel)]
-    pub pressure: String,
-    /// The reason why this server refuses new work; absent when it accepts work.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refusing: Option<String>,
-    /// Retention of ended jobs, and its disk usage.
-    pub retention: RetentionStatus,
-    /// Its workers.
-    pub workers: Vec<WorkerStatus>,
-    /// This node's data directory.
-    pub data_dir: String,
-    /// Id of this node's process.
-    pub process_id: u32,
-}
-
-/// Reads the leader's number. Older servers send 0 when they know no leader.
-fn known_leader<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Ok(Option::<u64>::deserialize(deserializer)?.filter(|leader| *leader != 0))
-}
-
-#[cfg(test)]
-mod tests;

@@ -7,8 +7,7 @@ use grey_proof::Digest;
 use crate::audit::AuditRow;
 use crate::authority::AuthorityRow;
 use crate::identity::{IdentityKey, IdentityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, TokenRow};
-use crate::level::FORGET_REMOVED_NODES_LEVEL;
-use crate::level::{AUDIT_LEVEL, AUTHORITY_LEVEL, NodeVersion};
+use crate::level::{AUDIT_LEVEL, AUTHORITY_LEVEL, NodeVersion, REPLACED_WORKERS_LEVEL};
 use crate::limits;
 use crate::rows::Presence;
 use crate::state::State;
@@ -115,9 +114,19 @@ impl State {
         }
     }
 
-    /// The node of the lost worker that has registered first, if the state has at least `crowded` workers.
+    /// The identity of a lost worker whose node a recovery has removed.
+    pub(crate) fn worker_without_node(&self) -> Option<Digest> {
+        let lost = self.workers.values().filter(|worker| worker.presence == Presence::Lost);
+        lost.map(|worker| worker.node).find(|node| self.node(node).is_none())
+    }
+
+    /// The node of the lost worker that has registered first, if the state has at least `crowded` workers, and none that
+    /// a new one can replace.
     pub fn surplus_worker(&self, crowded: usize) -> Option<Digest> {
-        if self.workers.len() < crowded || self.feature_level() < FORGET_REMOVED_NODES_LEVEL {
+        if self.workers.len() < crowded
+            || self.feature_level() < REPLACED_WORKERS_LEVEL
+            || self.worker_without_node().is_some()
+        {
             return None;
         }
         let lost = self.workers.values().filter(|worker| worker.presence == Presence::Lost);

@@ -153,6 +153,9 @@ pub(crate) const UNUSED_NEXT_KEY_LEVEL: u16 = 27;
 /// The loss of a drained worker is no failure, and lost workers do not raise the limit of quarantines.
 pub(crate) const DRAINED_LOSS_LEVEL: u16 = 28;
 
+/// A new worker replaces one that a recovery has left, and the leader removes lost workers near their limit.
+pub(crate) const REPLACED_WORKERS_LEVEL: u16 = 28;
+
 /// A worker has the name of its node, whichever it announces.
 pub(crate) const NODE_NAME_LEVEL: u16 = 28;
 

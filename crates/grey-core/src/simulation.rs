@@ -25,6 +25,9 @@ use crate::state::State;
 use crate::statement::StatementVersion;
 use crate::steal::steal;
 
+/// A search for attempts to revoke costs as much as a plan, so it does not follow every step.
+const REVOKE_INTERVAL_MS: u64 = 10_000;
+
 /// The next attempts of a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TenantOutlook {
@@ -80,6 +83,8 @@ struct Simulation {
     running: BTreeMap<(u64, AttemptId), (WorkerId, Attempt)>,
     /// For jobs without an ended attempt: the duration of the attempt that has run longest.
     guessed_us: BTreeMap<JobId, u64>,
+    /// The cluster time from which the next search for attempts to revoke is due.
+    revoke_at_ms: u64,
     outlook: Outlook,
 }
 
@@ -146,8 +151,17 @@ impl Simulation {
         let (startable, begun_ms) = (workers.keys().copied().collect(), state.meta.time_ms);
         let (unreported, running, outlook) = (BTreeSet::new(), BTreeMap::new(), Outlook::default());
         let guessed_us = BTreeMap::new();
-        let mut simulation =
-            Simulation { state, begun_ms, workers, startable, unreported, running, guessed_us, outlook };
+        let mut simulation = Simulation {
+            state,
+            begun_ms,
+            workers,
+            startable,
+            unreported,
+            running,
+            guessed_us,
+            revoke_at_ms: 0,
+            outlook,
+        };
         let mut live: Vec<(u64, TaskId)> = simulation
             .state
             .live
@@ -277,8 +291,15 @@ impl Simulation {
         }
     }
 
+    /// Whether the last search for attempts to revoke, or the next step, is [`REVOKE_INTERVAL_MS`] away.
+    fn is_revocation_due(&self) -> bool {
+        let next_step_ms = self.running.first_key_value().map_or(u64::MAX, |((end_ms, _), _)| *end_ms);
+        self.now_ms() >= self.revoke_at_ms || next_step_ms.saturating_sub(self.now_ms()) >= REVOKE_INTERVAL_MS
+    }
+
     /// Takes back the prefetched attempts that the leader would ask for. Returns whether there were any.
     fn revoke(&mut self) -> bool {
+        self.revoke_at_ms = self.now_ms().saturating_add(REVOKE_INTERVAL_MS);
         let mut has_revoked = false;
         for (worker, asked) in steal(&self.state, limits::PLAN_TASKS) {
             let (Some(held), Some(row)) = (self.workers.get_mut(&worker), self.state.workers.get(&worker))
@@ -397,7 +418,7 @@ pub fn simulate(state: State, length_ms: u64, most: u64) -> Outlook {
     loop {
         simulation.place();
         simulation.start();
-        if simulation.revoke() {
+        if simulation.is_revocation_due() && simulation.revoke() {
             simulation.place();
             simulation.start();
         }

@@ -22,6 +22,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `grey dev`.
 #[derive(clap::Args)]
+#[command(mut_args = super::node_config::without_empty_variable)]
 #[command(after_help = "\
 Examples:
   grey dev                            listen on 127.0.0.1:7654 until Ctrl-C

@@ -139,7 +139,7 @@ fn absolute(path: &Path) -> Result<String, CliError> {
 }
 
 /// An empty variable counts as unset. Compose and templates make them from `${NAME:-}`.
-fn without_empty_variable(argument: clap::Arg) -> clap::Arg {
+pub fn without_empty_variable(argument: clap::Arg) -> clap::Arg {
     let is_empty = argument.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
     if is_empty { argument.env(None) } else { argument }
 }

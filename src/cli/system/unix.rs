@@ -79,13 +79,22 @@ pub fn hard_link_key(facts: &Metadata) -> Option<(u64, u64)> {
     (facts.nlink() > 1).then(|| (facts.dev(), facts.ino()))
 }
 
+/// Equal for all paths of a file: its device and inode.
+pub type FileIdentity = (u64, u64);
+
+pub fn identity(path: &Path) -> io::Result<FileIdentity> {
+    path.metadata().map(|facts| (facts.dev(), facts.ino()))
+}
+
 /// Whether a path names a pipe, which can be read only once.
 pub fn is_pipe(path: &Path) -> bool {
     path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
 }
 
+/// Adds an execute bit for each read bit, so that the umask applies.
 pub fn make_executable(path: &Path) -> io::Result<()> {
-    std::fs::set_permissions(path, Permissions::from_mode(0o755))
+    let mode = path.metadata()?.permissions().mode();
+    std::fs::set_permissions(path, Permissions::from_mode(mode | (mode & 0o444) >> 2))
 }
 
 /// The path that a worker's bytes name.
@@ -225,5 +234,12 @@ mod tests {
         let client = TcpStream::connect(own).unwrap();
         assert!(is_own_connection(client.local_addr().unwrap(), own));
         assert!(!is_own_connection("127.0.0.1:1".parse().unwrap(), own));
+    }
+
+    #[test]
+    fn executable_is_as_private_as_other_files() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        make_executable(file.path()).unwrap();
+        assert_eq!(file.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 }

@@ -68,6 +68,13 @@ pub fn is_pipe(path: &Path) -> bool {
     path.to_string_lossy().starts_with(r"\\.\pipe\")
 }
 
+/// Equal for all paths of a file: its path without links.
+pub type FileIdentity = PathBuf;
+
+pub fn identity(path: &Path) -> io::Result<FileIdentity> {
+    path.canonicalize()
+}
+
 pub fn make_executable(_path: &Path) -> io::Result<()> {
     Ok(())
 }

@@ -5,6 +5,8 @@ use std::path::{Component, Path, PathBuf};
 
 use glob::Pattern;
 
+use crate::cli::system::{FileIdentity, identity};
+
 /// The most directories that a search reads. Links among directories can make very many paths to a few files.
 const MAX_DIRECTORIES: usize = 1_000_000;
 
@@ -21,8 +23,8 @@ struct Search {
     files: BTreeSet<String>,
     /// Links without a target.
     dangling: BTreeSet<PathBuf>,
-    /// The real paths of the directories that `**` has entered on the way to the present one.
-    entered: Vec<PathBuf>,
+    /// The directories that `**` has entered on the way to the present one.
+    entered: Vec<FileIdentity>,
     directories: usize,
 }
 
@@ -39,7 +41,7 @@ impl Search {
                 names.try_for_each(|next| self.follow(&path.join(&next), &name.join(&next), rest))
             }
             Part::Directories => {
-                let real = path.canonicalize().map_err(|error| unreadable(path, &error))?;
+                let real = identity(path).map_err(|error| unreadable(path, &error))?;
                 // A link has led in a circle.
                 if self.entered.contains(&real) {
                     return Ok(());

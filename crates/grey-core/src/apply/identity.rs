@@ -301,7 +301,7 @@ impl Application<'_> {
 
     /// Removes a worker's rows. Its certificates stay, because proofs of its results need them. A worker that joins
     /// again gets a new number.
-    fn forget_worker(&mut self, node: &Digest) -> Result<(), Stop> {
+    pub(super) fn forget_worker(&mut self, node: &Digest) -> Result<(), Stop> {
         let mut workers = self.rows.base.workers.iter();
         let Some((worker, row)) = workers.find(|(_, row)| row.node == *node) else { return Ok(()) };
         if row.held > 0 {

@@ -8,7 +8,7 @@ use crate::command::RegisterWorker;
 use crate::constraint::{Devices, Tier};
 use crate::effect::{Answer, Assignment, Effect};
 use crate::ids::{TaskId, TaskRange, WorkerId};
-use crate::level::{FORMER_LEASE_LEVEL, NODE_NAME_LEVEL};
+use crate::level::{FORMER_LEASE_LEVEL, NODE_NAME_LEVEL, REPLACED_WORKERS_LEVEL};
 use crate::limits;
 use crate::quarantine::{HealthEvent, Quarantine};
 use crate::rejection::Rejection;
@@ -57,7 +57,12 @@ impl Application<'_> {
 
     fn first_registration(&mut self, body: &RegisterWorker, node: OfNode) -> Result<WorkerId, Stop> {
         let registered = self.rows.meta.workers_registered;
-        if self.rows.base.workers.len() >= limits::WORKERS {
+        // The worker of a local cluster has no node either.
+        let replaces = self.rows.meta.feature_level >= REPLACED_WORKERS_LEVEL
+            && self.rows.base.node(&body.node).is_some();
+        if let Some(replaced) = replaces.then(|| self.rows.base.worker_without_node()).flatten() {
+            self.forget_worker(&replaced)?;
+        } else if self.rows.base.workers.len() >= limits::WORKERS {
             return Err(
                 Rejection::QueueFull { what: "workers".to_owned(), limit: limits::WORKERS as u64 }.into()
             );

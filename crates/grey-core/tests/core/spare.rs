@@ -151,3 +151,16 @@ fn only_a_lost_worker_is_surplus_and_only_in_a_crowded_cluster() {
     applied(&mut state, Command::ForgetNode(ForgetNode { node: node(4) })).answer.unwrap();
     assert!(state.workers().is_empty());
 }
+
+#[test]
+fn new_worker_replaces_one_that_a_recovery_has_left() {
+    let mut state = with_servers(founded_at_newest().0);
+    applied(&mut state, crate::support::announcement(4)).answer.unwrap();
+    let recover = Recover { keeper: RecoverySource::Survivor(node(1)), wall_ms: NOW };
+    applied(&mut state, Command::Recover(recover)).answer.unwrap();
+    let token = crate::identity::join_token(&mut state, 9, NodeRole::Worker);
+    let admit = crate::identity::admit(token, 9, new_node(9, NodeRole::Worker), crate::identity::NOW);
+    applied(&mut state, admit).answer.unwrap();
+    applied(&mut state, crate::support::announcement(9)).answer.unwrap();
+    assert_eq!(state.workers().values().map(|worker| worker.node).collect::<Vec<_>>(), [node(9)]);
+}

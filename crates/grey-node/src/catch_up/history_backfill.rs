@@ -79,10 +79,12 @@ impl Backfiller {
         }
     }
 
-    /// Reads the history of one server after another. Returns whether the gap is closed, or accepted because every server
-    /// was read and has a gap, too.
+    /// Reads the history of one server after another. Returns whether the gap is closed, or accepted because every other
+    /// server was read and has a gap, too.
     async fn round(&self) -> bool {
         let places = self.places.borrow().clone();
+        // After a recovery, no other server is left.
+        let is_known = places.iter().any(|place| place.number == self.own);
         let (mut others, mut read) = (0usize, 0usize);
         for place in places.into_iter().filter(|place| place.number != self.own) {
             others += 1;
@@ -106,7 +108,7 @@ impl Backfiller {
                 return true;
             }
         }
-        if others == 0 || read < others {
+        if (others == 0 && !is_known) || read < others {
             return false;
         }
         let side = self.side.clone();

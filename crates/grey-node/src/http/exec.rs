@@ -74,7 +74,11 @@ async fn open(node: &Arc<Node>, task: TaskId) -> Result<(RecordExec, Link), Prob
         let problem = Problem::new(ErrorCode::Conflict, format!("task {task} does not run"));
         problem.hint(format!("`grey task status {task}` shows its state"))
     };
-    let (tenant, epoch, worker, is_able) = found.await?.ok_or_else(not_running)?;
+    let Some((tenant, epoch, worker, is_able)) = found.await? else {
+        // The task may not exist.
+        super::views::facts(node, task).await?;
+        return Err(not_running());
+    };
     if !is_able {
         let detail = "the worker of the task has an earlier version, or the task began under one";
         return Err(Problem::new(ErrorCode::Conflict, detail).hint("upgrade the worker"));

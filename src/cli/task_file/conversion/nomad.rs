@@ -55,6 +55,7 @@ fn part(text: &str, begins_block: bool) -> Option<Part> {
 fn parts(text: &str) -> Vec<Part> {
     let (mut parts, mut line, mut lists, mut calls) = (Vec::new(), String::new(), 0u32, 0u32);
     let (mut is_text, mut is_escaped, mut is_comment) = (false, false, false);
+    let mut expressions = 0u32;
     let mut letters = text.chars().chain(['\n']);
     while let Some(letter) = letters.next() {
         if is_comment && letter != '\n' {
@@ -62,7 +63,14 @@ fn parts(text: &str) -> Vec<Part> {
         }
         is_comment = false;
         if is_text {
-            is_text = letter != '"' || is_escaped;
+            // An expression in `${ }` can have texts of its own; `$${` begins none.
+            match letter {
+                '{' if expressions > 0 || line.ends_with('$') && !line.ends_with("$$") => expressions += 1,
+                '}' => expressions = expressions.saturating_sub(1),
+                '\n' => expressions = 0,
+                _ => {}
+            }
+            is_text = letter != '"' || is_escaped || expressions > 0;
             is_escaped = letter == '\\' && !is_escaped;
             line.push(letter);
             continue;
@@ -219,13 +227,14 @@ job "j" {
   /* task "old" { config { command = "y" } } */
   task "t" {
     config { command = "sh", args = ["-c", "echo $((1<<3)) /*"] }
-    env = { A = "1,(", B = "2" }
+    env = { A = "1,(", C = "${join(",", var.a, "/*")}", B = "2" }
   }
 }"#;
         let (_, prepared) = converted("j.hcl", text);
         let [task] = &prepared.request.tasks[..] else { panic!("{:?}", prepared.request.tasks) };
         assert_eq!(task.command, ["sh", "-c", "echo $((1<<3)) /*"]);
         assert_eq!((task.env["A"].as_str(), task.env["B"].as_str()), ("1,(", "2"));
+        assert!(task.env["C"].contains("var.a"), "{}", task.env["C"]);
     }
 
     #[test]
