@@ -451,4 +451,8 @@ fn task_that_is_lost_in_its_retry_does_not_end_with_its_earlier_failure() {
     cluster.kill_9("w1");
     assert_eq!(cluster.grey(&["task", "wait", "t1"]).status, 125);
     assert!(cluster.grey(&["job", "wait", "j1"]).errors.contains("lost its worker"));
+    let asked = serde_json::json!({ "tasks": ["t1"] });
+    let ended: serde_json::Value =
+        support::runtime().block_on(cluster.client(1).post("/v1/tasks/ended", &asked, None)).unwrap();
+    assert!(ended["tasks"][0]["state"] == "failed" && ended["tasks"][0]["result"].is_null(), "{ended}");
 }

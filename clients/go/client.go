@@ -109,7 +109,7 @@ func transport(to address, trust *tls.Config) *http.Transport {
 	dial := dialer.DialContext
 	if to.socket != "" {
 		dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", to.socket)
+			return dialSocket(ctx, dialer, to.socket)
 		}
 	}
 	return &http.Transport{

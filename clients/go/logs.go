@@ -106,6 +106,12 @@ func (r *LogReader) open() error {
 		response.Body.Close()
 		return io.EOF
 	}
+	if r.finished == 0 && r.attempt > 0 && attempt > r.attempt {
+		// Without a finished attempt, the server has chosen the latest one.
+		response.Body.Close()
+		r.openRest()
+		return nil
+	}
 	if attempt != r.attempt {
 		r.attempt, r.finished = attempt, attempt-1
 		if r.offset > 0 {
@@ -117,6 +123,21 @@ func (r *LogReader) open() error {
 	}
 	r.body, r.opened = response.Body, time.Now()
 	return nil
+}
+
+// openRest requests the stored rest of the current attempt, which has ended. A lost one has none.
+func (r *LogReader) openRest() {
+	query := url.Values{
+		"stream":  {string(r.stream)},
+		"attempt": {strconv.FormatUint(r.attempt, 10)},
+		"offset":  {strconv.FormatUint(r.offset, 10)},
+	}
+	response, _, err := r.client.open(r.ctx, get(taskPath(r.task, "/logs"), query))
+	if err != nil {
+		r.finished, r.offset = r.attempt, 0
+		return
+	}
+	r.body, r.opened = response.Body, time.Now()
 }
 
 // Close ends the request, and a Read that waits in another goroutine.

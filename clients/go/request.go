@@ -119,11 +119,8 @@ func mayHaveHadEffect(err error) bool {
 }
 
 func (c *Client) callOnce(ctx context.Context, sent request, result any) error {
-	if sent.sizeBytes < maxJSONBytes {
-		var cancel context.CancelFunc
-		ctx, cancel = withTimeout(ctx, answerTimeout)
-		defer cancel()
-	}
+	ctx, cancel := withTimeout(ctx, answerTimeout+time.Duration(sent.sizeBytes/minBytesPerSecond)*time.Second)
+	defer cancel()
 	response, from, err := c.open(ctx, sent)
 	if err != nil {
 		return err
@@ -146,8 +143,8 @@ func (c *Client) callOnce(ctx context.Context, sent request, result any) error {
 	return nil
 }
 
-// maxJSONBytes is the server's limit for documents. Larger bodies are uploads, which may take any time.
-const maxJSONBytes = 16<<20 + 1
+// minBytesPerSecond is the slowest link for which a request has time to send its body.
+const minBytesPerSecond = 1 << 10
 
 var errNoAnswer = errors.New("it did not answer in time")
 

@@ -200,6 +200,17 @@ func TestFollowLogsReadsEachAttemptOnceAndContinuesBrokenOnes(t *testing.T) {
 	}
 }
 
+func TestFollowLogsHasTheRestOfAFirstAttemptThatEndedMeanwhile(t *testing.T) {
+	ended := func(writer http.ResponseWriter) { writer.WriteHeader(http.StatusNoContent) }
+	_, client := serve(t, breaking(attempt("1"), "one "), logging("2", "wrong offset"), logging("1", "more "),
+		logging("2", "two"), ended)
+	logs := client.FollowLogs(within(t), "t1", Stdout)
+	defer logs.Close()
+	if text, err := io.ReadAll(logs); string(text) != "one more two" || err != nil {
+		t.Errorf("%q, %v", text, err)
+	}
+}
+
 func TestFollowLogsEndsWithARefusalOrClose(t *testing.T) {
 	_, client := serve(t, refusing(404, `{"code":"not_found","detail":"no task"}`))
 	if _, err := io.ReadAll(client.FollowLogs(within(t), "t1", Stdout)); !IsRefused(err, CodeNotFound) {

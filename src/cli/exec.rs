@@ -7,10 +7,11 @@ use bytes::Bytes;
 use grey_api::{Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::error::{CliError, TERMINATED};
+use super::error::CliError;
 use super::output::{Output, harmless, write_fully};
 use super::retry::again;
-use super::system::{InputMode, watch_end_requests, window_size};
+use super::stop_signals::StopSignals;
+use super::system::{InputMode, window_size};
 
 pub const EXEC_EXAMPLES: &str = "\
 Examples:
@@ -104,6 +105,13 @@ fn write(stream: impl Write, data: &[u8]) -> Result<bool, CliError> {
     }
 }
 
+/// The exit status after a signal; `None` at once if signals are not watched.
+async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
+    let stops = stops?;
+    stops.recv().await;
+    Some(stops.exit_status)
+}
+
 /// Runs the program, and returns its exit status.
 pub async fn exec(
     client: &Client,
@@ -133,8 +141,7 @@ pub async fn exec(
     };
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
     // The default action of the signal would leave the terminal raw.
-    let end_requests = raw.0.as_ref().map(|_| watch_end_requests()).transpose();
-    let mut end_requests = end_requests.map_err(|error| CliError::io("watch", "for signals", &error))?;
+    let mut stops = raw.0.as_ref().map(|_| StopSignals::watch_for_cleanup()).transpose()?;
     let (input, (unreadable, mut input_errors)) = (pieces.clone(), channel(1));
     if arguments.interactive {
         std::thread::spawn(move || send_input(&input).map_err(|error| unreadable.blocking_send(error)));
@@ -162,7 +169,7 @@ pub async fn exec(
                 Err(error) => return Err(CliError::failed(format!("the program's end is unknown: {error}")).in_run()),
             },
             Some(error) = input_errors.recv() => return Err(CliError::io("read", "standard input", &error).in_run()),
-            Some(()) = async { end_requests.as_mut()?.recv().await } => return Ok(TERMINATED),
+            Some(exit_status) = stopped(stops.as_mut()) => return Ok(exit_status),
             _ = resize_polls.tick(), if size.is_some() => {
                 let now = terminal();
                 if size.as_ref() != Some(&now) {

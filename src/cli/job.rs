@@ -345,7 +345,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
                 if let Some(results) = &results {
                     // The default action of a signal would leave a part of a file.
-                    let mut stops = StopSignals::watch()?;
+                    let mut stops = StopSignals::watch_for_cleanup()?;
                     let saving = save_results(&client, segment(job)?, &filter, results, output, |page| {
                         tasks.add(page)
                     });

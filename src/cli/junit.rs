@@ -39,7 +39,7 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
 
 /// The last lines that a task wrote to stderr, or a message that they have expired or were deleted.
 async fn end_of_stderr(client: &Client, task: &TaskStatus) -> Result<String, CliError> {
-    let Some(result) = task.result.as_ref().filter(|result| result.stderr.size_bytes > 0) else {
+    let Some(result) = task.last_result().filter(|result| result.stderr.size_bytes > 0) else {
         return Ok(String::new());
     };
     let offset = result.stderr.size_bytes.saturating_sub(STDERR_BYTES);
@@ -113,7 +113,7 @@ fn report(job: &str, cases: &[Case]) -> String {
     let count = |state: &str| cases.iter().filter(|case| case.task.state == state).count();
     let skipped = cases.len() - count("completed") - count("failed");
     let total_us =
-        cases.iter().filter_map(|case| case.task.result.as_ref()).map(|result| result.duration_us).sum();
+        cases.iter().filter_map(|case| case.task.last_result()).map(|result| result.duration_us).sum();
     let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
     // Writing to a `String` does not fail.
     let _ = writeln!(
@@ -125,7 +125,7 @@ fn report(job: &str, cases: &[Case]) -> String {
         seconds(total_us),
     );
     for (Case { task, stderr }, name) in cases.iter().zip(names(cases)) {
-        let time = task.result.as_ref().map_or(0, |result| result.duration_us);
+        let time = task.last_result().map_or(0, |result| result.duration_us);
         let _ = write!(
             text,
             "  <testcase name=\"{}\" classname=\"{}\" time=\"{}\"",

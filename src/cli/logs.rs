@@ -183,6 +183,18 @@ async fn copy_followed(
         Err(error) => return Err(error.into()),
     };
     let Some(attempt) = body.attempt() else { return Ok(Copied::All) };
+    if after == 0 && (1..attempt).contains(&followed.attempt) {
+        // With `after=0`, the server has chosen the latest attempt. A lost one has no stored rest.
+        let earlier = followed.attempt;
+        let path = format!("/v1/tasks/{task}/logs?stream={stream}&attempt={earlier}&offset={offset}");
+        if let Ok(mut rest) = client.download(&path).await {
+            while let Ok(Some(piece)) = rest.next().await {
+                route.print(&piece, output)?;
+            }
+        }
+        *followed = Followed { after: earlier, attempt: earlier, offset: 0 };
+        return Ok(Copied::More);
+    }
     if attempt != followed.attempt {
         if attempt > 1 && is_first {
             output.note(&format!("attempt {attempt}"));

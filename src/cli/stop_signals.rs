@@ -1,10 +1,15 @@
 //! Signals to a command that has work to cancel before it ends.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use super::error::{CliError, INTERRUPTED, TERMINATED};
 use super::output::{Output, note_stop_signal};
+use super::session::runtime;
 use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
+
+/// The time in which a command removes its unfinished files, or restores the terminal.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Ctrl-C and SIGTERM. The first signal cancels the work of a command, and the second one ends the command.
 pub struct StopSignals {
@@ -21,6 +26,21 @@ impl StopSignals {
         let end_requests =
             watch_end_requests().map_err(|error| CliError::io("watch", "for signals", &error))?;
         Ok(StopSignals { interrupts: interrupts()?, end_requests, is_early: false, exit_status: INTERRUPTED })
+    }
+
+    /// Like [`StopSignals::watch`], for a command that only cleans up. The process ends soon after a signal also if a
+    /// stalled reader blocks it, because the signals never get their default actions back.
+    pub fn watch_for_cleanup() -> Result<StopSignals, CliError> {
+        std::thread::spawn(|| -> Result<(), CliError> {
+            let exit_status = runtime()?.block_on(async {
+                let mut stops = StopSignals::watch()?;
+                stops.recv().await;
+                Ok::<u8, CliError>(stops.exit_status)
+            })?;
+            std::thread::sleep(CLEANUP_TIMEOUT);
+            std::process::exit(exit_status.into())
+        });
+        StopSignals::watch()
     }
 
     pub async fn recv(&mut self) {

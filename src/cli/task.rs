@@ -344,7 +344,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 let result: TaskResult = client.get(&path).await?;
                 if let Some(directory) = results {
                     // The default action of a signal would leave a part of a file.
-                    let (destination, mut stops) = (Destination::of(directory)?, StopSignals::watch()?);
+                    let (destination, mut stops) = (Destination::of(directory)?, StopSignals::watch_for_cleanup()?);
                     tokio::select! {
                         saved = save_outputs(&client, &result, &destination) => saved?,
                         () = stops.recv() => return Ok(stops.exit_status),

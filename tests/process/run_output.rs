@@ -257,3 +257,18 @@ fn options_that_would_lose_a_result_are_refused_first() {
     assert_eq!(home.grey(&["cluster", "retention", "--logs", "9d", "-o", "name"]).status, 2);
     assert_ne!(home.json(&["cluster", "retention", "--json"])["logs_ms"], 9 * 86_400_000);
 }
+
+#[test]
+fn signal_ends_the_list_of_saved_results_while_nothing_reads_it() {
+    let home = Home::new();
+    let job = "version = 1\n[[task]]\ncount = 200\nexecutor = 'noop'\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    let mut command = home.command(&["job", "result", "j1", "--results", "r", "--json"]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let unread = child.stdout.take().unwrap();
+    wait_until("the pipe fills", || rustix::io::ioctl_fionread(&unread).unwrap() > 16_384);
+    kill(child.id().try_into().unwrap(), "TERM");
+    wait_until("the command has ended", || child.try_wait().unwrap().is_some());
+    assert_eq!(child.wait().unwrap().code(), Some(143));
+}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import os
+import socket
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -191,7 +194,7 @@ def test_followed_log_continues_after_a_broken_connection_in_the_same_attempt(se
     server.answers = [broken, (200, {"Grey-Attempt": "1"}, b"two")]
     assert b"".join(client.follow_logs("t1")) == b"one two"
     assert "offset=4" in server.requests[1][1]
-    server.answers = [broken, (200, {"Grey-Attempt": "2"}, b"other")]
+    server.answers = [broken, (200, {"Grey-Attempt": "2"}, b"other"), refusal("not_found", 404)]
     with pytest.raises(grey.GreyError, match="attempt 1 of task t1 has ended"):
         list(client.follow_logs("t1"))
 
@@ -362,3 +365,76 @@ def test_events_end_if_each_stream_breaks_at_once(server, client, monkeypatch):
     with pytest.raises(grey.BrokenConnectionError):
         list(client.events("j1"))
     assert server.answers
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_child_of_a_fork_opens_its_own_connection(server, client):
+    server.answers = [(200, {}, {})] * 3
+    client.cluster()
+    if (child := os.fork()) == 0:
+        try:
+            client.cluster()
+        finally:
+            os._exit(0)
+    os.waitpid(child, 0)
+    client.cluster()
+    assert (len(server.requests), len(server.connections)) == (3, 2)
+
+
+@pytest.fixture
+def silent():
+    """The listening socket of a server that answers nothing."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(60)
+        yield listener
+
+
+def test_wait_ends_at_its_timeout_although_the_server_is_silent(silent, monkeypatch):
+    monkeypatch.setattr(transport, "LATE_ANSWER_TIMEOUT", 0.1)
+    with grey.Client(f"http://127.0.0.1:{silent.getsockname()[1]}") as client, pytest.raises(TimeoutError):
+        client.wait_job("j1", timeout=0.1)
+
+
+def test_cancelled_wait_ends_its_connection_and_its_thread(silent):
+    async def cancel_a_wait():
+        before = set(threading.enumerate())
+        async with grey.AsyncClient(f"http://127.0.0.1:{silent.getsockname()[1]}") as client:
+            waiting = asyncio.ensure_future(client.wait_job("j1"))
+            connection, _ = await asyncio.to_thread(silent.accept)
+            threads = [thread for thread in set(threading.enumerate()) - before if thread.name == "grey-async"]
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            return connection, threads
+
+    connection, [thread] = asyncio.run(cancel_a_wait())
+    with connection:
+        thread.join(60)
+    assert not thread.is_alive()
+
+
+def test_followed_log_has_the_rest_of_an_attempt_that_ended_while_it_was_away(server, client):
+    first, second = {"Grey-Attempt": "1"}, {"Grey-Attempt": "2"}
+    cut_short = 200, {**first, "Content-Length": "99"}, b"begin "
+    server.answers = [cut_short, (200, second, b"other"), (200, first, b"end")]
+    assert b"".join(client.follow_logs("t1")) == b"begin end"
+    assert server.requests[2][1].endswith("offset=6&attempt=1")
+
+
+def test_upload_reads_a_file_whose_size_is_unknown(server, client):
+    server.answers = [(200, {}, {})]
+    client.upload("/proc/self/status")
+    assert server.requests[0][3].startswith(b"Name:")
+
+
+def test_follower_of_a_waiting_task_outlasts_an_outage(server, client, monkeypatch):
+    server.answers = [(200, {}, {}), (200, {}, {"state": "pending"}), (200, {"Grey-Attempt": "1"}, b"hi")]
+    client.cluster()
+    request, outages = client.transport.request, [grey.UnreachableError("no cluster answers")]
+
+    def request_after_outages(*arguments, **options):
+        if outages:
+            raise outages.pop()
+        return request(*arguments, **options)
+
+    monkeypatch.setattr(client.transport, "request", request_after_outages)
+    assert b"".join(client.follow_logs("t1")) == b"hi"

@@ -17,6 +17,7 @@ import weakref
 from concurrent.futures import Future
 from typing import IO, TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar
 
+from . import cancellation
 from .client import Client, ProgramResult, Stream
 
 if TYPE_CHECKING:
@@ -52,6 +53,15 @@ class AsyncClient:
         self.client = Client(address, token=token, ca=ca, context=context, data_dir=data_dir)
         self._room = weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore]()
 
+    @property
+    def tenant(self) -> str | None:
+        """The tenant of jobs that name none."""
+        return self.client.tenant
+
+    @tenant.setter
+    def tenant(self, tenant: str | None) -> None:
+        self.client.tenant = tenant
+
     async def __aenter__(self) -> AsyncClient:
         return self
 
@@ -63,24 +73,32 @@ class AsyncClient:
         self.client.close()
 
     async def _run(self, method: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        return await self._run_with(cancellation.Cancellation(), lambda: method(*args, **kwargs))
+
+    async def _run_with(self, own: cancellation.Cancellation, call: Callable[[], T]) -> T:
         answer = Future[T]()
 
         def run() -> None:
+            cancellation.current.set(own)
             if answer.set_running_or_notify_cancel():
                 try:
-                    answer.set_result(method(*args, **kwargs))
+                    answer.set_result(call())
                 except BaseException as error:  # noqa: BLE001 - the caller gets all of them
                     answer.set_exception(error)
 
         async with self._room.setdefault(asyncio.get_running_loop(), asyncio.Semaphore(MAX_REQUESTS)):
-            # The thread of a cancelled wait goes on, and must not keep the program from ending.
+            # The thread of a cancelled call may still connect, and must not keep the program from ending.
             threading.Thread(target=run, name="grey-async", daemon=True).start()
-            return await asyncio.wrap_future(answer)
+            try:
+                return await asyncio.wrap_future(answer)
+            except asyncio.CancelledError:
+                own.cancel()
+                raise
 
     async def _iterate(self, method: Callable[P, Iterator[T]], *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
-        iterator = await self._run(method, *args, **kwargs)
-        end = object()
-        while (item := await self._run(next, iterator, end)) is not end:
+        own, end = cancellation.Cancellation(), object()
+        iterator = await self._run_with(own, lambda: method(*args, **kwargs))
+        while (item := await self._run_with(own, lambda: next(iterator, end))) is not end:
             yield item  # type: ignore[misc]
 '''
 

@@ -44,7 +44,7 @@ pub struct EndedTask {
     /// The reason for the state, where the state alone does not explain it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The result of its last attempt; absent when it was cancelled before.
+    /// The result of its last attempt; absent when it was cancelled before, or its worker was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<TaskResult>,
     /// The content of small output, if the request asks for it.

@@ -51,7 +51,7 @@ pub(crate) struct Shown {
 
 impl Shown {
     pub(crate) fn new(task: &TaskStatus) -> Shown {
-        let result = task.result.as_ref().filter(|_| task.ended());
+        let result = task.last_result().filter(|_| task.ended());
         Shown {
             task: task.id.clone(),
             title: tasks::title_of(task),

@@ -48,7 +48,7 @@ impl TaskRow {
     pub(crate) fn new(task: &TaskStatus) -> TaskRow {
         let (icon, state) = state_of(&task.state);
         // The result of an earlier attempt says nothing about the present one.
-        let result = task.result.as_ref().filter(|_| task.ended());
+        let result = task.last_result().filter(|_| task.ended());
         TaskRow {
             id: task.id.clone(),
             icon,

@@ -20,7 +20,14 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
 from . import cluster, programs
-from .errors import AttemptEndedError, BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
+from .errors import (
+    AttemptEndedError,
+    BrokenConnectionError,
+    ConfigurationError,
+    GreyError,
+    RefusedError,
+    UnreachableError,
+)
 from .operations import Operations
 from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineError, Response, Transport
 
@@ -181,12 +188,13 @@ class Client(Operations):
         if isinstance(content, (str, PathLike)):
             with Path(content).open("rb") as file:
                 return self.upload(file)
-        if not content.seekable():
+        if not has_known_size(content):
             # A request states its length, and a retry sends its body again.
             with tempfile.TemporaryFile() as copy:
                 shutil.copyfileobj(content, copy)
+                size = copy.tell()
                 copy.seek(0)
-                return self.upload(copy)
+                return self._upload(copy, size)
         begin = content.tell()
         size = content.seek(0, io.SEEK_END) - begin
         content.seek(begin)
@@ -300,7 +308,7 @@ class Client(Operations):
         """Events of a job until its end, or of all jobs without end. Continues after a broken connection.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
-        Without `after` they begin now, so a job that has ended has none, also no `job_ended`. See `wait_job`.
+        Without `after` they begin at the first read, so a job that has ended by then has none. See `wait_job`.
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
         failing_since: float | None = None
@@ -370,18 +378,37 @@ class Client(Operations):
 
     def _follow(self, task: str, stream: Stream, offset: int, after: int = 0) -> Response:
         query = {"stream": stream, "offset": offset, "follow": "true", "after": after}
-        is_live = True
+        has_broken, failing_since = False, None
         while True:
+            is_live = True
             try:
+                is_live = not has_broken or self.task(task)["state"] in ("pending", "assigned", "running")
+                failing_since = None if has_broken else failing_since
+                has_broken = False
                 response = self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
             except BrokenConnectionError:
                 # The response begins with the task, which can wait longer than a response may take.
-                if not is_live:
+                if has_broken or not is_live:
                     raise
-                is_live = self.task(task)["state"] in ("pending", "assigned", "running")
+                has_broken = True
+            except UnreachableError:
+                failing_since = failing_since or time.monotonic()
+                if not self._transport.connected_at or time.monotonic() - failing_since > RETRY_DEADLINE:
+                    raise
+                has_broken = True
+                time.sleep(RECONNECT_WAIT)
             else:
                 response.wait_forever()
                 return response
+
+    def _rest(self, task: str, stream: Stream, offset: int, attempt: str | None) -> Response:
+        """The stored output of an attempt that has ended. One that was lost with its worker has none."""
+        query = {"stream": stream, "offset": offset, "attempt": attempt}
+        try:
+            return self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
+        except RefusedError as error:
+            message = f"attempt {attempt} of task {task} has ended before all of its output was read"
+            raise AttemptEndedError(message) from error
 
     def _pieces(self, task: str, stream: Stream, offset: int, first: Response) -> Iterator[bytes]:
         response: Response | None = first
@@ -393,8 +420,7 @@ class Client(Operations):
                 begun = time.monotonic()
                 if response.header("Grey-Attempt") != attempt:
                     response.close()
-                    message = f"attempt {attempt} of task {task} has ended before all of its output was read"
-                    raise AttemptEndedError(message)
+                    response = self._rest(task, stream, offset, attempt)
                 for piece in response.pieces():
                     offset, failing_since = offset + len(piece), None
                     yield piece
@@ -418,7 +444,7 @@ class Client(Operations):
 
     def _save(self, response: Response, path: str | PathLike[str], mode: int = 0o666) -> None:
         target = Path(path)
-        temporary = target.with_name(f".{target.name}.{uuid.uuid4().hex}")
+        temporary = target.with_name(f".grey-{uuid.uuid4().hex}")
         try:
             with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
                 opened.writelines(response.pieces())
@@ -601,6 +627,19 @@ def waits(timeout: float | None, what: str) -> Iterator[tuple[float, float | Non
         yield max(left, 0), deadline
         if deadline is not None and time.monotonic() >= deadline:
             raise TimeoutError(f"{what} has not ended within {timeout:g} s")
+
+
+def has_known_size(file: IO[bytes]) -> bool:
+    """Whether seeking tells the size of a file. It does not for pipes, and for files such as those of `/proc`."""
+    if not file.seekable():
+        return False
+    try:
+        begin = file.tell()
+        size = file.seek(0, io.SEEK_END)
+        file.seek(begin)
+    except OSError:
+        return False
+    return size > 0
 
 
 def downloaded(download: Callable[[], Saved]) -> Saved:

@@ -5,18 +5,21 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import math
 import os
 import random
+import re
 import select
 import socket
 import ssl
 import threading
 import time
+import weakref
 from contextvars import ContextVar
 from typing import IO, TYPE_CHECKING, Any, cast
 from urllib.parse import quote, urlencode
 
-from . import local
+from . import cancellation, local
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
 from .failover import Watchdog
 
@@ -30,6 +33,8 @@ CONNECT_TIMEOUT = 10.0
 CONNECT_TIMEOUT_OF_SEVERAL = 4.0
 # A response may take the longest `wait_ms` of 60 s and the server's own deadline.
 ANSWER_TIMEOUT = 150.0
+# The time for an answer after the deadline of its caller.
+LATE_ANSWER_TIMEOUT = 10.0
 # No retry begins later than this after the start of the request.
 RETRY_DEADLINE = 60.0
 # A long poll that fails later than this had been accepted.
@@ -217,20 +222,31 @@ class Transport:
         # The monotonic time of the last new connection; 0 before the first one.
         self.connected_at = 0.0
         self._current = 0
-        self._idle: list[http.client.HTTPConnection] = []
-        self._lock = threading.Lock()
-        self._start_lock = threading.Lock()
         self._tls: ssl.SSLContext | None = None
-        has_several = len(cluster.addresses) > 1
-        self._connect_timeout = CONNECT_TIMEOUT_OF_SEVERAL if has_several else CONNECT_TIMEOUT
-        self._watchdog = Watchdog(cluster.addresses, self._connection_to, self._leave) if has_several else None
+        self._connect_timeout = CONNECT_TIMEOUT_OF_SEVERAL if len(cluster.addresses) > 1 else CONNECT_TIMEOUT
+        self._begin_in_process()
+        _transports.add(self)
         if cluster.ca:
             # The machine's certificate store is not loaded: only the cluster's roots count.
             self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             try:
-                self._tls.load_verify_locations(cadata=cluster.ca)
+                # The library refuses other characters than ASCII, also in comments.
+                self._tls.load_verify_locations(cadata=re.sub(r"[^\x00-\x7f]", "", cluster.ca))
             except ssl.SSLError as error:
                 raise ConfigurationError(f"the root certificate is invalid: {error}") from error
+
+    def leave_parent(self) -> None:
+        """Drop the connections in a child of `fork`, which would otherwise read the answers to other processes."""
+        for connection in self._idle:
+            connection.close()
+        self._begin_in_process()
+
+    def _begin_in_process(self) -> None:
+        self._idle: list[http.client.HTTPConnection] = []
+        self._lock = threading.Lock()
+        self._start_lock = threading.Lock()
+        addresses = self.cluster.addresses
+        self._watchdog = Watchdog(addresses, self._connection_to, self._leave) if len(addresses) > 1 else None
 
     @property
     def address(self) -> Address:
@@ -251,6 +267,7 @@ class Transport:
 
     def keep(self, connection: http.client.HTTPConnection) -> None:
         """Keep a connection for the next request, unless the server closes it."""
+        cancellation.watch(None)
         with self._lock:
             if connection.sock and len(self._idle) < MAX_IDLE:
                 self._idle.append(connection)
@@ -288,7 +305,7 @@ class Transport:
             attempted = time.monotonic()
             try:
                 try:
-                    response = self._attempt(method, target_of(path, given), body, sent)
+                    response = self._attempt(method, target_of(path, given), body, sent, deadline)
                     if whole:
                         response.content = response.read()
                     return response
@@ -307,7 +324,8 @@ class Transport:
                 uncertain = error if error.code == "outcome_unknown" else uncertain
             except BrokenConnectionError as error:
                 uncertain, wait = error, random.uniform(0, ceiling)
-                if not repeatable or time.monotonic() - begun + wait > RETRY_DEADLINE:
+                # The caller's deadline comes first, and has an error of its own below.
+                if not repeatable or begun + RETRY_DEADLINE < time.monotonic() + wait < (deadline or math.inf):
                     raise
             except UnreachableError as error:
                 # This error tells the caller that a write had no effect.
@@ -381,9 +399,17 @@ class Transport:
         return {"Authorization": f"Bearer {self.cluster.token}"} if self.cluster.token else {}
 
     def _attempt(
-        self, method: str, target: str, body: bytes | IO[bytes] | None, headers: Mapping[str, str]
+        self,
+        method: str,
+        target: str,
+        body: bytes | IO[bytes] | None,
+        headers: Mapping[str, str],
+        deadline: float | None,
     ) -> Response:
         connection = self._open()
+        cancellation.watch(connection.sock)
+        if deadline is not None:
+            connection.sock.settimeout(min(max(deadline - time.monotonic(), 0) + LATE_ANSWER_TIMEOUT, ANSWER_TIMEOUT))
         try:
             try:
                 connection.request(method, target, body, dict(headers))
@@ -489,3 +515,15 @@ class Transport:
         with self._lock:
             if self.address == address:
                 self._current = (self._current + 1) % len(self.cluster.addresses)
+
+
+_transports = weakref.WeakSet[Transport]()
+
+
+def _after_fork() -> None:
+    for transport in _transports:
+        transport.leave_parent()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -443,6 +443,8 @@ class FairnessReport(_FairnessReport, total=False):
     # Jain's index of the received parts of what was owed: 1 is fair, and 1 / n is one of n tenants that gets
     # everything. Absent if nothing was owed.
     fairness_index: float | None
+    # Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.
+    incomplete_before_ms: int | None
 
 
 class FeatureLevelRaised(TypedDict):
@@ -856,6 +858,8 @@ class NodeStatus(_NodeStatus, total=False):
     # Executors of the worker that failed too often recently, such as `process`. They get no work for about 30 s, and
     # then a little as a test.
     shut_executors: list[str]
+    # Number of attempts that its worker asks for; 0 while it drains or its disk is full.
+    slots: int | None
     # Version of a server, once the server has reported it.
     version: str | None
     # A worker's number, once the worker has registered.
@@ -1481,6 +1485,8 @@ class TaskStatus(_TaskStatus, total=False):
     reason: str | None
     resources: TaskResources | None
     result: TaskResult | None
+    # The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
+    running_ms: int | None
     verification: TaskVerification | None
     # The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
     worker: str | None

@@ -106,7 +106,11 @@ fn ended(
 ) -> Result<Vec<EndedTask>, Refusal> {
     let (mut ended, mut reports, mut bytes) = (Vec::with_capacity(found.len()), LastReport::default(), 0);
     for facts in found {
-        let (status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
+        let (mut status, mut attempt) = views::status_and_attempt(node, facts, &mut reports)?;
+        // The last attempt was lost, and the result is that of an earlier one.
+        if status.state == "failed" && status.last_result().is_none() {
+            (status.result, attempt) = (None, None);
+        }
         if let Some(attempt) = &attempt {
             note_shown(node, scope, facts.task, attempt);
         }
