@@ -91,11 +91,7 @@ func (r *LogReader) open() error {
 	}
 	response, _, err := r.client.open(r.ctx, get(taskPath(r.task, "/logs"), query))
 	if err != nil {
-		asked, isWorth := worthRetry(err, r.client.inTouch.Load())
-		if r.idle++; !isWorth || r.idle > maxIdleRetries {
-			return err
-		}
-		return sleep(r.ctx, max(asked, streamPause))
+		return r.pause(err)
 	}
 	if response.StatusCode == http.StatusNoContent {
 		response.Body.Close()
@@ -109,8 +105,7 @@ func (r *LogReader) open() error {
 	if r.finished == 0 && r.attempt > 0 && attempt > r.attempt {
 		// Without a finished attempt, the server has chosen the latest one.
 		response.Body.Close()
-		r.openRest()
-		return nil
+		return r.openRest()
 	}
 	if attempt != r.attempt {
 		r.attempt, r.finished = attempt, attempt-1
@@ -126,18 +121,31 @@ func (r *LogReader) open() error {
 }
 
 // openRest requests the stored rest of the current attempt, which has ended. A lost one has none.
-func (r *LogReader) openRest() {
+func (r *LogReader) openRest() error {
 	query := url.Values{
 		"stream":  {string(r.stream)},
 		"attempt": {strconv.FormatUint(r.attempt, 10)},
 		"offset":  {strconv.FormatUint(r.offset, 10)},
 	}
 	response, _, err := r.client.open(r.ctx, get(taskPath(r.task, "/logs"), query))
-	if err != nil {
-		r.finished, r.offset = r.attempt, 0
-		return
+	if err == nil {
+		r.body, r.opened = response.Body, time.Now()
+		return nil
 	}
-	r.body, r.opened = response.Body, time.Now()
+	if IsRefused(err, CodeNotFound) || IsRefused(err, CodeNotRetained) {
+		r.finished, r.offset = r.attempt, 0
+		return nil
+	}
+	return r.pause(err)
+}
+
+// pause waits before the next request, or returns the error if none is worth it.
+func (r *LogReader) pause(err error) error {
+	asked, isWorth := worthRetry(err, r.client.inTouch.Load())
+	if r.idle++; !isWorth || r.idle > maxIdleRetries {
+		return err
+	}
+	return sleep(r.ctx, max(asked, streamPause))
 }
 
 // Close ends the request, and a Read that waits in another goroutine.

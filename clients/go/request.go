@@ -119,7 +119,7 @@ func mayHaveHadEffect(err error) bool {
 }
 
 func (c *Client) callOnce(ctx context.Context, sent request, result any) error {
-	ctx, cancel := withTimeout(ctx, answerTimeout+time.Duration(sent.sizeBytes/minBytesPerSecond)*time.Second)
+	ctx, cancel := untilSilence(ctx, sent.sizeBytes)
 	defer cancel()
 	response, from, err := c.open(ctx, sent)
 	if err != nil {
@@ -146,12 +146,20 @@ func (c *Client) callOnce(ctx context.Context, sent request, result any) error {
 // minBytesPerSecond is the slowest link for which a request has time to send its body.
 const minBytesPerSecond = 1 << 10
 
-var errNoAnswer = errors.New("it did not answer in time")
-
-// withTimeout ends a single attempt. The error differs from that of the caller's own deadline.
-func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, timeout, errNoAnswer)
+// untilSilence ends an attempt whose answer is overdue. That time counts from the end of the request's body.
+func untilSilence(ctx context.Context, sizeBytes int64) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	sending := time.Duration(sizeBytes/minBytesPerSecond) * time.Second
+	timer := time.AfterFunc(sending+answerTimeout, func() { cancel(errNoAnswer) })
+	// The socket's buffer can still have a part of the body.
+	wrote := func(httptrace.WroteRequestInfo) { timer.Reset(min(sending, answerTimeout) + answerTimeout) }
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: wrote}), func() {
+		timer.Stop()
+		cancel(nil)
+	}
 }
+
+var errNoAnswer = errors.New("it did not answer in time")
 
 // broken returns the context's error if that is the reason why a connection ended.
 func (c *Client) broken(ctx context.Context, from address, err error) error {

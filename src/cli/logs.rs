@@ -187,10 +187,19 @@ async fn copy_followed(
         // With `after=0`, the server has chosen the latest attempt. A lost one has no stored rest.
         let earlier = followed.attempt;
         let path = format!("/v1/tasks/{task}/logs?stream={stream}&attempt={earlier}&offset={offset}");
-        if let Ok(mut rest) = client.download(&path).await {
-            while let Ok(Some(piece)) = rest.next().await {
-                route.print(&piece, output)?;
-            }
+        match client.download(&path).await {
+            Ok(mut rest) => loop {
+                match rest.next().await {
+                    Ok(Some(piece)) => {
+                        route.print(&piece, output)?;
+                        followed.offset = followed.offset.saturating_add(piece.len() as u64);
+                    }
+                    Ok(None) => break,
+                    Err(error) => return Ok(Copied::Broken(error)),
+                }
+            },
+            Err(error) if may_pass(&error) => return Ok(Copied::Broken(error)),
+            Err(_) => {}
         }
         *followed = Followed { after: earlier, attempt: earlier, offset: 0 };
         return Ok(Copied::More);

@@ -441,7 +441,9 @@ def test_running_task_has_its_worker_and_fits_a_phone_and_times_advance(
     task = local.document("job", "status", job)["first_task"]
     page.set_viewport_size({"width": 360, "height": 800})
     page.goto(local.link(task))
-    expect(page.locator(".facts", has_text="worker")).to_contain_text("started", timeout=30_000)
+    expect(page.locator(".facts", has_text="worker")).to_contain_text(
+        "started", timeout=30_000
+    )
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     page.goto(address(page, "/ui"))
     row = page.locator("li", has_text=name).first

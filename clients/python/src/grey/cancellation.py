@@ -25,6 +25,11 @@ class Cancellation:
                 sock.close()
                 raise CancelledError
 
+    def check(self) -> None:
+        """Raise `CancelledError` if the call must not go on."""
+        if self._is_cancelled:
+            raise CancelledError
+
     def cancel(self) -> None:
         """End the call."""
         with self._lock, contextlib.suppress(OSError):
@@ -41,3 +46,9 @@ def watch(sock: socket.socket | None) -> None:
     """Tell the cancellation of this thread's call, if it has one, which socket the call uses."""
     if cancellation := current.get():
         cancellation.watch(sock)
+
+
+def check() -> None:
+    """Raise `CancelledError` if this thread's call is cancelled."""
+    if cancellation := current.get():
+        cancellation.check()

@@ -74,6 +74,8 @@ MAX_PAGE = 1000
 RECONNECT_WAIT = 0.5
 # The whole input is sent before the first output is read, so it must fit into the buffers of a connection.
 MAX_STDIN_BYTES = 1 << 16
+# Files of the kernel state a size of 0, or that of a page.
+MAX_FALSE_SIZE_BYTES = 64 * 1024
 
 
 class ProgramResult(NamedTuple):
@@ -407,6 +409,8 @@ class Client(Operations):
         try:
             return self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
         except RefusedError as error:
+            if error.code not in ("not_found", "not_retained"):
+                raise
             message = f"attempt {attempt} of task {task} has ended before all of its output was read"
             raise AttemptEndedError(message) from error
 
@@ -630,7 +634,7 @@ def waits(timeout: float | None, what: str) -> Iterator[tuple[float, float | Non
 
 
 def has_known_size(file: IO[bytes]) -> bool:
-    """Whether seeking tells the size of a file. It does not for pipes, and for files such as those of `/proc`."""
+    """Whether seeking tells the size of a file. It does not for pipes, and for files of `/proc` and `/sys`."""
     if not file.seekable():
         return False
     try:
@@ -639,7 +643,7 @@ def has_known_size(file: IO[bytes]) -> bool:
         file.seek(begin)
     except OSError:
         return False
-    return size > 0
+    return size > MAX_FALSE_SIZE_BYTES
 
 
 def downloaded(download: Callable[[], Saved]) -> Saved:

@@ -406,6 +406,7 @@ class Transport:
         headers: Mapping[str, str],
         deadline: float | None,
     ) -> Response:
+        cancellation.check()
         connection = self._open()
         cancellation.watch(connection.sock)
         if deadline is not None:
@@ -420,6 +421,8 @@ class Transport:
             response = Response(self, connection)
         except BROKEN as error:
             connection.close()
+            # A cancellation breaks the connection, and says nothing of the server.
+            cancellation.check()
             address = self.address_of(connection)
             self._leave(address)
             raise BrokenConnectionError(
