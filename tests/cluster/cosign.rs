@@ -109,8 +109,8 @@ fn server_with_differing_log_does_not_cosign_and_logs_difference() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     std::fs::write(cluster.path("root.json"), cluster.grey(&["cluster", "root"]).stdout).unwrap();
-    // Create 2 reports, so that the root of 3 depends on a stored hash.
-    prove(&cluster, "first.json");
+    // Roots depend on the stored hash of these reports until the log has twice as many.
+    (0..16).for_each(|_| prove(&cluster, "first.json"));
     wait_for_all(&cluster, "before.json");
     cluster.fill_log();
     wait_until("all servers have the same state", || cluster.states_agree(3));
