@@ -454,5 +454,5 @@ fn task_that_is_lost_in_its_retry_does_not_end_with_its_earlier_failure() {
     let asked = serde_json::json!({ "tasks": ["t1"] });
     let ended: serde_json::Value =
         support::runtime().block_on(cluster.client(1).post("/v1/tasks/ended", &asked, None)).unwrap();
-    assert!(ended["tasks"][0]["state"] == "failed" && ended["tasks"][0]["result"].is_null(), "{ended}");
+    assert!(ended["ended"][0]["state"] == "failed" && ended["ended"][0]["result"].is_null(), "{ended}");
 }
