@@ -484,6 +484,14 @@ fn proof_verifies_elsewhere_with_exported_root_and_changes_are_refused() {
     piped.args(["-c", "cat p.json | \"$0\" verify --root root.json /dev/stdin", support::BINARY]);
     let ran = Ran::of(piped.current_dir(elsewhere.path("")).output().unwrap());
     assert!(ran.text.contains("The proof holds"), "{}{}", ran.text, ran.errors);
+    // A pipe takes these bytes only if the command copies them. A kill leaves no copy.
+    std::fs::create_dir(elsewhere.path("tmp")).unwrap();
+    let mut reading = elsewhere.command(&["verify", "--root", "root.json", "/dev/stdin"]);
+    let mut reading = reading.env("TMPDIR", elsewhere.path("tmp")).stdin(Stdio::piped()).spawn().unwrap();
+    std::io::Write::write_all(reading.stdin.as_mut().unwrap(), &vec![b' '; 1 << 20]).unwrap();
+    reading.kill().unwrap();
+    reading.wait().unwrap();
+    assert_eq!(std::fs::read_dir(elsewhere.path("tmp")).unwrap().count(), 0);
 
     let proof: Value = serde_json::from_slice(&std::fs::read(home.path("p.json")).unwrap()).unwrap();
     let refused = |what: &str, arguments: &[&str], check: &str| {

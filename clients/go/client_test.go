@@ -273,6 +273,11 @@ func TestFromEnvironmentUsesTheSocketOfTheLocalCluster(t *testing.T) {
 	defer server.Close()
 	t.Setenv("GREY_ADDR", "")
 	t.Setenv("GREY_DATA", directory)
+	t.Setenv("GREY_CONTEXT", "production")
+	if _, err := FromEnvironment(); err == nil {
+		t.Error("the local cluster stands in for a context")
+	}
+	t.Setenv("GREY_CONTEXT", "")
 	client, err := FromEnvironment()
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ use super::output::{Output, harmless};
 use super::retry::again;
 use super::run::{connect, failure};
 use super::session::{Target, runtime};
-use super::system::interrupts;
+use super::stop_signals::interrupts_while_printing;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -194,7 +194,7 @@ fn interrupted(client: &Client, reason: &str) -> ClientError {
 pub fn events(target: &Target, output: &Output) -> Result<u8, CliError> {
     output.must_not_be_names()?;
     runtime()?.block_on(async {
-        let mut interrupts = interrupts()?;
+        let mut interrupts = interrupts_while_printing(0)?;
         let client = connect(target, output).await?;
         tokio::select! {
             ended = listen(&client, output) => ended.map(|()| 0),

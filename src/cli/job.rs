@@ -335,6 +335,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 if let Some(path) = junit {
                     // The report may lie among the results.
                     if let Some(Destination::Directory(directory)) = &results {
+                        client.get::<JobStatus>(&format!("/v1/jobs/{}", segment(job)?)).await?;
                         std::fs::create_dir_all(directory)
                             .map_err(|error| CliError::io("write", directory.display(), &error))?;
                     }

@@ -8,7 +8,7 @@ use super::error::{CliError, INTERRUPTED};
 use super::expired::Expired;
 use super::output::Output;
 use super::retry::{BROKEN_RETRIES, has_ended};
-use super::system::interrupts;
+use super::stop_signals::interrupts_while_printing;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
@@ -262,7 +262,7 @@ async fn until_stopped(
     printing: impl Future<Output = Result<(), CliError>>,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let mut interrupts = interrupts()?;
+    let mut interrupts = interrupts_while_printing(INTERRUPTED)?;
     tokio::select! {
         ended = printing => ended.map(|()| 0),
         () = output.until_closed() => Ok(0),

@@ -11,6 +11,25 @@ use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
 /// The time in which a command removes its unfinished files, or restores the terminal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Ends the process with the exit status that `signal` returns. It has a thread of its own, because a stalled reader
+/// blocks the command.
+fn exit_soon_after(signal: impl AsyncFnOnce() -> Result<u8, CliError> + Send + 'static) {
+    std::thread::spawn(|| -> Result<(), CliError> {
+        let exit_status = runtime()?.block_on(signal())?;
+        std::thread::sleep(CLEANUP_TIMEOUT);
+        std::process::exit(exit_status.into())
+    });
+}
+
+/// Watches for Ctrl-C in a command that only prints. If a stalled reader blocks it, it ends with `exit_status`.
+pub fn interrupts_while_printing(exit_status: u8) -> Result<Interrupts, CliError> {
+    exit_soon_after(async move || {
+        interrupts()?.recv().await;
+        Ok(exit_status)
+    });
+    interrupts()
+}
+
 /// Ctrl-C and SIGTERM. The first signal cancels the work of a command, and the second one ends the command.
 pub struct StopSignals {
     interrupts: Interrupts,
@@ -31,14 +50,10 @@ impl StopSignals {
     /// Like [`StopSignals::watch`], for a command that only cleans up. The process ends soon after a signal also if a
     /// stalled reader blocks it, because the signals never get their default actions back.
     pub fn watch_for_cleanup() -> Result<StopSignals, CliError> {
-        std::thread::spawn(|| -> Result<(), CliError> {
-            let exit_status = runtime()?.block_on(async {
-                let mut stops = StopSignals::watch()?;
-                stops.recv().await;
-                Ok::<u8, CliError>(stops.exit_status)
-            })?;
-            std::thread::sleep(CLEANUP_TIMEOUT);
-            std::process::exit(exit_status.into())
+        exit_soon_after(async || {
+            let mut stops = StopSignals::watch()?;
+            stops.recv().await;
+            Ok(stops.exit_status)
         });
         StopSignals::watch()
     }

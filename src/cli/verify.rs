@@ -15,7 +15,7 @@ use super::output::{Output, harmless};
 use super::root;
 use super::run::fresh_key;
 use super::session::Target;
-use super::system::{bytes_of, is_executable, private};
+use super::system::{bytes_of, is_executable, path_of_descriptor, private};
 use super::{units, verify_usage};
 
 /// Maximum number of files of a result, and so of files to compare.
@@ -141,7 +141,11 @@ pub fn trusted_root(
 }
 
 /// A copy of what a pipe contains, because proofs are read more than once. It is removed with the value.
-struct PipeCopy(PathBuf);
+struct PipeCopy {
+    path: PathBuf,
+    file: std::fs::File,
+    has_name: bool,
+}
 
 impl PipeCopy {
     /// `None` for a regular file.
@@ -151,11 +155,18 @@ impl PipeCopy {
             return Ok(None);
         }
         let pipe = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
-        let copy = PipeCopy(std::env::temp_dir().join(format!("grey-proofs-{}", fresh_key()?)));
-        let failed = |error: std::io::Error| CliError::io("write", copy.0.display(), &error);
+        let path_of_copy = std::env::temp_dir().join(format!("grey-proofs-{}", fresh_key()?));
+        let failed = |error: std::io::Error| CliError::io("write", path_of_copy.display(), &error);
         let mut options = std::fs::OpenOptions::new();
-        let mut file = private(options.write(true).create_new(true)).open(&copy.0).map_err(failed)?;
-        let copied = std::io::copy(&mut pipe.take(MAX_PIPE_BYTES + 1), &mut file).map_err(failed)?;
+        let file = private(options.write(true).create_new(true)).open(&path_of_copy).map_err(failed)?;
+        // Without a name, the file also disappears when a signal ends the process.
+        let unnamed = path_of_descriptor(&file).filter(|_| std::fs::remove_file(&path_of_copy).is_ok());
+        let mut copy = PipeCopy {
+            has_name: unnamed.is_none(),
+            path: unnamed.unwrap_or_else(|| path_of_copy.clone()),
+            file,
+        };
+        let copied = std::io::copy(&mut pipe.take(MAX_PIPE_BYTES + 1), &mut copy.file).map_err(failed)?;
         if copied > MAX_PIPE_BYTES {
             let size = units::shown_size(MAX_PIPE_BYTES);
             let message =
@@ -168,8 +179,10 @@ impl PipeCopy {
 
 impl Drop for PipeCopy {
     fn drop(&mut self) {
-        // Nothing is left to do about a file that cannot be removed.
-        let _ = std::fs::remove_file(&self.0);
+        if self.has_name {
+            // Nothing is left to do about a file that cannot be removed.
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
 }
 
@@ -184,7 +197,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     }
     let root = trusted_root(arguments.root.as_deref(), target, output)?;
     let copy = PipeCopy::of(&arguments.proof)?;
-    let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.0);
+    let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
     let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
     let has_several = verify_usage::has_several_proofs(path)?;
     if has_several

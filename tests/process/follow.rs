@@ -217,3 +217,15 @@ fn followed_job_log_obeys_an_interrupt_between_ended_tasks() {
     assert!(printed.lines().count() < 10 * 20_000);
     assert_eq!(support::finish(child).status, 130);
 }
+
+#[test]
+fn followed_log_obeys_an_interrupt_behind_a_stalled_reader() {
+    let home = ready();
+    let task = submit(&home, "seq 1000000; sleep 600", serde_json::json!({}));
+    let (mut child, mut stdout) = following(&home, &[&task]);
+    assert_eq!(line(&mut stdout), "1\n");
+    wait_until("the pipe fills up", || rustix::io::ioctl_fionread(stdout.get_ref()).unwrap() >= 32 * 1024);
+    support::kill(child.id().try_into().unwrap(), "INT");
+    wait_until("the command has ended", || child.try_wait().unwrap().is_some());
+    assert_eq!(child.wait().unwrap().code(), Some(130));
+}

@@ -103,6 +103,17 @@ fn task_after_one_without_items_waits_for_earlier_tasks_and_gets_an_empty_direct
 }
 
 #[test]
+fn result_of_an_unknown_job_creates_no_directory() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    assert_ne!(
+        home.grey(&["job", "result", "j9", "--junit", "out/report.xml", "--results", "out"]).status,
+        0
+    );
+    assert!(!home.path("out").exists());
+}
+
+#[test]
 fn junit_report_of_a_rerun_keeps_the_indexes_of_an_array() {
     let home = Home::new();
     let text = "version: 1\ntask: { name: shard, count: 3, command: [sh, -c, 'test $GREY_INDEX != 2'] }\n";

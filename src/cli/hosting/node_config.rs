@@ -1,5 +1,6 @@
 //! Configuration of `grey server` and `grey worker`: a file, overridden by flags and variables.
 
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use grey_node::config::{
@@ -22,7 +23,7 @@ pub struct NodeArguments {
     #[arg(long, env = "GREY_JOIN", value_delimiter = ',', value_name = "HOST:PORT")]
     join: Vec<String>,
     /// File with the join token
-    #[arg(long, env = "GREY_JOIN_TOKEN_FILE", value_name = "FILE", conflicts_with = "join_token")]
+    #[arg(long, env = "GREY_JOIN_TOKEN_FILE", value_name = "FILE")]
     join_token_file: Option<PathBuf>,
     /// The join token; other users of this machine can see it on a command line, but not in the variable
     #[arg(long, env = "GREY_JOIN_TOKEN", hide_env_values = true, value_name = "TOKEN")]
@@ -262,6 +263,29 @@ pub fn wrong(what: impl core::fmt::Display, error: &ConfigError) -> CliError {
 }
 
 impl NodeArguments {
+    /// The join token or its file. The flag for one overrides the variable for the other.
+    fn token_source(
+        &self,
+        environment: impl Fn(&str) -> Option<OsString>,
+    ) -> Result<(Option<&str>, Option<&Path>), CliError> {
+        let given = (self.join_token.as_deref(), self.join_token_file.as_deref());
+        let (Some(token), Some(file)) = given else { return Ok(given) };
+        let is_variable = |name: &str, value: &OsStr| environment(name).is_some_and(|set| set == value);
+        match (
+            is_variable("GREY_JOIN_TOKEN", token.as_ref()),
+            is_variable("GREY_JOIN_TOKEN_FILE", file.as_ref()),
+        ) {
+            (true, false) => Ok((None, Some(file))),
+            (false, true) => Ok((Some(token), None)),
+            (true, true) => Err(CliError::usage(
+                "GREY_JOIN_TOKEN and GREY_JOIN_TOKEN_FILE both give a join token; unset one",
+            )),
+            (false, false) => Err(CliError::usage(
+                "--join-token and --join-token-file both give a join token; leave out one",
+            )),
+        }
+    }
+
     /// Reads the file, and overrides it with the arguments common to servers and workers.
     fn configuration(&self, kind: NodeKind, data_dir: Option<&Path>) -> Result<Configuration, CliError> {
         let mut configuration = match &self.config {
@@ -285,11 +309,12 @@ impl NodeArguments {
                 .set(&in_join("servers"), self.join.iter().map(|server| server.trim()).collect::<Vec<_>>());
         }
         // `token` and `token_file` exclude each other, so an argument removes the other one of the file.
-        if let Some(token) = &self.join_token {
+        let (join_token, join_token_file) = self.token_source(|name| std::env::var_os(name))?;
+        if let Some(token) = join_token {
             configuration.unset(&in_join("token_file"));
-            configuration.set(&in_join("token"), token.as_str());
+            configuration.set(&in_join("token"), token);
         }
-        if let Some(path) = &self.join_token_file {
+        if let Some(path) = join_token_file {
             configuration.unset(&in_join("token"));
             configuration.set(&in_join("token_file"), absolute(path)?);
         }
@@ -532,5 +557,23 @@ mod tests {
         }
         let error = worker(&["--join", "no where"], None).unwrap_err();
         assert!(error.message.contains("worker.data_dir") && error.message.contains("worker.servers"));
+    }
+
+    #[test]
+    fn flag_for_a_join_token_overrides_the_variable_for_the_other_source() {
+        let both = NodeArguments {
+            join_token: Some("t".into()),
+            join_token_file: Some("/f".into()),
+            ..Default::default()
+        };
+        let with = |set: &[(&str, &str)]| {
+            let environment = |name: &str| set.iter().find(|pair| pair.0 == name).map(|pair| pair.1.into());
+            both.token_source(environment).map_err(|error| error.message)
+        };
+        let (token, file) = (("GREY_JOIN_TOKEN", "t"), ("GREY_JOIN_TOKEN_FILE", "/f"));
+        assert_eq!(with(&[token]), Ok((None, Some(Path::new("/f")))));
+        assert_eq!(with(&[file]), Ok((Some("t"), None)));
+        assert!(with(&[token, file]).unwrap_err().ends_with("unset one"));
+        assert!(with(&[]).unwrap_err().ends_with("leave out one"));
     }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, IsTerminal, Read};
 use std::net::{SocketAddr, SocketAddrV4};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -89,6 +90,11 @@ pub fn identity(path: &Path) -> io::Result<FileIdentity> {
 /// Whether a path names a pipe, which can be read only once.
 pub fn is_pipe(path: &Path) -> bool {
     path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
+}
+
+/// A path that opens a file anew, also after its name is removed. Only Linux has one.
+pub fn path_of_descriptor(file: &File) -> Option<PathBuf> {
+    Some(PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))).filter(|path| path.exists())
 }
 
 /// Adds an execute bit for each read bit, so that the umask applies.

@@ -63,6 +63,11 @@ pub fn is_executable(_facts: &Metadata) -> bool {
     false
 }
 
+/// A file without a name cannot be opened anew here.
+pub fn path_of_descriptor(_file: &std::fs::File) -> Option<PathBuf> {
+    None
+}
+
 /// Whether a path names a pipe, which can be read only once.
 pub fn is_pipe(path: &Path) -> bool {
     path.to_string_lossy().starts_with(r"\\.\pipe\")

@@ -438,6 +438,15 @@ fn finished<T>(config: Option<T>, problems: Problems) -> Result<T, ConfigError> 
     }
 }
 
+/// Whether 2 listeners cannot both have their addresses.
+fn collide(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_wide = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() != 0
+        && one.port() == other.port()
+        && one.is_ipv4() == other.is_ipv4()
+        && (is_wide || one.ip() == other.ip())
+}
+
 fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>) -> Option<ServerConfig> {
     let name = section.parsed("name", node_name).unwrap_or_else(host_name);
     let data_dir = section.required("data_dir", "\"/var/lib/grey/server\"", directory);
@@ -471,6 +480,11 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         section.parsed("replace_lost_after", replace_lost_after_ms).unwrap_or(REPLACE_LOST_AFTER_MS);
     let feature_level_limit = feature_level_limit(&mut section);
     let metrics_listen = section.decimal("metrics_listen", metrics_listen);
+    if let Some((metrics, listen)) = metrics_listen.zip(listen)
+        && collide(metrics, listen)
+    {
+        section.wrong("metrics_listen", format!("`listen` is {listen}; choose another port for metrics"));
+    }
     section.end();
     Some(ServerConfig {
         name,

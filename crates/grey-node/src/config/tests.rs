@@ -346,4 +346,5 @@ fn settings_that_cannot_work_are_named() {
         assert_eq!(fields(parse(&format!("{WORKER}{more}")).worker()), [field]);
     }
     assert!(parse(&format!("{SERVER}metrics_listen = 7655")).server().is_ok());
+    assert_eq!(fields(parse(&format!("{SERVER}metrics_listen = 7654")).server()), ["server.metrics_listen"]);
 }
