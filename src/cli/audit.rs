@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
-use grey_proof::{AuditLine, AuditVerifier, utc_ms};
+use grey_proof::{AuditLine, AuditRecord, AuditVerifier, utc_ms};
 
 use super::atomic_file::AtomicFile;
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
@@ -13,6 +13,7 @@ use super::listing::{Page, print};
 use super::output::{Output, harmless};
 use super::run::connect;
 use super::session::{Target, runtime};
+use super::system::identity;
 use super::token::wall_ms;
 use super::units;
 use super::verify::trusted_root;
@@ -32,7 +33,7 @@ Examples:
 const EXPORT_EXAMPLES: &str = "\
 Examples:
   grey audit export --out audit.jsonl
-  grey audit export --from 1201 >> audit.jsonl         only records after number 1200
+  grey audit export --after audit.jsonl >> audit.jsonl    only the new records
   grey audit verify --root root.json audit.jsonl";
 
 /// Subcommands of `grey audit`.
@@ -83,6 +84,9 @@ pub struct ExportArguments {
     /// Number of the first record
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     from: u64,
+    /// Continue this export. Fails if the cluster's log does not continue it, as after a restore
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
+    after: Option<PathBuf>,
 }
 
 /// Arguments of `grey audit verify`.
@@ -180,15 +184,47 @@ impl ListArguments {
     }
 }
 
-/// The number of the last record in a part of an export.
-fn last_number(part: &[u8]) -> Result<Option<u64>, CliError> {
+/// The last record in a part of an export.
+fn last_record(part: &[u8]) -> Result<Option<AuditRecord>, CliError> {
     let Some(line) = part.trim_ascii_end().rsplit(|byte| *byte == b'\n').next() else { return Ok(None) };
     if line.is_empty() {
         return Ok(None);
     }
     let line: AuditLine = serde_json::from_slice(line)
         .map_err(|error| CliError::failed(format!("the cluster sent an invalid audit record: {error}")))?;
-    Ok(Some(line.record.number))
+    Ok(Some(line.record))
+}
+
+/// The number of the record that follows an export. A restored cluster uses the numbers after its backup again, so the
+/// numbers alone would hide its first records.
+async fn number_after(client: &Client, path: &Path) -> Result<u64, CliError> {
+    let mut line = String::new();
+    first_refusal(path, |found| {
+        found.clone_into(&mut line);
+        Ok(())
+    })?;
+    let Ok(AuditLine { record: last, .. }) = serde_json::from_str(&line) else {
+        let error = CliError::usage(format!("{} does not end with an audit record", path.display()));
+        return Err(error.hint("name the latest export that is not empty"));
+    };
+    let record_from = async |from: u64| {
+        last_record(&client.get_bytes(&format!("/v1/audit/export?from={from}&limit=1")).await?)
+    };
+    let continues = match record_from(last.number).await? {
+        // A later record means that this one has expired.
+        Some(found) => found == last || found.number > last.number,
+        None => record_from(0).await?.is_none(),
+    };
+    if continues {
+        return Ok(last.number.saturating_add(1));
+    }
+    let message = format!(
+        "record {} of {} is not in the cluster's log: the cluster was restored or recovered, or is another one",
+        last.number,
+        path.display()
+    );
+    Err(CliError::failed(message)
+        .hint("keep the file, and begin a new one with `grey audit export --out FILE`"))
 }
 
 /// Exports to standard output, or into a file that takes its name when it is complete: a failed export must not replace
@@ -203,22 +239,25 @@ async fn export(
     let mut records = 0;
     loop {
         let part = client.get_bytes(&format!("/v1/audit/export?from={from}&limit={EXPORT_PART}")).await?;
-        let Some(last) = last_number(&part)? else { break };
+        let Some(last) = last_record(&part)? else { break };
         match &mut file {
             Some(file) => file.write(&part)?,
             None => output.bytes(&part)?,
         }
         // The first line is the checkpoint.
         records += part.iter().filter(|byte| **byte == b'\n').count().saturating_sub(1) as u64;
-        from = last.saturating_add(1);
+        from = last.number.saturating_add(1);
         output.progress(&format!("exported {records} audit record(s)"));
     }
     file.map(AtomicFile::finish).transpose()?;
     Ok(records)
 }
 
-/// Verifies the lines of a file, up to the first one that is refused. Returns its number and the reason.
-fn refused_line(path: &Path, verifier: &mut AuditVerifier<'_>) -> Result<Option<String>, CliError> {
+/// Checks the lines of a file, up to the first one that is refused. Returns its number and the reason.
+fn first_refusal(
+    path: &Path,
+    mut check: impl FnMut(&str) -> Result<(), String>,
+) -> Result<Option<String>, CliError> {
     let unreadable = |error: std::io::Error| CliError {
         exit_status: USAGE,
         ..CliError::io("read", path.display(), &error)
@@ -234,7 +273,7 @@ fn refused_line(path: &Path, verifier: &mut AuditVerifier<'_>) -> Result<Option<
         if line.is_empty() {
             continue;
         }
-        if let Err(reason) = verifier.line(line) {
+        if let Err(reason) = check(line) {
             return Ok(Some(format!("line {number}: {reason}")));
         }
     }
@@ -249,7 +288,7 @@ fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output)
     let mut verifier = AuditVerifier::new(&root);
     let mut refusal = None;
     for path in &arguments.files {
-        refusal = refused_line(path, &mut verifier)?.map(|reason| (path, reason));
+        refusal = first_refusal(path, |line| verifier.line(line))?.map(|reason| (path, reason));
         if refusal.is_some() {
             break;
         }
@@ -259,7 +298,8 @@ fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output)
     let refusal =
         refusal.or_else(|| without_records.map(|path| (path, "it has no audit records".to_owned())));
     let reason = refusal.as_ref().map(|(_, reason)| reason);
-    let report = serde_json::json!({ "holds": refusal.is_none(), "refusal": reason, "summary": summary });
+    let file = refusal.as_ref().map(|(path, _)| path.display().to_string());
+    let report = serde_json::json!({ "holds": refusal.is_none(), "refusal": reason, "refused_file": file, "summary": summary });
     output.result(&report, || match &refusal {
         Some((path, reason)) => format!("REFUSED  {}: {}\n", path.display(), harmless(reason)),
         None => format!(
@@ -286,11 +326,21 @@ pub fn audit(
             Ok(0)
         }),
         AuditCommand::Export(arguments) => runtime()?.block_on(async {
+            if let Some((out, after)) = arguments.out.as_deref().zip(arguments.after.as_deref())
+                && identity(out).is_ok_and(|out| identity(after).is_ok_and(|after| after == out))
+            {
+                let error = CliError::usage("--out would replace the export that --after continues");
+                return Err(error.hint("name a new file, or leave out --out and append with `>>`"));
+            }
             let client = connect(&target()?, output).await?;
+            let from = match &arguments.after {
+                Some(path) => number_after(&client, path).await?,
+                None => arguments.from,
+            };
             match arguments.out.as_deref().filter(|path| *path != Path::new("-")) {
-                None => drop(export(&client, arguments.from, None, output).await?),
+                None => drop(export(&client, from, None, output).await?),
                 Some(path) => {
-                    let records = export(&client, arguments.from, Some(path), output).await?;
+                    let records = export(&client, from, Some(path), output).await?;
                     output.note(&format!("{} has {records} audit record(s)", path.display()));
                 }
             }

@@ -70,7 +70,8 @@ fn advise(verification: &TaskVerification, output: &Output) {
     if verification.verdict.as_deref() == Some("not-reproducible") {
         output.note(
             "different results accuse no worker: times, random numbers and the task's own number differ, too, and so \
-             can the output files of workers of different versions. `grey task proof TASK --attempt N` writes the proof of each result",
+             can changed secrets and the output files of workers of different versions. \
+             `grey task proof TASK --attempt N` writes the proof of each result",
         );
     }
 }

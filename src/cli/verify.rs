@@ -262,7 +262,7 @@ fn shown(proof: &Proof, root: &RootFile, verification: &Verification) -> String 
             Some(refusal) => text.push_str(&format!("  REFUSED  {:12} {}\n", check.name, harmless(refusal))),
         }
     }
-    if verification.cosigners.len() > 1 {
+    if !verification.cosigners.is_empty() {
         text.push_str("\nServers that signed the log's root:\n");
         for server in &verification.cosigners {
             text.push_str(&format!("  {server}\n"));

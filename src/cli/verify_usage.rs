@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use grey_api::{UsageReport, UsageRow};
-use grey_proof::{Evidence, MAX_BUNDLE_BYTES, Proof, RootFile};
+use grey_proof::{Evidence, MAX_BUNDLE_BYTES, Proof, RootFile, utc};
 
 use super::error::{ANSWER_IS_NO, CliError};
 use super::output::{Output, harmless};
@@ -117,7 +117,7 @@ pub fn verify_all(
 ) -> Result<u8, CliError> {
     let evidence = Evidence { quorum, ..Evidence::default() };
     let (mut lines, mut number, mut refusal) = (Lines::open(path)?, 0_u64, None);
-    let mut places = HashSet::new();
+    let (mut places, mut ends_ms) = (HashSet::new(), None);
     let mut tenants: BTreeMap<String, Sum> = BTreeMap::new();
     while let Some(line) = lines.next(path)? {
         number += 1;
@@ -135,6 +135,9 @@ pub fn verify_all(
                 let is_new = places.insert(proof.place());
                 if refused.is_none() && is_new {
                     tenants.entry(claims.tenant.to_owned()).or_default().add(&proof);
+                    let end_ms = claims.completed_at_ms;
+                    let (first_ms, last_ms) = ends_ms.unwrap_or((end_ms, end_ms));
+                    ends_ms = Some((end_ms.min(first_ms), end_ms.max(last_ms)));
                 }
                 refused.or_else(|| {
                     (!is_new).then(|| format!("task t{}: the proof is in the file twice", claims.task_id))
@@ -155,6 +158,8 @@ pub fn verify_all(
         "root_class": root.class.name(),
         "proofs": places.len(),
         "refusal": refusal,
+        "first_end_ms": ends_ms.map(|(first_ms, _)| first_ms),
+        "last_end_ms": ends_ms.map(|(_, last_ms)| last_ms),
         "usage": report.rows,
     });
     output.result(&document, || match &refusal {
@@ -163,7 +168,12 @@ pub fn verify_all(
         None => {
             let hold = if places.len() == 1 { "The proof holds" } else { "All proofs hold" };
             let (usage, root) = (shown(&report, None), root.class.name());
-            format!("{usage}\n{hold} ({}), under a {root} root.\n", places.len())
+            let (first_ms, last_ms) = ends_ms.unwrap_or_default();
+            let [first, last] = [first_ms, last_ms].map(|end_ms| utc(end_ms).unwrap_or_default());
+            format!(
+                "{usage}\nThe attempts ended from {first} to {last}.\n{hold} ({}), under a {root} root.\n",
+                places.len()
+            )
         }
     })?;
     Ok(if holds { 0 } else { ANSWER_IS_NO })

@@ -88,6 +88,16 @@ fn export_verifies_offline_until_it_is_changed() {
     let next = (last["record"]["number"].as_u64().unwrap() + 1).to_string();
     let rest = home.grey(&["audit", "export", "--from", &next]);
     assert!(rest.text.contains("tenant.suspend") && !rest.text.contains("tenant.create"), "{}", rest.text);
+    assert_eq!(home.grey(&["audit", "export", "--after", &file]).text, rest.text);
+    assert_eq!(home.grey(&["audit", "export", "--after", &file, "--out", &file]).status, 2);
+    // A restored cluster has another record under the last number of the file, or none.
+    for (field, value) in [("target", Value::from("tenant z")), ("number", Value::from(500))] {
+        let mut other = last.clone();
+        other["record"][field] = value;
+        std::fs::write(&file, other.to_string()).unwrap();
+        let refused = home.grey(&["audit", "export", "--after", &file]);
+        assert!(refused.text.is_empty() && refused.errors.contains("was restored"), "{}", refused.errors);
+    }
     std::fs::write(&file, format!("{text}{}", rest.text)).unwrap();
     assert_eq!(home.grey(&["audit", "verify", &file]).status, 0);
     for (changed, reason) in [

@@ -12,7 +12,7 @@ use crate::envelope::Envelope;
 use crate::json::from_json;
 use crate::merkle::verify_inclusion;
 use crate::root::RootFile;
-use crate::verify::{issuers, signers};
+use crate::verify::{enough_signers, issuers, signers};
 
 /// The type of a checkpoint line.
 pub const AUDIT_EXPORT_TYPE: &str = "urn:grey:audit-export:v1";
@@ -98,9 +98,10 @@ impl<'a> AuditVerifier<'a> {
         let keys = self.root.verifying_keys().map_err(|error| error.to_string())?;
         issuers(&found.issuers, self.root, &keys).1?;
         let checkpoint = SignedCheckpoint::decode(&found.checkpoint).map_err(|error| error.to_string())?;
-        let signed = signers((&found.servers, &found.issuers), self.root, &keys, &checkpoint)?.len() as u64;
+        let signed = signers((&found.servers, &found.issuers), self.root, &keys, &checkpoint)?;
+        enough_signers(&signed, self.root)?;
         let before = if self.checkpoint.is_some() { self.summary.signatures } else { u64::MAX };
-        self.summary.signatures = signed.min(before);
+        self.summary.signatures = before.min(signed.len() as u64);
         self.checkpoint = Some(checkpoint);
         Ok(())
     }

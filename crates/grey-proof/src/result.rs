@@ -29,13 +29,17 @@ pub struct ResultFile {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ResultFileJson {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     path: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     path_base64: Option<String>,
     executable: bool,
     size_bytes: u64,
     digest: Digest,
+}
+
+fn not_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(deserializer).map(Some)
 }
 
 impl From<ResultFile> for ResultFileJson {
@@ -213,5 +217,14 @@ mod tests {
         }
         let twice = changed(|other| other.files[0].path = other.files[1].path.clone());
         assert!(matches!(twice, Err(ProofError::DuplicateFile(_))));
+    }
+
+    #[test]
+    fn null_beside_the_path_of_a_file_is_refused() {
+        let mut file = serde_json::to_value(&manifest().files[0]).unwrap();
+        assert!(serde_json::from_value::<ResultFile>(file.clone()).is_ok());
+        let other = if file.get("path").is_some() { "path_base64" } else { "path" };
+        file[other] = serde_json::Value::Null;
+        assert!(serde_json::from_value::<ResultFile>(file).is_err());
     }
 }

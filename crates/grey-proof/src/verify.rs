@@ -146,7 +146,7 @@ pub fn verify<S: Statement>(
             "{count} certified server(s) signed the log's root, where the root file asks for {}",
             root.checkpoint_signatures
         ),
-        signed.map(drop),
+        signed.and_then(|signed| enough_signers(&signed, root)),
     );
     if let Some(quorum) = evidence.quorum {
         let enough = ensure(
@@ -167,6 +167,9 @@ pub fn verify<S: Statement>(
             None => ensure(false, "the statement has a salted execution key, and the salt is missing"),
         };
         verification.record("execution", "the statement is about the given execution key", outcome);
+    } else {
+        let open = "Command, environment and inputs were not compared: give --exec-key KEY --exec-salt SALT.";
+        verification.not_checked.push(open.to_owned());
     }
     compare_evidence(&mut verification, &bundle.result, evidence);
     disclaim(&mut verification, &claims, root, evidence);
@@ -288,14 +291,13 @@ pub(crate) fn signers(
         signed.len() == checkpoint.signature_count(),
         "the checkpoint has a signature without a server certificate",
     )?;
-    if signed.len() < root.checkpoint_signatures as usize {
-        return Err(format!(
-            "{} server(s) signed; {} are required",
-            signed.len(),
-            root.checkpoint_signatures
-        ));
-    }
     Ok(signed)
+}
+
+/// Refuses fewer signers than the root file asks for.
+pub(crate) fn enough_signers(signed: &[Digest], root: &RootFile) -> Result<(), String> {
+    let (count, required) = (signed.len(), root.checkpoint_signatures);
+    ensure(count >= required as usize, &format!("{count} server(s) signed; {required} are required"))
 }
 
 fn result(claims: &Claims<'_>, result: &ResultManifest) -> Result<(), String> {

@@ -202,6 +202,7 @@ fn valid_proof_holds_and_lists_unchecked_parts() {
     assert!(verification.holds());
     assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--stdout")));
     assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--results")));
+    assert!(verification.not_checked.iter().any(|sentence| sentence.contains("--exec-key")));
 }
 
 #[test]
@@ -432,6 +433,8 @@ fn checkpoint_cosigners_are_counted_and_quorum_is_enforced() {
         let whole = verify(&proof, &root(), &asking(signed));
         assert!(whole.holds() && whole.not_checked.iter().any(|open| open.contains("majority")));
         assert_eq!(refused(&proof, &root(), &asking(signed + 1)), ["quorum"]);
+        let strict = RootFile { checkpoint_signatures: signed + 1, ..root() };
+        assert_eq!(refused(&proof, &strict, &asking(signed)), ["checkpoint"]);
     }
 }
 
