@@ -38,7 +38,7 @@ pub enum TaskCommand {
         /// The task
         task: String,
     },
-    /// List tasks of unfinished jobs, or of one job
+    /// List unfinished tasks, or all tasks of one job
     List {
         /// List only this job's tasks, with the finished ones
         #[arg(long)]
@@ -322,7 +322,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                     && let Some(state) = state.filter(|state| ["completed", "failed", "cancelled"].contains(state))
                 {
                     output.note(&format!(
-                        "these are tasks of unfinished jobs; `grey job list --state {state}` lists ended jobs, and \
+                        "this list has only unfinished tasks; `grey job list --state {state}` lists ended jobs, and \
                          `grey task list --job JOB` their tasks"
                     ));
                 }

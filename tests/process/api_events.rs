@@ -137,3 +137,29 @@ fn unknown_event_id_is_reported_and_never_ignored() {
     let (_, next) = events(&home, "/v1/jobs/j1/events", Some("0.1"), ends("j1"));
     assert_eq!(next[0].kind, "job", "the status makes up for the missing events");
 }
+
+#[test]
+fn job_stream_ends_although_its_slow_reader_has_missed_the_end() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let post = |job: Value| {
+        home.post::<JobCreated>("/v1/jobs", "application/json", job.to_string(), None).unwrap().job
+    };
+    let gate = format!("until test -e '{}'; do sleep 0.02; done", home.path("go").display());
+    let job = post(serde_json::json!({ "tasks": [
+        { "name": "gate", "command": ["sh", "-c", gate] },
+        { "name": "many", "executor": "noop", "count": 70_000, "after": ["gate"] },
+    ]}));
+    let array = serde_json::json!([{ "executor": "noop", "count": 70_000 }]);
+    let (_, found) = events(&home, &format!("/v1/jobs/{job}/events"), None, |event| {
+        // The reader stalls at the first status, until the events of a later job have displaced those of its own.
+        if event.kind == "job" && event.data["ended"] == false {
+            std::fs::write(home.path("go"), "").unwrap();
+            assert_eq!(home.grey(&["job", "wait", &job]).status, 0);
+            assert_eq!(home.grey(&["job", "wait", &post(serde_json::json!({ "tasks": array }))]).status, 0);
+        }
+        false
+    });
+    let last = found.last().unwrap();
+    assert!(last.kind == "job" && last.data["ended"] == true, "{last:?}");
+}

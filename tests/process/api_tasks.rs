@@ -240,3 +240,39 @@ fn slow_line_of_stream_becomes_job_at_once_and_repetition_creates_none() {
     let found: Vec<(&str, bool)> = again.iter().map(|job| (job.job.as_str(), job.duplicate)).collect();
     assert_eq!(found, [("j2", true), ("j3", true), ("j4", true), ("j5", false)]);
 }
+
+#[test]
+fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    let job = json!({ "tenant": "red", "tasks": [{ "command": ["true"] }] }).to_string();
+    let post = |key| home.post::<JobCreated>("/v1/jobs", JSON, job.clone(), key);
+    let accepted = post(Some("a")).unwrap();
+    assert_eq!(home.grey(&["tenant", "suspend", "red"]).status, 0);
+    let repeated = post(Some("a")).unwrap();
+    assert!(repeated.duplicate && repeated.job == accepted.job);
+    for key in [Some("b"), None] {
+        assert_eq!(code(&post(key).unwrap_err()), ErrorCode::TenantSuspended);
+    }
+}
+
+#[test]
+fn rerun_takes_each_named_task_once_and_refuses_too_many_large_ones() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let task = json!({ "executor": "noop", "count": 2_500, "env": { "A": "a".repeat(2_000) } });
+    let job = submit(&home, &json!({ "tasks": [task] })).job;
+    assert_eq!(wait(&home, &job).counts.completed, 2_500);
+    let rerun = |query: &str| {
+        home.post::<JobCreated>(&format!("/v1/jobs/{job}/rerun{query}"), JSON, String::new(), None)
+    };
+    assert_eq!(rerun("?tasks=t2501,t2..t1101,t900..t1201").unwrap().tasks, 1_201);
+    for (query, expected) in [
+        ("?tasks=t2..t2501", ErrorCode::TooLarge),
+        ("?tasks=t1..t2", ErrorCode::InvalidRequest),
+        ("?tasks=t2501..t2502", ErrorCode::InvalidRequest),
+        ("", ErrorCode::NotFound),
+    ] {
+        assert_eq!(code(&rerun(query).unwrap_err()), expected, "{query}");
+    }
+}

@@ -161,7 +161,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .takes("TimeoutRequest")
     .gives("TimeoutChanged").named("set_job_timeout"),
-    get("/v1/tasks", Right::ReadWork, "List the tasks of unfinished jobs")
+    get("/v1/tasks", Right::ReadWork, "List the unfinished tasks of all jobs")
         .query(&[
             ("from", "only tasks from this one on"),
             ("limit", "maximum number, up to 1000"),

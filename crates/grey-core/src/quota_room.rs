@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::Submit;
 use crate::flow::Source;
 use crate::ids::{TaskId, TenantId};
+use crate::level::DELETED_RANGE_LEVEL;
 use crate::rejection::Rejection;
 use crate::resource_quota::{Limited, ResourceQuota};
 use crate::rows::Tenant;
@@ -245,7 +246,9 @@ impl State {
             body.flow.stages.iter().flat_map(|stage| &stage.inputs).flat_map(|input| &input.sources);
         for source in sources {
             let Source::Tasks(tasks) = source else { continue };
-            if let Some(deleted) = self.deleted_of(tasks.first) {
+            let later = self.deleted.range(tasks.first..tasks.end()).next().map(|(_, deleted)| deleted);
+            let later = later.filter(|_| self.meta().feature_level >= DELETED_RANGE_LEVEL);
+            if let Some(deleted) = self.deleted_of(tasks.first).or(later) {
                 return Err(Rejection::ContentDeleted(deleted.job));
             }
         }

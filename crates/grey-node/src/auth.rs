@@ -266,6 +266,25 @@ pub(crate) fn behalf(
     principal: &Principal,
     named: Option<&str>,
 ) -> Result<Behalf, Problem> {
+    match behalf_and_suspension(directory, principal, named)? {
+        (behalf, false) => Ok(behalf),
+        (behalf, true) => Err(suspended(&behalf.tenant)),
+    }
+}
+
+/// The refusal of a suspended tenant's submission.
+pub(crate) fn suspended(tenant: &str) -> Problem {
+    Problem::new(ErrorCode::TenantSuspended, format!("tenant `{tenant}` is suspended"))
+        .field("tenant")
+        .hint(format!("an operator can resume the tenant: `grey tenant resume {tenant}`"))
+}
+
+/// Like [`behalf`], but says whether the tenant is suspended instead of refusing it.
+pub(crate) fn behalf_and_suspension(
+    directory: &MembershipView,
+    principal: &Principal,
+    named: Option<&str>,
+) -> Result<(Behalf, bool), Problem> {
     let own = match principal.scope() {
         Scope::All => None,
         Scope::Only(tenant) => Some(tenant),
@@ -278,15 +297,10 @@ pub(crate) fn behalf(
         (None, named) => directory.tenants.get_key_value(named.unwrap_or(DEFAULT_TENANT)),
     };
     let (name, entry) = found.ok_or_else(|| unknown_tenant(directory, principal, named))?;
-    if entry.suspended {
-        return Err(Problem::new(ErrorCode::TenantSuspended, format!("tenant `{name}` is suspended"))
-            .field("tenant")
-            .hint(format!("an operator can resume the tenant: `grey tenant resume {name}`")));
-    }
     let submitter = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
     let (tenant, id, defaults, scope) = (name.clone(), entry.id, entry.defaults, principal.scope());
     let least_isolation = entry.least_isolation;
-    Ok(Behalf { tenant, id, defaults, least_isolation, submitter, scope })
+    Ok((Behalf { tenant, id, defaults, least_isolation, submitter, scope }, entry.suspended))
 }
 
 /// The tenants of a listing: all in the principal's scope, or only the named one.

@@ -70,7 +70,7 @@ impl ControlClient {
                 ErrorCode::OutcomeUnknown,
                 "the node lost track of the request; the change may have taken effect",
             )
-            .hint("send the request again with the same Idempotency-Key")
+            .hint(crate::problems::AFTER_UNKNOWN_OUTCOME)
             .retry_after_ms(500)),
         }
     }

@@ -1,5 +1,6 @@
 //! HTTP requests to hosts outside of the cluster. Each has time limits, follows no redirect, and reads a bounded answer.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use grey_core::WebhookUrl;
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
@@ -19,6 +21,8 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 /// Time limit for a connection, with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The head start of an address before the next one of its host, as in RFC 8305.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// Time limit for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The value of `User-Agent`.
@@ -146,11 +150,28 @@ async fn connect(url: &WebhookUrl, may_reach: impl Fn(IpAddr) -> bool) -> Result
             forbidden.ip()
         ));
     }
-    let stream = TcpStream::connect(found.as_slice()).await;
+    let stream = connect_to_any(found).await;
     let stream = stream.map_err(|error| format!("no connection to {host}:{port}: {error}"))?;
     // Without it, requests would only be slower.
     drop(stream.set_nodelay(true));
     Ok(stream)
+}
+
+/// Tries the addresses in their order. A silent one, such as a filtered IPv6 address, stays open beside the next.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let (mut attempts, mut failure) = (JoinSet::new(), io::Error::from(io::ErrorKind::AddrNotAvailable));
+    let mut addresses = addresses.into_iter();
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(TcpStream::connect(address));
+        }
+        match tokio::time::timeout(NEXT_ADDRESS_AFTER, attempts.join_next()).await {
+            Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
+            Ok(Some(Ok(Err(error)))) => failure = error,
+            Ok(None) => return Err(failure),
+            Ok(Some(Err(_))) | Err(_) => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -168,5 +189,20 @@ mod tests {
         for path in ('!'..='~').filter_map(|letter| sent(&format!("/a{letter}?b{letter}"))) {
             assert!(path.starts_with("/a"), "{path}");
         }
+    }
+
+    #[tokio::test]
+    async fn silent_address_does_not_hide_the_next_one() {
+        let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(any).unwrap();
+        // Linux drops further connections while the only place in the backlog is taken.
+        let full = socket.listen(0).unwrap();
+        let _waiting = TcpStream::connect(full.local_addr().unwrap()).await.unwrap();
+        let open = tokio::net::TcpListener::bind(any).await.unwrap();
+        let addresses = vec![full.local_addr().unwrap(), open.local_addr().unwrap()];
+        let stream = tokio::time::timeout(REQUEST_TIMEOUT, connect_to_any(addresses)).await.unwrap().unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), open.local_addr().unwrap());
+        assert!(connect_to_any(Vec::new()).await.is_err());
     }
 }

@@ -7,6 +7,10 @@ use grey_replica::ReplicaError;
 use grey_request::rejected;
 use grey_store::StoreError;
 
+/// The hint of `outcome_unknown`. Only submissions take a key.
+pub(crate) const AFTER_UNKNOWN_OUTCOME: &str =
+    "repeat a submission with the same Idempotency-Key; before you repeat another request, check its effect";
+
 /// The error while the node ends.
 pub(crate) fn gone() -> Problem {
     Problem::new(ErrorCode::Unavailable, "the node is stopping")

@@ -178,6 +178,26 @@ fn deleted_content_is_neither_charged_nor_used_by_later_jobs() {
 }
 
 #[test]
+fn range_of_earlier_tasks_cannot_reach_into_deleted_content() {
+    let mut state = cluster();
+    let jobs = ["a", "b"].map(|name| submitted(&mut state, vec![(spec(name), 1)]).unwrap());
+    place(&mut state);
+    (1..=2).for_each(|task| end(&mut state, task, 0, 800));
+    let (tasks, stored) = (TaskRange::single(TaskId(2)), StoredBytes { inputs: 0, logs: 0, results: 800 });
+    let deletion = DeleteContent { tenant: TENANT, job: jobs[1], tasks, ended_at_ms: 5_007, stored };
+    applied(&mut state, Command::DeleteContent(deletion)).answer.unwrap();
+    let mut uses_output = |count| {
+        let sources = vec![Source::Tasks(TaskRange { first: TaskId(1), count })];
+        let inputs = vec![StageInput { sources, path: "in".to_owned() }];
+        let stage = StageSubmission { groups: 1, after: Vec::new(), inputs, items: None };
+        let flow = FlowSubmission { stages: vec![stage], ..FlowSubmission::default() };
+        applied(&mut state, Command::Submit(Submit { flow, ..submit(vec![(spec("c"), 1)]) })).answer
+    };
+    assert_eq!(uses_output(2), Err(Rejection::ContentDeleted(jobs[1])));
+    uses_output(1).unwrap();
+}
+
+#[test]
 fn deletion_ends_the_charge_after_a_change_of_retention_times() {
     let mut state = cluster();
     let job = submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();

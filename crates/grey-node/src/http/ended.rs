@@ -17,11 +17,12 @@ use grey_request::ranges;
 use super::jobs::{ANSWER_BYTES, Parameters, listed_bytes, wait};
 use super::outputs::note_shown;
 use super::reply::{Refusal, json, parse, whole};
-use super::views;
+use super::{task_ranges, views};
 use crate::auth::{Principal, Scope};
 use crate::node::Node;
 use crate::reports::{Attempt, LastReport};
 
+pub(super) const PATH: &str = "/v1/tasks/ended";
 /// The most tasks of a request.
 const TASKS: usize = 10_000;
 /// The most tasks of an answer.
@@ -31,18 +32,12 @@ const EVENTS_READ: usize = 1_024;
 
 /// The tasks of a request, without repetitions.
 fn tasks(request: &EndedTasksRequest) -> Result<BTreeSet<TaskId>, Refusal> {
-    let mut tasks = BTreeSet::new();
-    for text in &request.tasks {
-        for range in ranges(text)? {
-            let count = range.count as usize;
-            if tasks.len().saturating_add(count) > TASKS {
-                let detail = format!("the request names more than {TASKS} tasks");
-                let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks");
-                return Err(Refusal(problem.limit(TASKS as u64).hint("send several requests")));
-            }
-            tasks.extend(range.tasks());
-        }
-    }
+    let named: Vec<_> = request.tasks.iter().map(|text| ranges(text)).collect::<Result<_, _>>()?;
+    let Some(tasks) = task_ranges::at_most(named.into_iter().flatten(), TASKS) else {
+        let detail = format!("the request names more than {TASKS} tasks");
+        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks");
+        return Err(Refusal(problem.limit(TASKS as u64).hint("send several requests")));
+    };
     if tasks.is_empty() {
         return Err(Refusal(
             Problem::new(ErrorCode::OutOfBounds, "the request names no task").field("tasks"),

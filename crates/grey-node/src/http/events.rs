@@ -149,9 +149,23 @@ impl Listener {
             let before = self.reader.saturating_sub(news.events.len() as u64);
             self.read.extend(news.events);
             if news.missed > 0 {
-                return Some(lagged(&self.node, before, Some(news.missed)));
+                return self.after_gap(before, news.missed).await;
             }
         }
+    }
+
+    /// Tells of missed events. If the end of the stream's job is among them, its status ends the stream.
+    async fn after_gap(&mut self, before: u64, missed: u64) -> Option<Event> {
+        if let Topic::Job(job) = self.topic {
+            // After an error the client reconnects, and gets the status for the same gap.
+            let status = views::job(&self.node, job).await.ok()?;
+            let has_rest = self.read.iter().any(|(_, event)| is_news(event, job));
+            if status.ended && !has_rest && !has_news(&self.node, self.reader, job) {
+                self.has_ended = true;
+                return Some(event("job", self.node.events.id_before(before), &status));
+            }
+        }
+        Some(lagged(&self.node, before, Some(missed)))
     }
 
     fn stream(self) -> impl Stream<Item = Sent> {
@@ -230,15 +244,16 @@ pub(crate) async fn of_job(
     Ok(response(&node, stream::iter(first).chain(events), session))
 }
 
-/// Whether there are events of a job after a reader's place. Verdicts do not count: they can follow the job's end.
+/// Whether an event belongs to a job's stream. Verdicts do not count: they can follow the job's end.
+fn is_news(event: &CoreEvent, job: JobId) -> bool {
+    event.job == job && !matches!(event.kind, EventKind::Verified { .. })
+}
+
+/// Whether there are events of a job after a reader's place.
 fn has_news(node: &Node, mut reader: u64, job: JobId) -> bool {
     loop {
         let news = node.events.read(&mut reader, EVENTS_READ);
-        if news
-            .events
-            .iter()
-            .any(|(_, event)| event.job == job && !matches!(event.kind, EventKind::Verified { .. }))
-        {
+        if news.events.iter().any(|(_, event)| is_news(event, job)) {
             return true;
         }
         if news.events.is_empty() {

@@ -88,8 +88,7 @@ impl Forwarder {
             Err(problem) => return Refusal(problem).into_response(),
         };
         let is_content = request.uri().path() == blobs::PATH;
-        let may_be_repeated =
-            is_content || request.method().is_safe() || request.uri().path() == blobs::MISSING_PATH;
+        let may_be_repeated = is_content || super::middleware::is_read(&request);
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {
             let why = leads_no_longer(node.role.clone(), role.leader).await;
@@ -284,7 +283,7 @@ fn failed(leader: &Address, may_be_repeated: bool, failure: Failure) -> Problem 
                  may have taken effect: {reason}"
             ),
         )
-        .hint("send the request again with the same Idempotency-Key")
+        .hint(crate::problems::AFTER_UNKNOWN_OUTCOME)
         .retry_after_ms(CLIENT_RETRY_MS),
     }
 }

@@ -18,7 +18,7 @@ use super::open_stream::Session;
 use super::reply::{PROBLEM_MEDIA_TYPE, Refusal, with_level};
 use super::request_id::{REQUEST_ID, request_id};
 use super::shared_check::SharedCheck;
-use super::{REQUEST_BYTES, blobs, jobs, logs, simulation, task_stream, views};
+use super::{REQUEST_BYTES, blobs, ended, jobs, logs, simulation, task_stream, views};
 use crate::audit::on_behalf_of;
 use crate::auth;
 use crate::auth::{Entrance, Principal, Scope};
@@ -118,7 +118,7 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
         return Refusal(problem).into_response();
     }
     let _open = state.node.activity.enter();
-    let is_read = request.method().is_safe() || request.uri().path() == simulation::PATH;
+    let is_read = is_read(&request);
     let deadline = deadline(request.uri().path(), request.uri().query().unwrap_or_default());
     let (request, received) = counted(request);
     let answering = async {
@@ -148,6 +148,12 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
         }
     };
     with_level(with_particulars(response).await, state.node.pressure.level())
+}
+
+/// Whether a request changes nothing. Some questions are too long for a URL, and use `POST`.
+pub(super) fn is_read(request: &Request) -> bool {
+    request.method().is_safe()
+        || [simulation::PATH, ended::PATH, blobs::MISSING_PATH].contains(&request.uri().path())
 }
 
 /// The forwarder, if the leader has to answer the request instead of this server.
@@ -381,7 +387,7 @@ fn late(deadline: Duration, is_read: bool) -> Problem {
         return Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(1_000);
     }
     Problem::new(ErrorCode::OutcomeUnknown, format!("{detail}; the change may have taken effect"))
-        .hint("send the request again with the same Idempotency-Key")
+        .hint(crate::problems::AFTER_UNKNOWN_OUTCOME)
         .retry_after_ms(1_000)
 }
 

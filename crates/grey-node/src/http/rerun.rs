@@ -10,12 +10,12 @@ use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
     Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit, TaskId, TaskRange, TaskSpec, limits,
 };
+use grey_proof::Digest;
 use grey_request::ranges;
 
 use super::reply::{Refusal, value};
-use super::submit::{created, key, propose, refuse};
-use super::{flow, views};
-use crate::auth;
+use super::submit::{created, key, keyed_behalf, propose, refuse};
+use super::{flow, task_filter, task_ranges, views};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
 use crate::node::Node;
@@ -23,7 +23,7 @@ use crate::reports::LastReport;
 use crate::retention::Class;
 
 /// Tasks that are read at once.
-const PAGE_TASKS: usize = 1_000;
+const PAGE_TASKS: u32 = 1_000;
 /// The advice for a selection that is too large: each of its tasks has a copy of the spec.
 const FEWER_TASKS: &str = "name fewer tasks in `tasks`, or rerun the whole job";
 
@@ -33,7 +33,7 @@ enum Which {
     Failed,
     /// All tasks, as they were submitted.
     All,
-    /// Tasks in these ranges, in the order of the request.
+    /// Tasks in these ranges, which ascend and do not overlap.
     Only(Vec<TaskRange>),
 }
 
@@ -42,21 +42,39 @@ impl Which {
         match (query.get("which").map(String::as_str), query.get("tasks")) {
             (None | Some("failed"), None) => Ok(Which::Failed),
             (Some("all"), None) => Ok(Which::All),
-            (None, Some(tasks)) => Ok(Which::Only(ranges(tasks)?)),
+            (None, Some(tasks)) => Ok(Which::Only(task_ranges::disjoint(ranges(tasks)?))),
             (Some(_), Some(_)) => Err(refuse("which", "`which` and `tasks` exclude one another")),
             (Some(_), None) => Err(refuse("which", "`which` must be `failed` or `all`")),
         }
     }
 
-    /// Whether a task in this state is run again. Named tasks must have ended, with any result.
+    /// The tasks of a job that may run again, from `from` on, and the task at which the next page begins.
+    async fn page(
+        &self,
+        node: &Node,
+        job: TaskRange,
+        from: TaskId,
+    ) -> Result<(Vec<TaskId>, TaskId), Problem> {
+        if let Which::Only(ranges) = self {
+            let rest = ranges.iter().skip(ranges.partition_point(|range| range.end() <= from));
+            let tasks = rest.flat_map(|range| range.first.max(from).0..range.end().min(job.end()).0);
+            let tasks: Vec<TaskId> = tasks.take(PAGE_TASKS as usize).map(TaskId).collect();
+            let next = tasks.last().map_or(job.end(), |last| TaskId(last.0.saturating_add(1)));
+            return Ok((tasks, next));
+        }
+        let left = u32::try_from(job.end().0.saturating_sub(from.0)).unwrap_or(u32::MAX);
+        let part = TaskRange { first: from, count: left.min(PAGE_TASKS) };
+        Ok((task_filter::candidates(node, part, "failed").await?, part.end()))
+    }
+
+    /// Whether a task of a page runs again. Named tasks must have ended, with any result.
     fn takes(&self, task: TaskId, state: &str) -> Result<bool, Refusal> {
-        let Which::Only(ranges) = self else { return Ok(matches!(state, "failed" | "cancelled")) };
-        let named = ranges.iter().any(|range| range.contains(task));
-        if named && !matches!(state, "completed" | "failed" | "cancelled") {
+        let Which::Only(_) = self else { return Ok(matches!(state, "failed" | "cancelled")) };
+        if !matches!(state, "completed" | "failed" | "cancelled") {
             let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} is {state}"));
             return Err(Refusal(problem.hint(format!("`grey task wait {task}` waits for it"))));
         }
-        Ok(named)
+        Ok(true)
     }
 }
 
@@ -79,7 +97,7 @@ pub(crate) async fn rerun(
     selection.sort_unstable();
     let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
-    let behalf = auth::behalf(&node.directory(), &principal, named)?;
+    let behalf = keyed_behalf(&node, &principal, named, &headers).await?;
     let submission = Submit {
         tenant: info.tenant,
         submitter: behalf.submitter.clone(),
@@ -114,8 +132,7 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
 
 /// Some tasks, each as a group of its own.
 async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Again, Refusal> {
-    let (mut groups, mut reports, mut from) = (Vec::new(), LastReport::default(), TaskId(0));
-    let (mut info, mut again, mut webhook) = (None, Vec::new(), None);
+    let (mut groups, mut again, mut reports) = (Vec::new(), Vec::new(), LastReport::default());
     let flow = views::flow(node, id).await?;
     if flow.is_some() && !job.ended {
         let problem = Problem::new(
@@ -126,18 +143,30 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
         );
         return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
     }
-    loop {
-        let page = views::facts_of_job(node, id, from, PAGE_TASKS).await?;
-        let Some(last) = page.last() else { break };
-        from = TaskId(last.task.0.saturating_add(1));
-        info = Some(last.info.clone());
-        webhook = webhook.or_else(|| page.first()?.spec.options.webhook.clone());
-        for facts in &page {
+    let (tasks, _) = views::tasks_of_job(node, id).await?;
+    let head = views::facts(node, tasks.first).await?;
+    let (mut from, mut size_bytes) = (tasks.first, 0);
+    while from < tasks.end() {
+        let page;
+        (page, from) = which.page(node, tasks, from).await?;
+        if page.is_empty() {
+            continue;
+        }
+        for facts in &views::facts_of_tasks(node, id, page).await? {
             let state = views::task_status(node, facts, &mut reports)?.state;
-            if which.takes(facts.task, &state)? {
-                groups.push(GroupSubmission { spec: alone(node, facts, flow.as_ref()).await?, count: 1 });
-                again.push(facts.task);
+            if !which.takes(facts.task, &state)? {
+                continue;
             }
+            size_bytes += least_bytes(&facts.spec);
+            if size_bytes > limits::SUBMISSION_BYTES {
+                let limit = limits::SUBMISSION_BYTES;
+                let detail = format!("the selected tasks of {id} take more than {limit} bytes");
+                return Err(Refusal(
+                    Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64).hint(FEWER_TASKS),
+                ));
+            }
+            groups.push(GroupSubmission { spec: alone(node, facts, flow.as_ref()).await?, count: 1 });
+            again.push(facts.task);
         }
         if groups.len() > limits::BATCH_TASKS {
             let detail = format!("the request selects more than {} tasks of {id}", limits::BATCH_TASKS);
@@ -146,35 +175,30 @@ async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<
         }
     }
     if let Which::Only(ranges) = which {
-        let named = distinct_tasks(ranges);
+        let named: u64 = ranges.iter().map(|range| u64::from(range.count)).sum();
         if named != again.len() as u64 {
             let detail =
                 format!("`tasks` names {named} task(s), but only {} of them belong to {id}", again.len());
             return Err(refuse("tasks", detail));
         }
     }
-    let info = info.filter(|_| !groups.is_empty()).ok_or_else(|| {
+    let Some(first) = groups.first_mut() else {
         let problem =
             Problem::new(ErrorCode::NotFound, format!("no task of {id} has failed or was cancelled"));
-        Refusal(problem.hint(format!("`grey job rerun {id} --all` runs all of its tasks again")))
-    })?;
-    if let Some(first) = groups.first_mut() {
-        first.spec.options.webhook = webhook;
-    }
+        return Err(Refusal(
+            problem.hint(format!("`grey job rerun {id} --all` runs all of its tasks again")),
+        ));
+    };
+    first.spec.options.webhook = head.spec.options.webhook.clone();
     let flow = flow.map_or_else(FlowSubmission::default, |flow| flow::again(&flow, &again));
-    Ok((info, groups, flow))
+    Ok((head.info, groups, flow))
 }
 
-/// The number of tasks in ranges that may overlap.
-fn distinct_tasks(ranges: &[TaskRange]) -> u64 {
-    let mut sorted = ranges.to_vec();
-    sorted.sort_unstable_by_key(|range| range.first);
-    let (mut count, mut counted_until) = (0, 0);
-    for range in sorted {
-        count += range.end().0.saturating_sub(range.first.0.max(counted_until));
-        counted_until = counted_until.max(range.end().0);
-    }
-    count
+/// A lower bound for the size of a spec in a submission. It stops the copying of specs that no submission can hold.
+fn least_bytes(spec: &TaskSpec) -> usize {
+    let environment = spec.environment.iter().map(|(name, value)| name.len() + value.len());
+    let inputs = spec.inputs.iter().map(|input| input.path.len() + size_of::<Digest>());
+    spec.command.iter().map(String::len).chain(environment).chain(inputs).sum()
 }
 
 /// The spec of a task that may run on any node, also if it was a re-execution.

@@ -16,10 +16,11 @@ use grey_core::{
 };
 use grey_health::Level;
 use grey_proof::{Digest, DigestBuilder};
+use grey_replica::Replica;
 use grey_request::{Heading, Run, Usual, listed, placed, push, rejected, submission};
 
 use super::reply::{Refusal, json, parse, whole, with_level};
-use super::{after_jobs, blobs, verification, views, webhooks};
+use super::{after_jobs, blobs, task_ranges, verification, views, webhooks};
 use crate::auth;
 use crate::auth::{Behalf, Principal, Scope};
 use crate::clock::wall_ms;
@@ -47,7 +48,7 @@ pub(crate) async fn job(
 ) -> Result<Response, Refusal> {
     let body = whole(body)?;
     let (heading, runs) = job_request(&body)?;
-    let behalf = auth::behalf(&node.directory(), &principal, heading.tenant.as_deref())?;
+    let behalf = keyed_behalf(&node, &principal, heading.tenant.as_deref(), &headers).await?;
     let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
     created(&node, &headers, submit(&node, &behalf, key, heading, runs).await?)
 }
@@ -88,7 +89,7 @@ pub(crate) async fn tasks(
     } else {
         document(&body)?
     };
-    let behalf = auth::behalf(&node.directory(), &principal, query.get("tenant").map(String::as_str))?;
+    let behalf = keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), &headers).await?;
     let name = query.remove("name").unwrap_or_default();
     let heading = Heading { name, listed, ..Heading::default() };
     let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
@@ -260,8 +261,8 @@ pub(super) async fn propose_as(
         true => None,
         false => Some(node.keeping.name_earlier().await),
     };
-    for (first, count) in earlier {
-        may_be_named(node, TaskRange { first, count }).await?;
+    for tasks in earlier {
+        may_be_named(node, tasks).await?;
     }
     node.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
@@ -282,20 +283,11 @@ pub(super) async fn propose_as(
 
 /// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
 async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(), Refusal> {
-    let inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
-    let ranges = inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
-        Source::Tasks(range) => Some(*range),
-        Source::Stage(_) => None,
-    });
-    let mut tasks = BTreeSet::new();
-    for range in ranges {
-        if tasks.len() + range.count as usize > EARLIER_TASKS {
-            let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
-            let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
-            return Err(Refusal(problem.limit(EARLIER_TASKS as u64)));
-        }
-        tasks.extend(range.tasks());
-    }
+    let Some(tasks) = task_ranges::at_most(earlier(submission), EARLIER_TASKS) else {
+        let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
+        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
+        return Err(Refusal(problem.limit(EARLIER_TASKS as u64)));
+    };
     if tasks.is_empty() {
         return Ok(());
     }
@@ -318,30 +310,48 @@ async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(
     Ok(())
 }
 
-/// The first task and the length of each range of earlier jobs' tasks whose output files a submission uses.
-fn earlier(submission: &Submit) -> BTreeSet<(TaskId, u32)> {
+/// The tasks of earlier jobs whose output files a submission uses.
+fn earlier(submission: &Submit) -> Vec<TaskRange> {
     let inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
-    let tasks = inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
-        Source::Tasks(range) => Some((range.first, range.count)),
+    task_ranges::disjoint(inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
+        Source::Tasks(range) => Some(*range),
         Source::Stage(_) => None,
-    });
-    tasks.collect()
+    }))
 }
 
-/// Refuses earlier tasks of a job whose output files may have been removed.
-async fn may_be_named(node: &Node, tasks: TaskRange) -> Result<(), Refusal> {
+/// Refuses earlier tasks whose output files may have been removed. They can belong to several jobs.
+async fn may_be_named(node: &Node, mut tasks: TaskRange) -> Result<(), Refusal> {
+    while tasks.count > 0 {
+        let checked = may_name_first_job(node, tasks).await?.max(1);
+        tasks = TaskRange {
+            first: TaskId(tasks.first.0.saturating_add(checked.into())),
+            count: tasks.count.saturating_sub(checked),
+        };
+    }
+    Ok(())
+}
+
+/// Checks those of the tasks that belong to the job of the first one, and returns their number.
+async fn may_name_first_job(node: &Node, tasks: TaskRange) -> Result<u32, Refusal> {
     let task = tasks.first;
-    if node.control.find_live(move |state| state.group_of(task).map(drop)).await?.is_some() {
-        return Ok(());
+    let count_in = |job: TaskRange| {
+        u32::try_from(job.end().0.saturating_sub(task.0)).map_or(tasks.count, |rest| rest.min(tasks.count))
+    };
+    let live =
+        move |state: &grey_core::State| Some(state.jobs().get(&state.group_of(task)?.1.job)?.info.tasks);
+    if let Some(job) = node.control.find_live(live).await? {
+        return Ok(count_in(job));
     }
     let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
+    let count = found.as_ref().map_or(tasks.count, |(_, record)| count_in(record.info.tasks));
     let are_kept = |are_small| {
         let ended_at_ms = found.as_ref().map(|(_, record)| record.ended_at_ms);
         ended_at_ms
             .is_some_and(|ended_at_ms| node.keeping.may_be_named(&node.records, ended_at_ms, are_small))
     };
-    if are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?) {
-        return Ok(());
+    if are_kept(false) || (are_kept(true) && have_small_files(node, TaskRange { first: task, count }).await?)
+    {
+        return Ok(count);
     }
     Err(Refusal(node.keeping.not_retained(format!("the output of task {task}"), Class::Results)))
 }
@@ -425,6 +435,25 @@ fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Re
         }
     }
     Ok(())
+}
+
+/// Like [`auth::behalf`]. A suspended tenant may repeat an accepted submission, because its client may lack the answer.
+pub(super) async fn keyed_behalf(
+    node: &Node,
+    principal: &Principal,
+    named: Option<&str>,
+    headers: &HeaderMap,
+) -> Result<Behalf, Refusal> {
+    let (behalf, is_suspended) = auth::behalf_and_suspension(&node.directory(), principal, named)?;
+    if !is_suspended {
+        return Ok(behalf);
+    }
+    let (tenant, key) = (behalf.id, given_key(headers)?);
+    let is_known = move |replica: &Replica| key.is_some_and(|key| replica.state().knows_key(tenant, &key));
+    match node.control.read_linearizable(is_known).await? {
+        true => Ok(behalf),
+        false => Err(Refusal(auth::suspended(&behalf.tenant))),
+    }
 }
 
 /// The request's idempotency key, with the digest of the submission.

@@ -71,7 +71,7 @@ pub(super) async fn page(
 }
 
 /// Leaves out the tasks that have succeeded, if the state is that of others.
-async fn candidates(node: &Node, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
+pub(super) async fn candidates(node: &Node, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
     if !["failed", "cancelled"].contains(&state) {
         return Ok(part.tasks().collect());
     }

@@ -329,30 +329,51 @@ fn position(tasks: TaskRange, task: TaskId) -> Option<u32> {
     index.filter(|_| tasks.count > 1)
 }
 
-fn ended_facts(task: TaskId, job: JobId, record: &JobRecord, flow: Option<&FlowRecord>) -> Option<TaskFacts> {
-    let (tasks, spec) = record.groups.iter().find(|(tasks, _)| tasks.contains(task))?;
-    let (spec, info) = (Arc::new(spec.clone()), Arc::new(record.info.clone()));
-    let index = position(*tasks, task);
-    let unmet = record.groups.first().and_then(|(_, spec)| spec.options.unmet_job).map(after_jobs::unmet);
-    let because_of_flow = flow.and_then(|kept| {
-        let broken = |number: u32| kept.broken.get(number as usize).copied().flatten();
-        let name_of = |task| record.spec(task).map_or_else(String::new, |spec| spec.name.clone());
-        cancelled_because(&kept.flow, task, record.counts.failed, broken, name_of)
-    });
-    let cancelled_because = unmet.or(because_of_flow);
-    let (counts, ended_at_ms) = (record.counts, Some(record.ended_at_ms));
-    Some(TaskFacts {
-        task,
-        job,
-        info,
-        spec,
-        index,
-        counts,
-        ended_at_ms,
-        cancelled_because,
-        stopping: 0,
-        live: None,
-    })
+/// An ended job, whose tasks share its specs.
+struct EndedJob {
+    id: JobId,
+    info: Arc<JobInfo>,
+    /// In the order of their tasks.
+    groups: Vec<(TaskRange, Arc<TaskSpec>)>,
+    counts: Counts,
+    ended_at_ms: u64,
+    flow: Option<FlowRecord>,
+}
+
+impl EndedJob {
+    fn of(node: &Node, id: JobId, record: JobRecord) -> Result<EndedJob, Problem> {
+        let flow = node.records.flow(id).map_err(|error| unreadable(&error))?;
+        let groups = record.groups.into_iter().map(|(tasks, spec)| (tasks, Arc::new(spec))).collect();
+        let (info, counts, ended_at_ms) = (Arc::new(record.info), record.counts, record.ended_at_ms);
+        Ok(EndedJob { id, info, groups, counts, ended_at_ms, flow })
+    }
+
+    fn group_of(&self, task: TaskId) -> Option<&(TaskRange, Arc<TaskSpec>)> {
+        let place = self.groups.partition_point(|(tasks, _)| tasks.end() <= task);
+        self.groups.get(place).filter(|(tasks, _)| tasks.contains(task))
+    }
+
+    fn facts(&self, task: TaskId) -> Option<TaskFacts> {
+        let (tasks, spec) = self.group_of(task)?;
+        let unmet = self.groups.first().and_then(|(_, spec)| spec.options.unmet_job).map(after_jobs::unmet);
+        let because_of_flow = self.flow.as_ref().and_then(|kept| {
+            let broken = |number: u32| kept.broken.get(number as usize).copied().flatten();
+            let name_of = |task| self.group_of(task).map_or_else(String::new, |(_, spec)| spec.name.clone());
+            cancelled_because(&kept.flow, task, self.counts.failed, broken, name_of)
+        });
+        Some(TaskFacts {
+            task,
+            job: self.id,
+            info: self.info.clone(),
+            spec: spec.clone(),
+            index: position(*tasks, task),
+            counts: self.counts,
+            ended_at_ms: Some(self.ended_at_ms),
+            cancelled_because: unmet.or(because_of_flow),
+            stopping: 0,
+            live: None,
+        })
+    }
 }
 
 /// The facts of a task of a live or ended job.
@@ -365,8 +386,7 @@ pub(crate) async fn facts(node: &Node, task: TaskId) -> Result<TaskFacts, Proble
     let Some((job, record)) = found.filter(|(_, record)| record.ended_at_ms > horizon_ms) else {
         return Err(without_record(node, "task", task.0, task.to_string()).await);
     };
-    let flow = node.records.flow(job).map_err(|error| unreadable(&error))?;
-    ended_facts(task, job, &record, flow.as_ref()).ok_or_else(|| no_such("task", task))
+    EndedJob::of(node, job, record)?.facts(task).ok_or_else(|| no_such("task", task))
 }
 
 /// The tasks that have ended, at most `limit`, in their order. Fails if one is outside the scope or unknown.
@@ -406,10 +426,10 @@ pub(super) async fn facts_of_ended(
     if !others.is_empty() {
         node.control.wait_for_missing_history().await?;
     }
-    let mut last: Option<(JobId, JobRecord, Option<FlowRecord>)> = None;
+    let mut last: Option<EndedJob> = None;
     let horizon_ms = node.records.horizons().history_ms;
     for task in others.into_iter().take(limit) {
-        if last.as_ref().is_none_or(|(_, record, _)| !record.info.tasks.contains(task)) {
+        if last.as_ref().is_none_or(|job| !job.info.tasks.contains(task)) {
             let job = node.records.job_of(task).map_err(|error| unreadable(&error))?;
             let job = job.filter(|(_, record)| record.ended_at_ms > horizon_ms);
             let Some((job, record)) = job.filter(|(_, record)| scope.has(record.info.tenant)) else {
@@ -418,11 +438,9 @@ pub(super) async fn facts_of_ended(
                     _ => missing(task),
                 });
             };
-            let flow = node.records.flow(job).map_err(|error| unreadable(&error))?;
-            last = Some((job, record, flow));
+            last = Some(EndedJob::of(node, job, record)?);
         }
-        let facts =
-            last.as_ref().and_then(|(job, record, flow)| ended_facts(task, *job, record, flow.as_ref()));
+        let facts = last.as_ref().and_then(|job| job.facts(task));
         found.push(facts.ok_or_else(|| no_such("task", task))?);
     }
     found.sort_by_key(|facts| facts.task);
@@ -493,9 +511,8 @@ pub(super) async fn facts_of_tasks(
     if let Some(found) = live.await? {
         return Ok(found);
     }
-    let record = ended_job(node, job).await?;
-    let flow = node.records.flow(job).map_err(|error| unreadable(&error))?;
-    Ok(tasks.iter().filter_map(|task| ended_facts(*task, job, &record, flow.as_ref())).collect())
+    let ended = EndedJob::of(node, job, ended_job(node, job).await?)?;
+    Ok(tasks.iter().filter_map(|task| ended.facts(*task)).collect())
 }
 
 /// Tasks of live jobs from `from` on that have not ended and are in `wanted`, if that is a state, at most `limit`, and
