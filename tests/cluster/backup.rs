@@ -209,6 +209,23 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
 }
 
 #[test]
+fn backup_warns_of_a_lost_file_of_items() {
+    let cluster = TestCluster::founded(1);
+    std::fs::write(cluster.path("a.png"), "picture").unwrap();
+    let task = serde_json::json!({ "command": ["true"], "each": { "files": "*.png" } });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    let missing =
+        || cluster.json(&["cluster", "snapshot", "all.snapshot"]).unwrap()["missing_contents"].as_u64();
+    assert_eq!(missing(), Some(0));
+    let digest = grey_proof::Digest::of(b"picture").to_string();
+    std::fs::remove_file(cluster.path("s1/blobs").join(&digest[..2]).join(&digest)).unwrap();
+    assert_eq!(missing(), Some(1));
+    assert!(cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
+}
+
+#[test]
 fn full_backup_disk_stops_only_backups() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = SmallDisk::mount(&cluster.path("disk")) else { return };

@@ -113,3 +113,42 @@ fn upload_with_the_content_of_a_deleted_job_stays() {
     assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
     wait_until("a scan has found only the upload", || looked() == Some(23_893));
 }
+
+#[test]
+fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let script = "seq 5000; seq 6000 >&2";
+    let printed = cluster.grey(&["run", "--", "sh", "-c", script]).text;
+    assert_eq!(cluster.grey(&["submit", cluster.task_file("slow", "sleep 600").to_str().unwrap()]).status, 0);
+    wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
+    // The server cannot tell this upload from that of the attempt, whose report is still to come.
+    let client = cluster.client(1);
+    let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
+    let _: grey_api::BlobCreated = crate::support::runtime().block_on(upload).unwrap();
+    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
+    wait_until("a scan has removed only the other stream", || looked() == Some(23_893));
+}
+
+#[test]
+fn attempts_on_a_worker_share_the_download_of_an_input() {
+    const INPUT_BYTES: usize = 16 << 20;
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    std::fs::write(cluster.path("input"), vec![b'x'; INPUT_BYTES]).unwrap();
+    let task = serde_json::json!({ "command": ["true"], "count": 8, "cpu": "10m", "stdin": "input" });
+    std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    let most = std::thread::scope(|scope| {
+        let job = scope.spawn(|| assert_eq!(cluster.grey(&["submit", "job.json", "--wait"]).status, 0));
+        let mut most = 0;
+        while !job.is_finished() {
+            let incoming = std::fs::read_dir(cluster.data_seen("w1").join("blobs/incoming"));
+            most = most.max(incoming.map_or(0, Iterator::count));
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+        most
+    });
+    assert!(most <= 1, "{most} downloads at once");
+}

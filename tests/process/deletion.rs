@@ -226,3 +226,39 @@ fn results_of_a_cancelled_task_whose_output_is_gone_end_with_an_error() {
     let fetched = home.grey(&["job", "result", "j1", "--results", "results"]);
     assert!(fetched.status == 1 && fetched.errors.contains("is deleted"), "{fetched:?}");
 }
+
+#[test]
+fn deletion_removes_a_small_file_that_a_later_task_took() {
+    let home = Home::new();
+    let job = serde_json::json!({ "version": 1, "task": [
+        { "name": "a", "command": ["sh", "-c", "echo small > $GREY_OUT/x"], "outputs": ["x"] },
+        { "name": "b", "command": ["true"], "inputs": [{ "from": "a", "to": "in" }] },
+    ]});
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 0);
+    assert_eq!(blobs(&home), 1);
+    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    wait_until("the file is removed", || blobs(&home) == 0);
+}
+
+#[test]
+fn files_of_items_are_charged_until_their_deletion() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["tenant", "create", "red", "--max-storage", "3MiB"]).status, 0);
+    std::fs::create_dir(home.path("photos")).unwrap();
+    for (name, byte) in [("a", 1), ("b", 2), ("equal", 2)] {
+        std::fs::write(home.path("photos").join(name), vec![byte; 1 << 20]).unwrap();
+    }
+    let task =
+        serde_json::json!({ "command": ["true"], "each": { "files": "photos/*" }, "output_limit": "1KiB" });
+    std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    let submit = || home.grey(&["submit", "job.json", "--tenant", "red", "--wait"]);
+    let ran = submit();
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    let refused = home.grey(&["job", "rerun", "j1", "--all"]);
+    assert!(refused.status != 0 && refused.errors.contains("storage"), "{}", refused.errors);
+    let deleted_bytes = home.json(&["job", "delete", "j1", "--json"])["deleted_bytes"].as_u64().unwrap();
+    assert!((2 << 20..(2 << 20) + 1_000).contains(&deleted_bytes), "{deleted_bytes}");
+    assert_eq!(submit().status, 0);
+}

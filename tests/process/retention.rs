@@ -257,6 +257,31 @@ fn files_reused_by_rerun_are_kept_until_it_ends() {
 }
 
 #[test]
+fn range_of_earlier_tasks_keeps_the_files_of_each_job() {
+    let home = Home::new();
+    for number in 1..=3 {
+        done(
+            &home,
+            &[],
+            &["run", "--out", "*", "--", "sh", "-c", &format!("seq {number}0000 > $GREY_OUT/{number}")],
+        );
+    }
+    let gate = format!("until [ -e {} ]; do sleep 0.05; done", home.path("gate").display());
+    let job = serde_json::json!({ "tasks": [
+        { "name": "gate", "command": ["sh", "-c", gate] },
+        { "command": ["sh", "-c", "cat in/* | wc -l"], "after": ["gate"], "inputs_from": [{ "task": "t1..t2", "path": "in" }] },
+    ]});
+    let _: JobCreated = home.post("/v1/jobs", "application/json", job.to_string(), None).unwrap();
+    done(&home, &[], &["cluster", "retention", "--results", "1s"]);
+    wait_until("the file of the third job has expired", || blobs(&home).len() < 3);
+    wait_for_looks(&home, 2);
+    assert_eq!(blobs(&home).len(), 2);
+    write(&home, "gate", "");
+    done(&home, &[], &["job", "wait", "j4"]);
+    assert_eq!(done(&home, &[], &["task", "logs", "t5"]).trim(), "30000");
+}
+
+#[test]
 fn inputs_are_kept_while_promised_or_used_by_live_job() {
     let home = Home::new();
     let text: String = (0..5_000).map(|line| format!("line {line}\n")).collect();

@@ -2,6 +2,7 @@
 
 mod damage;
 mod error;
+mod reuse;
 mod store;
 mod sweep;
 

@@ -17,6 +17,7 @@ use grey_proof::Digest;
 
 use crate::damage::Damage;
 use crate::error::BlobError;
+use crate::reuse::Reuse;
 use crate::store::BlobStore;
 
 /// Number of folders: one for each first byte of a digest.
@@ -44,6 +45,7 @@ pub(crate) struct Watch {
     /// same disk access.
     places: [Mutex<()>; 16],
     held: Mutex<Held>,
+    reuse: Mutex<Reuse>,
     pub(crate) damage: Damage,
 }
 
@@ -59,6 +61,10 @@ impl Watch {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn reuse(&self) -> MutexGuard<'_, Reuse> {
+        self.reuse.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Moves a file into place. It keeps the promise of the file that it replaces.
     pub(crate) fn put_in_place(
         &self,
@@ -69,6 +75,9 @@ impl Watch {
     ) -> std::io::Result<()> {
         let _place = self.place(digest);
         let before = std::fs::metadata(path).and_then(|facts| facts.modified()).ok();
+        if before.is_some() {
+            self.reuse().note(*digest);
+        }
         let before = before.filter(|until| *until > SystemTime::now());
         if let Some(until) = before.filter(|until| Some(*until) > counted_on_until) {
             File::options().write(true).open(incoming)?.set_modified(until)?;
@@ -175,19 +184,33 @@ impl BlobStore {
         Hold { store: self.clone(), digests: Vec::new() }
     }
 
+    /// Keeps a deletion from removing a blob that an attempt needs, although no record names it.
+    pub fn note_reuse(&self, digest: Digest) {
+        let _place = self.watch.place(&digest);
+        self.watch.reuse().note(digest);
+    }
+
     /// Removes a blob that a user has deleted, also if it is promised. Returns false if it is held or absent, or if
-    /// it was stored or promised again after `deleted_at`.
+    /// it was stored or promised again after `deleted_at`. It also stays if it was stored a second time after
+    /// `unreported_since`, because that can be the upload of an attempt whose report is still to come.
     ///
     /// # Errors
     /// When the file cannot be removed.
-    pub fn remove(&self, digest: &Digest, deleted_at: SystemTime) -> Result<bool, BlobError> {
+    pub fn remove(
+        &self,
+        digest: &Digest,
+        deleted_at: SystemTime,
+        unreported_since: SystemTime,
+    ) -> Result<bool, BlobError> {
         let _place = self.watch.place(digest);
-        // The modification time is the end of the promise, so only the time of the inode tells the last change.
-        let is_later = |facts: std::fs::Metadata| {
+        let is_in_use = |facts: std::fs::Metadata| {
+            // The modification time is the end of the promise, so only the time of the inode tells the last change.
             let (seconds, nanos) = (facts.ctime().try_into(), facts.ctime_nsec().try_into());
-            SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0)) > deleted_at
+            let changed_at = SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0));
+            changed_at > deleted_at || self.watch.reuse().latest(digest, changed_at) >= Some(unreported_since)
         };
-        if self.watch.held().now.contains_key(digest) || self.path_of(digest).metadata().is_ok_and(is_later) {
+        let is_held = self.watch.held().now.contains_key(digest);
+        if is_held || self.path_of(digest).metadata().is_ok_and(is_in_use) {
             return Ok(false);
         }
         match std::fs::remove_file(self.path_of(digest)) {

@@ -161,12 +161,20 @@ async fn promised_blob_survives_concurrent_sweep() {
 async fn deleted_blob_is_removed_despite_its_promise_unless_it_is_held() {
     let (_directory, store) = opened();
     let promised = put(&store, 1, Some(SystemTime::now() + DAY)).await;
-    assert!(!store.remove(&promised, SystemTime::now() - DAY).unwrap(), "it came after the deletion");
-    assert!(store.remove(&promised, SystemTime::now()).unwrap());
-    assert!(!store.path_of(&promised).exists() && !store.remove(&promised, SystemTime::now()).unwrap());
+    assert!(
+        !store.remove(&promised, SystemTime::now() - DAY, SystemTime::now()).unwrap(),
+        "it came after the deletion"
+    );
+    assert!(store.remove(&promised, SystemTime::now(), SystemTime::now()).unwrap());
+    assert!(
+        !store.path_of(&promised).exists()
+            && !store.remove(&promised, SystemTime::now(), SystemTime::now()).unwrap()
+    );
     let mut hold = store.hold();
     let held = hold.put(content(2)).await.unwrap();
-    assert!(!store.remove(&held, SystemTime::now()).unwrap() && store.path_of(&held).exists());
+    assert!(
+        !store.remove(&held, SystemTime::now(), SystemTime::now()).unwrap() && store.path_of(&held).exists()
+    );
     drop(hold);
-    assert!(store.remove(&held, SystemTime::now()).unwrap());
+    assert!(store.remove(&held, SystemTime::now(), SystemTime::now()).unwrap());
 }

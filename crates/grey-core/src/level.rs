@@ -162,6 +162,9 @@ pub(crate) const NODE_NAME_LEVEL: u16 = 28;
 /// A submission is refused for the deleted content of any job in a range of earlier tasks, not only of the first one.
 pub(crate) const DELETED_RANGE_LEVEL: u16 = 28;
 
+/// A job is charged for the files that its lists of items name.
+pub const LISTED_FILES_LEVEL: u16 = 28;
+
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {

@@ -16,8 +16,8 @@ use crate::after_jobs::AfterJob;
 use crate::ids::JobId;
 use crate::isolation::TaskLimits;
 use crate::level::{
-    AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL,
-    SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL, VERIFICATION_LEVEL,
+    AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
+    OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::mounts::TaskMounts;
 use crate::secret::TaskSecrets;
@@ -126,6 +126,9 @@ task_options! {
         unmet_job: JobId = 16, since AUTOMATION_LEVEL;
         /// The webhook of the job. Only the first group of tasks has it.
         webhook: JobWebhook = 18, since AUTOMATION_LEVEL;
+        /// The size of the files that only the job's lists of items name. The proposer sets it in the first group,
+        /// because the state cannot read lists.
+        listed_bytes: u64 = 19, since LISTED_FILES_LEVEL;
     }
 }
 

@@ -11,7 +11,6 @@ use crate::resource_quota::{Limited, ResourceQuota};
 use crate::rows::Tenant;
 use crate::spec::TaskSpec;
 use crate::state::State;
-use crate::storage::StoredBytes;
 
 /// Groups of waiting tasks that are counted for a submission that must not wait. A tenant with more has a backlog.
 const WAITING_COUNTED: usize = 1_024;
@@ -226,7 +225,7 @@ impl State {
         let Some(usage) = room.0.iter().find(|usage| *usage.limited == Limited::Storage) else {
             return Ok(());
         };
-        let needed = StoredBytes::of_inputs(body.blobs()).total();
+        let needed = body.stored_inputs().total();
         let (quota, limit, used) = (usage.limited.name(), usage.limit, usage.used);
         if needed > limit {
             return Err(Rejection::AboveQuota { field: "inputs".to_owned(), needed, quota, limit });

@@ -17,7 +17,7 @@ use crate::ids::{JobId, TaskId, TaskRange, TenantId};
 use crate::level::STORAGE_LEVEL;
 use crate::limits;
 use crate::rejection::Rejection;
-use crate::spec::BlobReference;
+use crate::spec::{BlobReference, TaskSpec};
 use crate::state::State;
 use crate::table::Numbered;
 
@@ -204,6 +204,13 @@ impl StoredBytes {
         StoredBytes { inputs, ..StoredBytes::default() }
     }
 
+    /// Adds the files of a job's lists of items. `first` is the spec of its first group.
+    #[must_use]
+    pub fn with_listed(self, first: Option<&TaskSpec>) -> StoredBytes {
+        let listed = first.and_then(|spec| spec.options.listed_bytes).unwrap_or(0);
+        StoredBytes { inputs: self.inputs.saturating_add(listed), ..self }
+    }
+
     /// The logs and output files of an attempt. Its task's output limit bounds the charge, whatever a worker reports.
     pub fn of_result(result: &AttemptResult, limit_bytes: u64) -> StoredBytes {
         let mut stored = StoredBytes::default();
@@ -309,6 +316,11 @@ impl Submit {
             _ => None,
         });
         self.groups.iter().flat_map(|group| group.spec.blobs()).chain(lists)
+    }
+
+    /// The inputs for which the job's tenant is charged.
+    pub(crate) fn stored_inputs(&self) -> StoredBytes {
+        StoredBytes::of_inputs(self.blobs()).with_listed(self.groups.first().map(|group| &group.spec))
     }
 }
 

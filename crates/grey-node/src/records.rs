@@ -465,6 +465,24 @@ impl Records {
         Ok(record.map(|record| (job, record)))
     }
 
+    /// The ended jobs that the tasks of a range belong to.
+    pub(crate) fn jobs_of(&self, tasks: TaskRange) -> Result<Vec<JobId>, StoreError> {
+        let (mut jobs, mut task) = (Vec::new(), tasks.first);
+        while task < tasks.end() {
+            let Some((job, record)) = self.job_of(task)? else {
+                // The task's job is live or has expired. The next job with a record begins later.
+                let key = |task: TaskId| RecordKey { kind: JOB_OF_TASK, key: task.0, subkey: 0 };
+                let later =
+                    self.reader.scan(key(TaskId(task.0.saturating_add(1))), key(tasks.end()), 1, false)?;
+                task = later.first().map_or(tasks.end(), |(found, _)| TaskId(found.key));
+                continue;
+            };
+            jobs.push(job);
+            task = record.info.tasks.end();
+        }
+        Ok(jobs)
+    }
+
     /// Ended jobs below `before`, newest first, at most `limit`.
     pub(crate) fn jobs_before(
         &self,

@@ -314,6 +314,7 @@ fn spec(request: TaskRequest, usual: &Usual<'_>) -> Result<TaskSpec, Problem> {
             avoided_nodes: None,
             after_jobs: None,
             unmet_job: None,
+            listed_bytes: None,
             webhook: None,
         }
         .into(),

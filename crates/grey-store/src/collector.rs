@@ -106,7 +106,7 @@ impl HistoryCollector {
     /// The note about a sealed segment. A damaged note counts as absent, because it can be written again.
     pub fn note(&self, number: u32) -> Option<Vec<u8>> {
         let name = note_name(number);
-        if !self.disk.list().ok()?.contains(&name) {
+        if !self.disk.has(&name).ok()? {
             return None;
         }
         let medium = self.disk.open(&name).ok()?;

@@ -27,6 +27,10 @@ pub trait Disk: Debug + Send + Sync {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Names of all files, in order.
     fn list(&self) -> io::Result<Vec<String>>;
+    /// Whether a file exists.
+    fn has(&self, name: &str) -> io::Result<bool> {
+        Ok(self.list()?.iter().any(|listed| listed == name))
+    }
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Replaces a file with another one, durably.
@@ -67,6 +71,10 @@ impl Disk for DirectoryDisk {
             self.sync_names()?;
         }
         Ok(Arc::new(FileMedium(file)))
+    }
+
+    fn has(&self, name: &str) -> io::Result<bool> {
+        self.path.join(name).try_exists()
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

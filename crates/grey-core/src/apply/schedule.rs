@@ -57,7 +57,7 @@ impl Application<'_> {
         base.check_known_secrets(&run)?;
         base.check_networks(&run)?;
         self.check_webhook(&run)?;
-        let stored = StoredBytes::of_inputs(run.blobs());
+        let stored = run.stored_inputs();
         self.recharge_schedule(tenant, before.map_or_else(Default::default, |before| before.stored), stored);
         self.rows.schedules.insert(key.clone(), Arc::new(Schedule { definition, tasks, stored }));
         self.rows.schedule_progress.insert(key, progress);

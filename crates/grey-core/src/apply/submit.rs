@@ -10,7 +10,6 @@ use crate::limits;
 use crate::range_set::RangeSet;
 use crate::rejection::Rejection;
 use crate::rows::{Counts, Group, Job, JobInfo, KeyRecord};
-use crate::storage::StoredBytes;
 use crate::validate;
 
 impl Application<'_> {
@@ -52,7 +51,7 @@ impl Application<'_> {
         if keys > limits::TENANT_KEYS {
             return Err(full("idempotency keys", limits::TENANT_KEYS));
         }
-        let inputs = StoredBytes::of_inputs(body.blobs());
+        let inputs = body.stored_inputs();
         let (job, tasks) = self.number(total)?;
         self.rows.meta.wall_ms = body.wall_ms;
         self.return_to_service(body.tenant);

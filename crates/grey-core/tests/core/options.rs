@@ -24,6 +24,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     reexecutions: None,
     after_jobs: None,
     unmet_job: None,
+    listed_bytes: None,
     webhook: None,
 };
 

@@ -1,6 +1,6 @@
 //! Reads and checks backups, the files of `grey cluster snapshot`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -14,7 +14,8 @@ use crate::applied_retention::RetentionView;
 use crate::clock::wall_ms;
 use crate::credentials::Signing;
 use crate::error::NodeError;
-use crate::retention::{Gathered, Needed, required_blobs};
+use crate::retention::{Gathered, Needed, Role, required_blobs};
+use crate::worker::items;
 
 /// The only supported version of the header.
 const VERSION: u8 = 1;
@@ -88,12 +89,45 @@ pub(crate) struct Inventory {
     live: Needed,
     records: Gathered,
     blobs: BTreeSet<Digest>,
+    /// The files of each list of items; `None` until the first content, which follows all rows and records.
+    listed: Option<BTreeMap<Digest, Vec<Digest>>>,
+    /// The list that is being read, and its unfinished line.
+    open_list: Option<(Digest, Vec<u8>)>,
     /// A row or a record does not decode. A backup of a later version is intact nevertheless.
     is_incomplete: bool,
 }
 
+impl Inventory {
+    fn begin_content(&mut self, digest: Digest) {
+        let listed = self.listed.get_or_insert_with(|| {
+            let recorded = self.records.blobs().filter(|named| named.role == Role::List);
+            let lists = recorded.map(|named| named.blob.digest).chain(self.live.lists.iter().copied());
+            lists.map(|list| (list, Vec::new())).collect()
+        });
+        self.open_list = listed.contains_key(&digest).then(|| (digest, Vec::new()));
+    }
+
+    /// Notes the files in the complete lines of an open list.
+    fn read_list(&mut self, piece: &[u8]) {
+        let Some((list, line)) = &mut self.open_list else { return };
+        let Some(files) = self.listed.as_mut().and_then(|listed| listed.get_mut(list)) else { return };
+        for part in piece.split_inclusive(|byte| *byte == b'\n') {
+            line.extend(part);
+            if let Some(text) = line.strip_suffix(b"\n") {
+                files.extend(items::file_of(text));
+                line.clear();
+            }
+        }
+    }
+}
+
 impl Visitor for Inventory {
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
+        match part {
+            SnapshotPart::Content(digest) => self.begin_content(*digest),
+            SnapshotPart::Piece(piece) => self.read_list(piece),
+            _ => {}
+        }
         self.is_incomplete |= match part {
             SnapshotPart::Row(key, value) => {
                 let work = WorkRow::decode(key, value);
@@ -107,6 +141,8 @@ impl Visitor for Inventory {
     }
 
     fn content(&mut self, digest: &Digest, _: u64) -> Result<(), NodeError> {
+        // The last line of a list needs no line end.
+        self.read_list(b"\n");
         self.blobs.insert(*digest);
         Ok(())
     }
@@ -115,8 +151,12 @@ impl Visitor for Inventory {
         if self.is_incomplete {
             return 0;
         }
-        let required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
-        required.union(&self.live.blobs).filter(|digest| !self.blobs.contains(digest)).count() as u64
+        let mut required = required_blobs(&self.records, &RetentionView::of(self.rows.rows()), taken_ms);
+        required.extend(&self.live.blobs);
+        let lists = self.listed.iter().flatten().filter(|(list, _)| required.contains(list));
+        let files: Vec<Digest> = lists.flat_map(|(_, files)| files).copied().collect();
+        required.extend(files);
+        required.difference(&self.blobs).count() as u64
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::Problem;
-use grey_core::WorkRow;
+use grey_core::{TaskRange, WorkRow};
 use grey_proof::Digest;
 use grey_store::{Frozen, RecordKey, SnapshotWriter, StoreError};
 use tokio::runtime::Handle;
@@ -57,7 +57,7 @@ fn write(
     let mut required = required_blobs(&gathered, &snapshots.keeping.applied.view(), wall_ms());
     required.extend(&live.blobs);
     let mut missing = 0;
-    for digest in named(snapshots, live, &gathered, runtime)? {
+    for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
         if runtime.block_on(snapshots.blobs.ensure(&digest)).is_err() {
             missing += usize::from(required.contains(&digest));
             continue;
@@ -87,18 +87,21 @@ fn needed(frozen: &Frozen) -> Result<Needed, String> {
     read.map_err(|error| error.to_string()).and(added).map(|()| needed)
 }
 
-/// The blobs of live jobs, and those of records that have neither expired nor been deleted.
+/// The blobs of live jobs, and those of records that have neither expired nor been deleted. The files of a
+/// `required` list become required, too.
 fn named(
     snapshots: &ClusterSnapshots,
     live: Needed,
     gathered: &Gathered,
+    required: &mut BTreeSet<Digest>,
     runtime: &Handle,
 ) -> Result<BTreeSet<Digest>, String> {
-    let Needed { blobs: mut named, mut lists, tasks } = live;
+    let Needed { blobs: mut named, mut lists, tasks, .. } = live;
     let mut needed = BTreeSet::new();
-    for task in tasks {
-        let found = snapshots.records.job_of(task).map_err(|error| error.to_string())?;
-        needed.extend(found.map(|(job, _)| job.0));
+    for (first, count) in tasks {
+        let found =
+            snapshots.records.jobs_of(TaskRange { first, count }).map_err(|error| error.to_string())?;
+        needed.extend(found.iter().map(|job| job.0));
     }
     let (cutoffs, view) = (snapshots.keeping.cutoffs_at(wall_ms()), snapshots.keeping.applied.view());
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
@@ -107,7 +110,9 @@ fn named(
     }
     for list in lists {
         if runtime.block_on(snapshots.blobs.ensure(&list)).is_ok() {
+            let is_required = required.contains(&list);
             let walked = items::files(&snapshots.blobs.local.path_of(&list), |digest| {
+                required.extend(is_required.then_some(digest));
                 named.insert(digest);
             });
             walked.map_err(|error| error.to_string())?;

@@ -1,7 +1,8 @@
 //! Blobs of a cluster: on this node and on other servers.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -65,6 +66,8 @@ pub(crate) struct Blobs {
     others: Option<Others>,
     /// See [`Blobs::copied_among`].
     copied_among: Mutex<Vec<u64>>,
+    /// A lock for each blob that is being fetched, so that the attempts of an array share 1 download.
+    fetches: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 struct Others {
@@ -76,12 +79,17 @@ struct Others {
 impl Blobs {
     /// Blobs of a cluster of one process.
     pub(crate) fn alone(local: Arc<BlobStore>) -> Blobs {
-        Blobs { local, others: None, copied_among: Mutex::default() }
+        Blobs { local, others: None, copied_among: Mutex::default(), fetches: Mutex::default() }
     }
 
     /// Blobs of one node of several. `own` is the node's number if it is a server.
     pub(crate) fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
-        Blobs { local, others: Some(Others { servers, own }), copied_among: Mutex::default() }
+        Blobs {
+            local,
+            others: Some(Others { servers, own }),
+            copied_among: Mutex::default(),
+            fetches: Mutex::default(),
+        }
     }
 
     /// The servers of the cluster; `None` in a cluster of one process.
@@ -119,6 +127,14 @@ impl Blobs {
         self.fetch(digest, SystemTime::now() + SWEEP_GRACE).await
     }
 
+    fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+        fetches.retain(|_, lock| lock.strong_count() > 0);
+        let lock = fetches.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+        fetches.insert(digest, Arc::downgrade(&lock));
+        lock
+    }
+
     async fn fetch(&self, digest: &Digest, until: SystemTime) -> Result<(), BlobsError> {
         if self.local.size_bytes(digest).await?.is_some() {
             return Ok(());
@@ -131,6 +147,11 @@ impl Blobs {
         let Some(Others { servers, own }) = &self.others else {
             return Err(self.local.damage(digest).unwrap_or(BlobError::NotFound { digest: *digest }).into());
         };
+        let lock = self.fetch_lock(*digest);
+        let _alone = lock.lock().await;
+        if self.local.size_bytes(digest).await?.is_some() {
+            return Ok(());
+        }
         // A server asks each other server for its own copy. A worker asks one server, which asks the others.
         let content = match own {
             Some(_) => servers.fetch(digest, false).await,

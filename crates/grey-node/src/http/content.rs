@@ -119,7 +119,8 @@ fn stored_by(
         _ => None,
     });
     let inputs = record.groups.iter().flat_map(|(_, spec)| spec.blobs());
-    let mut stored = StoredBytes::of_inputs(inputs.chain(lists).collect::<Vec<BlobReference>>());
+    let mut stored = StoredBytes::of_inputs(inputs.chain(lists).collect::<Vec<BlobReference>>())
+        .with_listed(record.groups.first().map(|(_, spec)| spec));
     let positions = records.report_positions(record.info.tasks).map_err(|error| unreadable(&error))?;
     for position in positions {
         let Some(report) = records.report(position).map_err(|error| unreadable(&error))? else { continue };

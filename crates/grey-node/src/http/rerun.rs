@@ -206,6 +206,7 @@ fn anywhere(mut spec: TaskSpec) -> TaskSpec {
     spec.options.avoided_nodes = None;
     // The new job starts at once.
     (spec.options.after_jobs, spec.options.unmet_job) = (None, None);
+    spec.options.listed_bytes = None;
     spec
 }
 

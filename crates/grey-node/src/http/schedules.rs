@@ -172,11 +172,11 @@ pub(crate) async fn set(
     let (heading, runs) = listed(request.job)?;
     let behalf = auth::behalf(&node.directory(), &principal, heading.tenant.as_deref())?;
     let (tenant, name) = (behalf.id, request.name);
-    let (submission, positions) = prepared(&node, &behalf, None, heading, runs).await?;
+    let (mut submission, positions) = prepared(&node, &behalf, None, heading, runs).await?;
     if !submission.after_jobs().is_empty() {
         return Err(Refusal(refuse("after", "the job of a schedule cannot wait for other jobs")));
     }
-    must_be_valid(&node, behalf.scope, &submission, &positions, None).await?;
+    must_be_valid(&node, behalf.scope, &mut submission, &positions, None).await?;
     let now_ms = wall_ms();
     let job = Entry { time_ms: 0, command: Command::Submit(submission) }.encode();
     let definition = ScheduleDefinition {

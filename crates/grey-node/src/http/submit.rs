@@ -1,6 +1,6 @@
 //! Submissions: a request becomes one command, and is answered once that command is durable and applied.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -11,8 +11,8 @@ use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, JobCreated, Problem, TaskRequest};
 use grey_core::{
-    Answer, BlobReference, Command, Content, IdempotencyKey, Items, JobId, Resources, Source, Submit,
-    TaskDefaults, TaskId, TaskRange, TenantId, amount, limits, validate,
+    Answer, BlobReference, Command, Content, IdempotencyKey, Items, JobId, LISTED_FILES_LEVEL, Resources,
+    Source, Submit, TaskDefaults, TaskId, TaskRange, TenantId, amount, limits, validate,
 };
 use grey_health::Level;
 use grey_proof::{Digest, DigestBuilder};
@@ -20,7 +20,7 @@ use grey_replica::Replica;
 use grey_request::{Heading, Run, Usual, listed, placed, push, rejected, submission};
 
 use super::reply::{Refusal, json, parse, whole, with_level};
-use super::{after_jobs, blobs, task_ranges, verification, views, webhooks};
+use super::{after_jobs, blobs, quota, task_ranges, verification, views, webhooks};
 use crate::auth;
 use crate::auth::{Behalf, Principal, Scope};
 use crate::clock::wall_ms;
@@ -214,11 +214,12 @@ pub(super) async fn propose(
     propose_as(node, scope, submission, positions, again, Command::Submit).await
 }
 
-/// Checks the limits of a submission, and the content that it refers to. The arguments are those of [`propose`].
+/// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
+/// of items. The arguments are those of [`propose`].
 pub(super) async fn must_be_valid(
     node: &Node,
     scope: Scope,
-    submission: &Submit,
+    submission: &mut Submit,
     positions: &[usize],
     again: Option<JobId>,
 ) -> Result<(), Refusal> {
@@ -241,7 +242,13 @@ pub(super) async fn must_be_valid(
             }
         }
     }
-    lists(node, scope, submission, at, again).await?;
+    let listed_bytes = lists(node, scope, submission, at, again).await?;
+    if listed_bytes > 0
+        && quota::feature_level(node).await? >= LISTED_FILES_LEVEL
+        && let Some(first) = submission.groups.first_mut()
+    {
+        first.spec.options.listed_bytes = Some(listed_bytes);
+    }
     Ok(webhooks::check(node, submission).await?)
 }
 
@@ -249,12 +256,12 @@ pub(super) async fn must_be_valid(
 pub(super) async fn propose_as(
     node: &Node,
     scope: Scope,
-    submission: Submit,
+    mut submission: Submit,
     positions: &[usize],
     again: Option<JobId>,
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Refusal> {
-    must_be_valid(node, scope, &submission, positions, again).await?;
+    must_be_valid(node, scope, &mut submission, positions, again).await?;
     let earlier = earlier(&submission);
     // The lock keeps the collector from removing these output files until the new job refers to them.
     let _naming = match earlier.is_empty() {
@@ -371,15 +378,15 @@ async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem
     Ok(true)
 }
 
-/// Checks the lists of items of a submission's arrays.
+/// Checks the lists of items of a submission's arrays. Returns the size of the files that only they name.
 async fn lists(
     node: &Node,
     scope: Scope,
     submission: &Submit,
     at: impl Fn(usize) -> usize,
     again: Option<JobId>,
-) -> Result<(), Refusal> {
-    let mut group = 0;
+) -> Result<u64, Refusal> {
+    let (mut group, mut listed) = (0, BTreeMap::new());
     for stage in &submission.flow.stages {
         let first = group;
         group += stage.groups as usize;
@@ -400,7 +407,10 @@ async fn lists(
         let claims = node.claims.clone();
         let may_name = move |digest: &Digest| again.is_some() || claims.may_name(scope, digest);
         let problem = match items::check(&node.blobs.local, list, count, until, may_name).await {
-            Ok(()) => continue,
+            Ok(files) => {
+                listed.extend(files.iter().map(|file| (file.digest, file.size_bytes)));
+                continue;
+            }
             Err(ListProblem::Line(line, what)) => {
                 Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
             }
@@ -412,7 +422,10 @@ async fn lists(
         };
         return Err(Refusal(problem.field(field)));
     }
-    Ok(())
+    for blob in submission.blobs() {
+        listed.remove(&blob.digest);
+    }
+    Ok(listed.into_values().fold(0, u64::saturating_add))
 }
 
 /// Refuses a task that needs more than the largest worker has.

@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
-use grey_core::JobId;
+use grey_core::{JobId, TaskRange};
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, Rewritten, SegmentFacts, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -57,6 +57,8 @@ const FIRST_COPIES_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to remove deleted content. A backup that is being written delays it.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// The time by which the leader's clock may be ahead of this server's.
+const CLOCK_SKEW_MS: u64 = 60_000;
 /// The lowest priority that a thread can have.
 const LOWEST_PRIORITY: i32 = 19;
 
@@ -106,6 +108,12 @@ fn warned(action: &str, outcome: Result<(), Stop>) -> Result<(), Stop> {
         }
         outcome => outcome,
     }
+}
+
+fn seed() -> Result<[u64; 2], Stop> {
+    let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, ..] =
+        random().map_err(|error| Stop::Failed(error.to_string()))?;
+    Ok([u64::from_le_bytes([a, b, c, d, e, f, g, h]), u64::from_le_bytes([i, j, k, l, m, n, o, p])])
 }
 
 struct Collector {
@@ -248,16 +256,23 @@ impl Collector {
         self.lacked_history = self.lacks_history();
         let mut sweep = self.wiring.blobs.begin_sweep();
         let cutoffs = self.wiring.keeping.announce(wall_ms());
-        let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, ..] =
-            random().map_err(|error| Stop::Failed(error.to_string()))?;
-        let seed =
-            [u64::from_le_bytes([a, b, c, d, e, f, g, h]), u64::from_le_bytes([i, j, k, l, m, n, o, p])];
-        let mut marks = Marks::new(self.marks_bytes, seed);
-        let mut lists = BTreeSet::new();
-        self.mark_unreported(&mut marks)?;
-        let needed = self.mark_needed(&mut marks, &mut lists)?;
-        let over = self.mark_recorded(&cutoffs, &needed, &mut marks, &mut lists)?;
-        self.marks_bytes = marks.next_bytes();
+        let begun = SystemTime::now();
+        let (marks, over, oldest_started_ms) = loop {
+            let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), BTreeSet::new());
+            self.mark_unreported(&mut marks)?;
+            let (needed, oldest_started_ms) = self.mark_needed(&mut marks, &mut lists)?;
+            let over = self.mark_recorded(&cutoffs, &needed, &mut marks, &mut lists)?;
+            self.marks_bytes = marks.next_bytes();
+            // The first scan does not know the number of blobs, and an overfull filter would keep nearly all of them.
+            if !marks.is_too_small() {
+                break (marks, over, oldest_started_ms);
+            }
+        };
+        let unreported_since = oldest_started_ms.map_or(begun, |created_at_ms| {
+            begun.min(
+                SystemTime::UNIX_EPOCH + Duration::from_millis(created_at_ms.saturating_sub(CLOCK_SKEW_MS)),
+            )
+        });
         if let Some(blobs) =
             self.wiring.among_others.as_ref().filter(|_| !self.lacked_history && !self.lacks_copies)
         {
@@ -267,7 +282,7 @@ impl Collector {
         self.remove_audit_records()?;
         // Records that this server lacks may refer to blobs without a mark.
         if !self.lacked_history && !self.lacks_history() {
-            self.remove_deleted_blobs(&marks)?;
+            self.remove_deleted_blobs(&marks, unreported_since)?;
             self.remove_blobs(&cutoffs, &marks, &mut sweep)?;
         }
         self.wiring.keeping.looked(wall_ms(), &sweep.swept, segments);
@@ -298,6 +313,9 @@ impl Collector {
             match redact_segment(&self.wiring.history, segment.number, &new)? {
                 Rewritten::Busy => waits = true,
                 Rewritten::Done => {
+                    // The new records name the digests of small files, which a later task may have stored as blobs.
+                    self.passing.remove(&segment.number);
+                    self.wiring.history.put_note(segment.number, &[])?;
                     tracing::info!(segment = segment.number, "removed deleted content from history")
                 }
                 Rewritten::Unchanged => {}
@@ -325,12 +343,13 @@ impl Collector {
         self.rest()
     }
 
-    /// Marks the blobs of live jobs, and returns the earlier jobs whose output files they use.
+    /// Marks the blobs of live jobs, and returns the earlier jobs whose output files they use, and
+    /// [`Needed::oldest_started_ms`](super::Needed).
     fn mark_needed(
         &mut self,
         marks: &mut Marks,
         lists: &mut BTreeSet<Digest>,
-    ) -> Result<BTreeSet<u64>, Stop> {
+    ) -> Result<(BTreeSet<u64>, Option<u64>), Stop> {
         let ended = &self.ended;
         let needed =
             self.wiring.references.needed(|| match ended.recv_timeout(Duration::from_millis(1)) {
@@ -345,11 +364,11 @@ impl Collector {
             self.mark_list(list, marks, lists)?;
         }
         let mut jobs = BTreeSet::new();
-        for task in needed.tasks {
-            jobs.extend(self.records.job_of(task)?.map(|(job, _)| job.0));
+        for (first, count) in needed.tasks {
+            jobs.extend(self.records.jobs_of(TaskRange { first, count })?.iter().map(|job| job.0));
             self.rest()?;
         }
-        Ok(jobs)
+        Ok((jobs, needed.oldest_started_ms))
     }
 
     /// Marks the files that a list of items refers to, and fetches those that this server lacks.
@@ -524,10 +543,10 @@ impl Collector {
 
     /// Removes the logs and output files of deleted jobs at once. A worker's upload is promised for days, in case that its
     /// report comes late. A copy that was stored after the deletion belongs to another job.
-    fn remove_deleted_blobs(&mut self, marks: &Marks) -> Result<(), Stop> {
+    fn remove_deleted_blobs(&mut self, marks: &Marks, unreported_since: SystemTime) -> Result<(), Stop> {
         for (digest, deleted_at) in core::mem::take(&mut self.deleted_blobs) {
             if !marks.has(&digest) {
-                self.wiring.blobs.remove(&digest, deleted_at)?;
+                self.wiring.blobs.remove(&digest, deleted_at, unreported_since)?;
             }
         }
         Ok(())

@@ -32,6 +32,7 @@ const SCHEDULES_READ: usize = 100;
 #[derive(Default)]
 struct Part {
     rows: Vec<WorkRow>,
+    oldest_started_ms: Option<u64>,
     next: Option<JobId>,
 }
 
@@ -42,8 +43,10 @@ pub(crate) struct Needed {
     pub(crate) blobs: BTreeSet<Digest>,
     /// The lists of items, which may refer to further inputs.
     pub(crate) lists: BTreeSet<Digest>,
-    /// The first task of each range of earlier jobs' tasks whose output files are used.
-    pub(crate) tasks: BTreeSet<TaskId>,
+    /// The first task and the length of each range of earlier jobs' tasks whose output files are used.
+    pub(crate) tasks: BTreeSet<(TaskId, u32)>,
+    /// The creation of the oldest job that may have an attempt, wall clock.
+    pub(crate) oldest_started_ms: Option<u64>,
 }
 
 impl Needed {
@@ -52,11 +55,13 @@ impl Needed {
         match row {
             WorkRow::Spec(spec) => self.blobs.extend(spec.blobs().map(|blob| blob.digest)),
             WorkRow::Flow(flow) => {
+                let own = flow.stages.first().map_or(TaskId(0), |stage| stage.tasks.first);
                 for stage in &flow.stages {
                     self.add_items(stage.items);
-                    // The tasks may belong to the same job, which has no record yet. Looking them up does no harm.
                     let taken = stage.inputs.iter().flat_map(|input| &input.tasks);
-                    self.tasks.extend(taken.map(|range| range.first));
+                    self.tasks.extend(
+                        taken.filter(|range| range.first < own).map(|range| (range.first, range.count)),
+                    );
                 }
             }
             WorkRow::Schedule(schedule) => {
@@ -82,6 +87,10 @@ fn part(state: &State, from: JobId) -> Part {
         if looked_at >= STEP {
             part.next = Some(*id);
             break;
+        }
+        // A cancelled task may still stop.
+        if job.counts.assigned + job.counts.running + job.counts.cancelled > 0 {
+            part.oldest_started_ms = part.oldest_started_ms.into_iter().chain([job.info.created_at_ms]).min();
         }
         let tasks = job.info.tasks;
         for first in state.groups().range(tasks.first..tasks.end()).map(|(first, _)| *first) {
@@ -136,6 +145,8 @@ impl LiveReferences {
         loop {
             let (part, index) = self.read(move |state| part(state, from))?;
             part.rows.iter().try_for_each(|row| needed.add(row)).map_err(Stop::Failed)?;
+            needed.oldest_started_ms =
+                needed.oldest_started_ms.into_iter().chain(part.oldest_started_ms).min();
             match part.next {
                 Some(next) => from = next,
                 None => {

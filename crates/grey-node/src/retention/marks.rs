@@ -6,8 +6,9 @@ use grey_proof::{Digest, DigestBuilder};
 
 /// Bits that are set for each digest.
 const PLACES: u64 = 7;
-/// The bounds of a filter's size in bytes. With 10 bits and 7 positions for each digest, 1 % of the unused
-/// blobs are reported as used. The largest filter has room for 25 million digests.
+/// Bytes for each digest. They set less than a quarter of the bits, so 1 of 20,000 unused blobs is reported as used.
+const DIGEST_BYTES: usize = 4;
+/// The bounds of a filter's size in bytes. With 25 million digests, the largest filter reports 1 % as used.
 const SMALLEST_BYTES: usize = 64 * 1024;
 const MAX_FILTER_BYTES: usize = 32 * 1024 * 1024;
 
@@ -15,20 +16,27 @@ pub(crate) struct Marks {
     words: Vec<u64>,
     seed: [u64; 2],
     set: u64,
+    /// Calls of `insert`, which can repeat a digest.
+    inserted: usize,
 }
 
 impl Marks {
     /// A filter of about `bytes`. The seed must be random, or clients could create blobs that are never removed.
     pub(crate) fn new(bytes: usize, seed: [u64; 2]) -> Marks {
         let words = bytes.clamp(SMALLEST_BYTES, MAX_FILTER_BYTES).next_power_of_two() / 8;
-        Marks { words: vec![0; words], seed, set: 0 }
+        Marks { words: vec![0; words], seed, set: 0, inserted: 0 }
     }
 
-    /// The size of the next scan's filter, in bytes. A filter is full when half of its bits are set.
+    /// Whether more than half of the bits are set, and a larger filter exists.
+    pub(crate) fn is_too_small(&self) -> bool {
+        self.set > self.words.len() as u64 * 32 && self.words.len() * 8 < MAX_FILTER_BYTES
+    }
+
+    /// The size of the next filter, in bytes. A filter is full when a quarter of its bits are set.
     pub(crate) fn next_bytes(&self) -> usize {
         let (bytes, bits) = (self.words.len() * 8, self.words.len() as u64 * 64);
-        if self.set > bits / 2 {
-            bytes * 2
+        if self.set > bits / 4 {
+            self.inserted.saturating_mul(DIGEST_BYTES).max(bytes * 2)
         } else if self.set < bits / 16 {
             bytes / 2
         } else {
@@ -52,6 +60,7 @@ impl Marks {
     }
 
     pub(crate) fn insert(&mut self, digest: &Digest) {
+        self.inserted = self.inserted.saturating_add(1);
         for (word, bit) in self.places(digest) {
             if let Some(word) = self.words.get_mut(word) {
                 self.set += u64::from(*word & bit == 0);
@@ -95,7 +104,11 @@ mod tests {
         let mut marks = Marks::new(0, [1, 2]);
         assert_eq!(marks.next_bytes(), SMALLEST_BYTES / 2);
         (0..100_000).for_each(|number| marks.insert(&digest(number)));
-        assert_eq!(marks.next_bytes(), SMALLEST_BYTES * 2);
+        assert!(marks.is_too_small());
+        let mut next = Marks::new(marks.next_bytes(), [1, 2]);
+        (0..100_000).for_each(|number| next.insert(&digest(number)));
+        assert!(!next.is_too_small() && next.next_bytes() == next.words.len() * 8);
+        assert!((100_000..200_000).filter(|number| next.has(&digest(*number))).count() < 10);
         assert_eq!(Marks::new(usize::MAX / 4, [0, 0]).words.len() * 8, MAX_FILTER_BYTES);
     }
 }

@@ -186,6 +186,7 @@ impl Gatherer {
         let stored = stream::iter(small).map(Ok).try_for_each_concurrent(
             CONCURRENT_WRITES,
             |(digest, bytes)| async move {
+                self.blobs.note_reuse(digest);
                 // Every task of an array gathers the same files, and so does a request that is repeated after its timeout.
                 if self.blobs.count_on(&digest, until).await?.is_none() {
                     self.blobs.put(bytes.into(), Some(until)).await?;

@@ -93,12 +93,15 @@ enum WalkError<E> {
     Said(E),
 }
 
+/// The digest of the file that a line of a list names.
+pub(crate) fn file_of(line: &[u8]) -> Option<Digest> {
+    Some(parse(line).ok()?.file?.blob.digest)
+}
+
 /// Calls `each` with the digest of every file that a list names. Invalid lines are skipped.
 pub(crate) fn files(path: &Path, mut each: impl FnMut(Digest)) -> std::io::Result<()> {
     let walked = walk(&File::open(path)?, |_, line| {
-        if let Some(file) = parse(line).ok().and_then(|item| item.file) {
-            each(file.blob.digest);
-        }
+        file_of(line).into_iter().for_each(&mut each);
         Ok::<(), core::convert::Infallible>(())
     });
     match walked {
@@ -133,23 +136,25 @@ pub(crate) enum ListProblem {
 }
 
 /// Checks that a list has `count` valid items. The files that it names must be stored, `may_name` must allow them, and
-/// they stay until `counted_on_until`.
+/// they stay until `counted_on_until`. Returns these files.
 pub(crate) async fn check(
     blobs: &Arc<BlobStore>,
     list: BlobReference,
     count: u32,
     counted_on_until: SystemTime,
     may_name: impl Fn(&Digest) -> bool + Send + 'static,
-) -> Result<(), ListProblem> {
+) -> Result<Vec<BlobReference>, ListProblem> {
     let unreadable = |error: String| ListProblem::Unreadable(error);
     let path = blobs.verified_path(&list.digest).await.map_err(|error| unreadable(error.to_string()))?;
     let blobs = blobs.clone();
     let checked = tokio::task::spawn_blocking(move || {
         let file = File::open(path).map_err(|error| ListProblem::Unreadable(error.to_string()))?;
+        let mut files = Vec::new();
         let lines = walk(&file, |number, line| {
             let wrong = |what: String| (number.saturating_add(1), what);
             let item = parse(line).map_err(wrong)?;
             let Some(file) = item.file else { return Ok(()) };
+            files.push(file.blob);
             let found = blobs.count_on_now(&file.blob.digest, counted_on_until).ok().flatten();
             let found = found.filter(|size_bytes| *size_bytes == file.blob.size_bytes);
             match found.filter(|_| may_name(&file.blob.digest)) {
@@ -158,7 +163,7 @@ pub(crate) async fn check(
             }
         });
         match lines {
-            Ok(lines) if lines == count => Ok(()),
+            Ok(lines) if lines == count => Ok(files),
             Ok(lines) => Err(ListProblem::Count(lines)),
             Err(WalkError::Said((line, what))) => Err(ListProblem::Line(line, what)),
             Err(WalkError::Io(error)) => Err(ListProblem::Unreadable(error.to_string())),
