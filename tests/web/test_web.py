@@ -449,3 +449,29 @@ def test_running_task_has_its_worker_and_fits_a_phone_and_times_advance(
     row = page.locator("li", has_text=name).first
     expect(row).to_contain_text(re.compile(r"(1\d|2[0-5]) s ago"), timeout=30_000)
     local.grey("job", "cancel", job)
+
+
+def test_open_cancel_menu_does_not_become_rerun(local: Cluster, page: Page) -> None:
+    """A click that was meant for "Cancel" starts no job."""
+    gate = local.folder / "gate-menu"
+    script = f"printf 'one\\r\\r\\n'; until [ -e {gate} ]; do sleep 0.1; done"
+    job = local.submit({"task": [{"command": ["sh", "-c", script]}]})
+    task = local.document("job", "status", job)["first_task"]
+    page.goto(local.link(task))
+    expect(page.locator(".log")).to_contain_text("one")
+    page.locator("summary", has_text="Cancel").click()
+    gate.touch()
+    expect(page.locator("summary", has_text="Rerun")).to_be_visible()
+    expect(page.get_by_role("button", name="Run it again")).to_be_hidden()
+
+
+def test_long_output_of_many_tasks_has_one_cause(local: Cluster, page: Page) -> None:
+    """The page reads the end of either stream, and leaves out unread tasks."""
+    for stream in ("1", "2"):
+        script = f"(seq 3000; echo 'ValueError: bad') >&{stream}; exit 1"
+        job = local.submit({"task": [{"command": ["sh", "-c", script], "count": 30}]})
+        page.goto(local.link(job))
+        expect(page.locator(".legend")).to_contain_text("30 failed")
+        expect(page.locator(".causes > li")).to_have_count(1)
+        expect(page.locator(".causes")).to_contain_text("ValueError: bad")
+        expect(page.get_by_text("of the first 24 of 30")).to_be_visible()

@@ -151,6 +151,7 @@ function listen() {
 
 const MOST_LETTERS = 1_000_000;
 const MOST_IN_LINE = 10_000;
+const DRAW_INTERVAL_MS = 100;
 const LAST_BYTES = 256 * 1024;
 const ONLY_THE_END = "The page shows only the end of the output. The download has all of it.";
 
@@ -158,7 +159,7 @@ const ONLY_THE_END = "The page shows only the end of the output. The download ha
 function plain(text) {
   const sequences = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-Z\\^-~]|\x1b[^a-zA-Z]*$/g;
   // A match begins only at the start of a line. Otherwise the time would grow with the square of a line's length.
-  const overwritten = /(?<![^\n])[^\n]*\r(?!\n|$)/g;
+  const overwritten = /(?<![^\n])[^\n]*\r(?![\r\n]|$)/g;
   return text.replace(sequences, "").replace(overwritten, "").replace(/\r/g, "");
 }
 
@@ -197,6 +198,7 @@ class Output {
     this.tail = document.createTextNode("");
     this.log.replaceChildren(this.tail);
     this.line = "";
+    this.undrawn = "";
     this.letters = 0;
     this.isCut = false;
     // Number of the last attempt that was read to its end, and of the one on the screen.
@@ -296,12 +298,22 @@ class Output {
       const { done, value } = await reader.read();
       if (done) break;
       this.received += value.length;
-      this.write(decoder.decode(value, { stream: true }));
+      // Drawing each piece of a large output would take many times as long as reading it.
+      this.undrawn += decoder.decode(value, { stream: true });
+      if (this.undrawn.length > 4 * MOST_LETTERS) {
+        this.undrawn = this.undrawn.slice(-2 * MOST_LETTERS);
+        this.isCut = true;
+      }
+      this.drawing ??= setTimeout(() => this.write(""), DRAW_INTERVAL_MS);
     }
     this.write(decoder.decode());
   }
 
-  write(text) {
+  write(more) {
+    const text = this.undrawn + more;
+    clearTimeout(this.drawing);
+    this.drawing = null;
+    this.undrawn = "";
     if (!text) return;
     const { log } = this;
     const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 40;

@@ -17,7 +17,7 @@ pub(crate) fn plain(text: &str) -> String {
                 Some(' '..='/') => drop(letters.by_ref().find(|letter| !(' '..='/').contains(letter))),
                 _ => {}
             },
-            '\r' if letters.peek() != Some(&'\n') => {
+            '\r' if !matches!(letters.peek(), Some('\n' | '\r')) => {
                 // The program writes over this line, as progress bars do.
                 let start = plain.rfind('\n').map_or(0, |end| end + 1);
                 if letters.peek().is_some() {
@@ -52,6 +52,7 @@ mod tests {
             ("\u{1b}[1;31merror\u{1b}[0m: no\n", "error: no\n"),
             ("\u{1b}]0;title\u{7}a\u{0}b", "ab"),
             ("ok\n10 %\r20 %\r30 %\r\n", "ok\n30 %\n"),
+            ("one\r\r\n1 %\r\r2 %", "one\n2 %"),
             ("\u{1b}[", ""),
             ("PASS\u{1b}(B\u{1b}[m ok", "PASS ok"),
             ("\u{1b}]8;;\u{1b}\\a", "a"),

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use axum::response::Response;
-use grey_api::{AuditEntry, AuditList, ClusterStatus, NodeList, NodeStatus, Right, WorkerStatus};
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use grey_api::{AuditEntry, AuditList, ClusterStatus, ErrorCode, NodeList, NodeStatus, Right, WorkerStatus};
 
 use crate::attention::{self, Attention};
 use crate::audit::AuditRow;
@@ -172,8 +173,18 @@ async fn records(session: &Session, sees_audit: bool, outcome: &str) -> Result<V
     Ok(session.get::<AuditList>(&path).await?.records)
 }
 
-/// `GET /ui/cluster`.
-pub(crate) async fn show(session: Session) -> Result<Response, Failure> {
+/// `GET /ui/cluster`. Without a leader, the page reloads itself until there is one.
+pub(crate) async fn show(session: Session) -> Response {
+    match cluster_page(session).await {
+        Err(Failure(problem)) if problem.code == ErrorCode::Unavailable => {
+            let problem = problem.hint("`grey cluster status` shows what this server knows without a leader");
+            ([(header::REFRESH, REFRESH_S.to_string())], Failure(problem)).into_response()
+        }
+        shown => shown.into_response(),
+    }
+}
+
+async fn cluster_page(session: Session) -> Result<Response, Failure> {
     let user = session.user().await?;
     let sees_audit = user.may(Right::ReadAudit);
     let (status, nodes, refusals, changes) = tokio::try_join!(

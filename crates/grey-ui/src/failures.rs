@@ -13,7 +13,7 @@ use crate::text::{count, cut};
 const MAX_COMPARED: usize = 200;
 /// Further requests for the first failed task. Each searches for up to 500 ms.
 const FURTHER_SEARCHES: usize = 8;
-/// Standard errors that are not part of a result, because they are long, and are read for their end.
+/// Output streams that are not part of a result, because they are long, and are read for their end.
 const MAX_READ: usize = 24;
 /// Bytes that are read from their end.
 const END_BYTES: u64 = 4_096;
@@ -96,10 +96,27 @@ fn decoded(content: Option<&String>) -> String {
     plain(&String::from_utf8_lossy(&bytes))
 }
 
-/// The end of a long standard error.
-async fn end_of(session: &Session, result: &TaskResult) -> Option<String> {
-    let offset = result.stderr.size_bytes.saturating_sub(END_BYTES);
-    let path = format!("/v1/tasks/{}/logs?stream=stderr&offset={offset}", result.task);
+/// The stream that has a task's last words, and its size, if it is too long to be part of the result. Many programs write
+/// their errors to standard output.
+fn long_stream(task: &EndedTask) -> Option<(&'static str, u64)> {
+    let (result, content) = (task.result.as_ref()?, task.content.as_ref());
+    let stderr = content.and_then(|content| content.stderr.as_ref());
+    if stderr.is_none() && result.stderr.size_bytes > 0 {
+        return Some(("stderr", result.stderr.size_bytes));
+    }
+    let is_long = content.is_none_or(|content| content.stdout.is_none()) && result.stdout.size_bytes > 0;
+    (is_long && decoded(stderr).trim().is_empty()).then_some(("stdout", result.stdout.size_bytes))
+}
+
+/// The end of a task's output; `None` if it cannot be read.
+async fn end_of(session: &Session, task: &EndedTask) -> Option<String> {
+    let Some((stream, size_bytes)) = long_stream(task) else {
+        let content = task.content.as_ref()?;
+        let text = decoded(content.stderr.as_ref());
+        return Some(if text.trim().is_empty() { decoded(content.stdout.as_ref()) } else { text });
+    };
+    let path =
+        format!("/v1/tasks/{}/logs?stream={stream}&offset={}", task.id, size_bytes.saturating_sub(END_BYTES));
     let bytes = whole(session.stream(&path).await.ok()?).await.ok()?;
     Some(plain(&String::from_utf8_lossy(&bytes)))
 }
@@ -152,34 +169,12 @@ pub(crate) async fn of_job(session: &Session, job: &JobStatus) -> Result<Failure
     }
     let request = EndedTasksRequest { tasks, with_content: true };
     let found: EndedTasks = session.post("/v1/tasks/ended", None, &request).await?;
-    let is_long = |task: &EndedTask| {
-        let has_text = task.content.as_ref().is_some_and(|content| content.stderr.is_some());
-        !has_text && task.result.as_ref().is_some_and(|result| result.stderr.size_bytes > 0)
-    };
-    let long: Vec<&TaskResult> = found
-        .ended
-        .iter()
-        .filter(|task| is_long(task))
-        .take(MAX_READ)
-        .filter_map(|task| task.result.as_ref())
-        .collect();
-    let ends = join_all(long.iter().map(|result| end_of(session, result))).await;
-    let ends: Vec<(String, Option<String>)> =
-        long.iter().map(|result| result.task.clone()).zip(ends).collect();
-    let text_of = |task: &EndedTask| {
-        if let Some((_, end)) = ends.iter().find(|(id, _)| *id == task.id) {
-            return end.clone().unwrap_or_default();
-        }
-        let content = task.content.as_ref();
-        let text = decoded(content.and_then(|content| content.stderr.as_ref()));
-        // Many programs write their errors to standard output.
-        if text.trim().is_empty() && !is_long(task) {
-            return decoded(content.and_then(|content| content.stdout.as_ref()));
-        }
-        text
-    };
+    // A task whose output is not read would seem to have another cause.
+    let long = found.ended.iter().enumerate().filter(|(_, task)| long_stream(task).is_some());
+    let first_unread = long.map(|(place, _)| place).nth(MAX_READ).unwrap_or(usize::MAX);
+    let ends = join_all(found.ended.iter().take(first_unread).map(|task| end_of(session, task))).await;
     let tasks: Vec<(EndedTask, String)> =
-        found.ended.iter().map(|task| (task.clone(), text_of(task))).collect();
+        found.ended.into_iter().zip(ends.into_iter().map(Option::unwrap_or_default)).collect();
     let mut groups = grouped(&tasks);
     let others = groups.len().saturating_sub(MAX_GROUPS);
     groups.truncate(MAX_GROUPS);

@@ -20,11 +20,15 @@ const TASKS_SHOWN: usize = 50;
 /// Output files on a page.
 const FILES_SHOWN: usize = 12;
 
+/// The most tasks that a rerun selects.
+const MAX_RERUN_TASKS: u64 = 10_000;
+
 /// States of tasks to choose from: the API's word, and the name.
-const STATES: [(&str, &str); 6] = [
+const STATES: [(&str, &str); 7] = [
     ("", "All"),
     ("failed", "Failed"),
     ("running", "Running"),
+    ("assigned", "Assigned"),
     ("pending", "Waiting"),
     ("completed", "Completed"),
     ("cancelled", "Cancelled"),
@@ -115,6 +119,12 @@ impl JobPage {
     fn unsuccessful(&self) -> u64 {
         self.job.counts.failed + self.job.counts.cancelled
     }
+
+    /// The API refuses it for too many tasks, and for a job with dependencies that has not ended.
+    fn may_rerun_unsuccessful(&self) -> bool {
+        let has_stages = self.graph.is_some() || self.undrawn.is_some();
+        (1..=MAX_RERUN_TASKS).contains(&self.unsuccessful()) && (self.job.ended || !has_stages)
+    }
 }
 
 fn tasks_address(job: &str, state: &str) -> String {
@@ -132,7 +142,8 @@ fn legend(job: &JobStatus) -> Vec<(&'static str, String, &'static str, String)> 
         ("bad", counts.failed, "failed", "failed"),
         ("off", counts.cancelled, "cancelled", "cancelled"),
         ("run", counts.running, "running", "running"),
-        ("wait", counts.pending + counts.assigned, "waiting", "pending"),
+        ("wait", counts.assigned, "assigned", "assigned"),
+        ("wait", counts.pending, "waiting", "pending"),
     ];
     let shown = all.into_iter().filter(|(_, amount, ..)| *amount > 0);
     let entry = |(class, amount, name, state)| (class, number(amount), name, tasks_address(&job.id, state));

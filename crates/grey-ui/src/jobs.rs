@@ -59,7 +59,10 @@ impl JobsQuery {
     fn command(&self) -> String {
         let mut words = vec!["job".to_owned(), "list".to_owned()];
         for (name, value) in self.parameters() {
-            words.extend([format!("--{name}"), value.to_owned()]);
+            match value.starts_with('-') {
+                true => words.push(format!("--{name}={value}")),
+                false => words.extend([format!("--{name}"), value.to_owned()]),
+            }
         }
         grey(&words.iter().map(String::as_str).collect::<Vec<_>>())
     }
@@ -208,6 +211,8 @@ mod tests {
         assert_eq!(query.with("state", ""), "/ui?search=a%26b");
         assert_eq!(query.with("state", "active"), "/ui?search=a%26b&state=active");
         assert_eq!(query.command(), "grey job list --search 'a&b' --state failed");
+        let query = JobsQuery { search: "-x".to_owned(), ..JobsQuery::default() };
+        assert_eq!(query.command(), "grey job list --search=-x");
     }
 
     #[test]

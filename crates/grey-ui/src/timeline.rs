@@ -45,12 +45,13 @@ fn place(from_ms: u64, until_ms: u64, start_ms: u64, length_ms: u64) -> (u64, u6
     (start, on_scale(length_ms).clamp(MIN_LENGTH, LENGTH - start))
 }
 
-fn row(number: u32, result: Option<&TaskResult>, is_running: bool) -> AttemptRow {
+/// `state` is that of the task, if this is its latest attempt.
+fn row(number: u32, result: Option<&TaskResult>, state: Option<&str>) -> AttemptRow {
     let Some(result) = result else {
-        let (icon, outcome) = if is_running {
-            ("run", "In progress")
-        } else {
-            ("off", "No result: it was cancelled, or its worker was lost")
+        let (icon, outcome) = match state {
+            Some("running") => ("run", "In progress"),
+            Some("assigned") => ("wait", "Assigned to a worker"),
+            _ => ("off", "No result: it was cancelled, or its worker was lost"),
         };
         let (outcome, message, took) = (outcome.to_owned(), String::new(), String::new());
         let (memory, worker) = (String::new(), String::new());
@@ -113,9 +114,9 @@ impl Timeline {
         let found = || results.iter().filter_map(|(_, result)| result.as_ref());
         let until_ms = if task.ended() { found().map(end).max().unwrap_or(now_ms) } else { now_ms };
         let rows = results.iter().map(|(number, result)| {
-            let is_running = !task.ended() && *number == task.attempt;
-            let mut row = row(*number, result.as_ref(), is_running);
-            if is_running && result.is_none() {
+            let state = (*number == task.attempt).then_some(task.state.as_str());
+            let mut row = row(*number, result.as_ref(), state);
+            if matches!(state, Some("assigned" | "running")) && result.is_none() {
                 row.worker = task.node.clone().unwrap_or_default();
                 if let Some(running_ms) = task.running_ms {
                     let started_ms = now_ms.saturating_sub(running_ms);
@@ -153,5 +154,11 @@ mod tests {
             let (start, length) = place(1_000, 2_000, start_ms, length_ms);
             assert!(start + length <= LENGTH && length >= MIN_LENGTH, "{start_ms}: {start} {length}");
         }
+    }
+
+    #[test]
+    fn only_the_attempt_of_a_running_task_is_in_progress() {
+        let icons = ["running", "assigned", "pending"].map(|state| row(1, None, Some(state)).icon);
+        assert_eq!(icons, ["run", "wait", "off"]);
     }
 }

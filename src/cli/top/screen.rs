@@ -1,7 +1,7 @@
 //! The view of a cluster as lines of text. It depends only on the arguments.
 
 use super::super::output::{harmless, table};
-use super::snapshot::{JobView, Load, NodeView, Snapshot, TenantView};
+use super::snapshot::{JOBS_SHOWN, JobView, Load, NodeView, Snapshot, TenantView};
 
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;
@@ -180,7 +180,11 @@ pub fn screen(snapshot: &Snapshot, size: Option<Size>, note: Option<&str>) -> St
     let head = head(snapshot, note, size.is_some());
     let tenants = fitting(size, |has_room, is_limited| tenants(&snapshot.tenants, has_room, is_limited));
     let nodes = fitting(size, |has_room, is_limited| nodes(&snapshot.nodes, has_room, is_limited));
-    let mut tables = vec![jobs(&snapshot.jobs, size.is_some()), tenants, nodes];
+    let mut jobs = jobs(&snapshot.jobs, size.is_some());
+    if snapshot.jobs.len() >= JOBS_SHOWN && snapshot.jobs_live > JOBS_SHOWN as u64 {
+        jobs.push("…".to_owned());
+    }
+    let mut tables = vec![jobs, tenants, nodes];
     tables.retain(|table| !table.is_empty());
     if let Some(size) = size {
         // A blank line stands before each table. A table that needs less than its part leaves the rest to the others.
@@ -195,6 +199,14 @@ pub fn screen(snapshot: &Snapshot, size: Option<Size>, note: Option<&str>) -> St
             }
             left -= 1;
         }
+    }
+    if let Some((last, rows)) = tables.first_mut().and_then(|jobs| jobs.split_last_mut())
+        && !snapshot.jobs.is_empty()
+        && last.starts_with('…')
+    {
+        // A job can have a second line, and the snapshot has only the newest jobs.
+        let shown = rows.iter().filter(|row| row.starts_with('j')).count();
+        *last = format!("… {} more", snapshot.jobs_live.saturating_sub(shown as u64));
     }
     let mut all = head;
     for table in tables {
@@ -357,5 +369,17 @@ w1    worker  present  24/64       [##########]  125%  [#.........]    1%
             None,
         );
         assert!(text.contains("2048/2048   100%  99%"), "{text}");
+    }
+
+    #[test]
+    fn screen_counts_omitted_jobs_and_not_their_lines() {
+        let waiting = || snapshot().jobs.into_iter().find(|job| job.waits_because.is_some()).unwrap();
+        let many =
+            Snapshot { jobs: (0..JOBS_SHOWN).map(|_| waiting()).collect(), jobs_live: 25, ..snapshot() };
+        for size in [None, Some(Size { columns: 80, lines: 24 })] {
+            let text = screen(&many, size, None);
+            let shown = text.lines().filter(|line| line.starts_with(&waiting().id)).count();
+            assert!(shown > 0 && text.contains(&format!("… {} more", 25 - shown)), "{text}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use super::super::job::{is_stopping, waiting_reason};
 use super::super::node::doing;
 
 /// The most jobs in a view.
-const JOBS_SHOWN: usize = 20;
+pub const JOBS_SHOWN: usize = 20;
 
 /// The state of a cluster at one time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -54,7 +54,7 @@ fn failed(status: StatusCode, reason: &str) -> Response {
     let escaped = escaped(reason);
     let page = format!(
         "<!doctype html><title>Login</title><p>The login failed: {escaped}</p>\
-         <p><a href=\"/ui/login/oidc\">Try again</a></p>"
+         <p><a href=\"/ui/login\">Try again</a></p>"
     );
     (status, guarded(), Html(page)).into_response()
 }
@@ -98,8 +98,10 @@ fn cookie_name(state: &str) -> String {
     format!("{LOGIN_COOKIE}-{:.16}", Digest::of(state.as_bytes()).to_string())
 }
 
+/// The header `Host` as browsers send it: without the default port.
 fn host_of(web_url: &str) -> &str {
-    web_url.split_once("://").map_or("", |(_, host)| host)
+    let (scheme, host) = web_url.split_once("://").unwrap_or_default();
+    host.strip_suffix(if scheme == "https" { ":443" } else { ":80" }).unwrap_or(host)
 }
 
 /// `GET /ui/login/oidc`: leads the browser to the provider.
@@ -273,4 +275,15 @@ fn entered(web_url: &str, token: &str, begun: &Begun) -> Response {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_has_only_a_port_that_browsers_send() {
+        let urls = ["https://a:443", "http://a:80", "https://a:80", "https://a:8443"];
+        assert_eq!(urls.map(host_of), ["a", "a", "a:80", "a:8443"]);
+    }
 }
