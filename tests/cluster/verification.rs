@@ -186,3 +186,22 @@ fn verifications_that_cannot_start_do_not_delay_one_another() {
     // A pause of 5 s after each would take longer than this waits.
     wait_until("the last has its verdict", || verification(&cluster, "t20")["verdict"] == "inconclusive");
 }
+
+#[test]
+fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
+    let cluster = cluster();
+    std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
+    let large = ended(
+        &cluster,
+        "large",
+        &serde_json::json!({ "command": ["true"], "stdin": "input", "output_limit": "1KiB" }),
+    );
+    let small = ended(&cluster, "small", &serde_json::json!({ "command": ["true"], "output_limit": "1KiB" }));
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-storage", "3MiB"]).status, 0);
+    for task in [&large, &small] {
+        cluster.grey(&["task", "verify", task, "--no-wait"]);
+    }
+    wait_until("the second has its verdict", || verification(&cluster, &small)["verdict"] == "reproduced");
+    let refused = verification(&cluster, &large);
+    assert!(refused["verdict"] == "inconclusive" && refused.to_string().contains("storage"), "{refused}");
+}

@@ -165,6 +165,9 @@ pub(crate) const DELETED_RANGE_LEVEL: u16 = 28;
 /// A job is charged for the files that its lists of items name.
 pub const LISTED_FILES_LEVEL: u16 = 28;
 
+/// A re-execution whose inputs were refused, as after the removal of a secret, contradicts no result.
+pub(crate) const REFUSED_INPUT_LEVEL: u16 = 28;
+
 /// The version of a server, as the server reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {

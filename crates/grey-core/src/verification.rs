@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::attempt::Outcome;
 use crate::command::Submit;
 use crate::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
+use crate::level::REFUSED_INPUT_LEVEL;
 use crate::level::VERIFICATION_LEVEL;
 use crate::limits;
 use crate::state::State;
@@ -33,20 +34,17 @@ pub struct ComparedResult {
 impl ComparedResult {
     /// Whether both results contradict one another. Some outcomes depend on a worker's speed, memory or programs, so a
     /// difference to them says nothing about the task.
-    fn contradicts(&self, other: &ComparedResult) -> bool {
+    fn contradicts(&self, other: &ComparedResult, level: u16) -> bool {
         self.result_hash != other.result_hash
-            && depends_on_task_alone(self.outcome)
-            && depends_on_task_alone(other.outcome)
+            && depends_on_task_alone(self.outcome, level)
+            && depends_on_task_alone(other.outcome, level)
     }
 }
 
-fn depends_on_task_alone(outcome: Outcome) -> bool {
+fn depends_on_task_alone(outcome: Outcome, level: u16) -> bool {
     match outcome {
-        Outcome::Exited(_)
-        | Outcome::Signaled(_)
-        | Outcome::OutputLimit
-        | Outcome::OutputRefused
-        | Outcome::InputRefused => true,
+        Outcome::Exited(_) | Outcome::Signaled(_) | Outcome::OutputLimit | Outcome::OutputRefused => true,
+        Outcome::InputRefused => level < REFUSED_INPUT_LEVEL,
         Outcome::TimedOut
         | Outcome::Cancelled
         | Outcome::OutOfMemory
@@ -135,8 +133,8 @@ pub struct Verification {
 
 impl Verification {
     /// The verdict over the results, after all re-executions have ended, and the reason if it is inconclusive.
-    pub(crate) fn judge(&self) -> (Verdict, String) {
-        if self.results.iter().any(|result| result.contradicts(&self.first)) {
+    pub(crate) fn judge(&self, level: u16) -> (Verdict, String) {
+        if self.results.iter().any(|result| result.contradicts(&self.first, level)) {
             return (Verdict::NotReproducible, String::new());
         }
         let missing = usize::from(self.reexecutions).saturating_sub(self.results.len());
@@ -148,9 +146,13 @@ impl Verification {
         match self.results.iter().find(|result| result.result_hash != self.first.result_hash) {
             None => (Verdict::Reproduced, String::new()),
             Some(_) => {
-                let class = all.map(|result| result.outcome).find(|outcome| !depends_on_task_alone(*outcome));
-                let class = class.map_or("", Outcome::class);
-                let reason = format!("an attempt ended with `{class}`, which can depend on its worker");
+                let class =
+                    all.map(|result| result.outcome).find(|outcome| !depends_on_task_alone(*outcome, level));
+                let cause = match class {
+                    Some(Outcome::InputRefused) => "so its program did not start",
+                    _ => "which can depend on its worker",
+                };
+                let reason = format!("an attempt ended with `{}`, {cause}", class.map_or("", Outcome::class));
                 (Verdict::Inconclusive, reason)
             }
         }

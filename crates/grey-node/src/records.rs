@@ -465,20 +465,33 @@ impl Records {
         Ok(record.map(|record| (job, record)))
     }
 
-    /// The ended jobs that the tasks of a range belong to.
-    pub(crate) fn jobs_of(&self, tasks: TaskRange) -> Result<Vec<JobId>, StoreError> {
-        let (mut jobs, mut task) = (Vec::new(), tasks.first);
-        while task < tasks.end() {
-            let Some((job, record)) = self.job_of(task)? else {
-                // The task's job is live or has expired. The next job with a record begins later.
-                let key = |task: TaskId| RecordKey { kind: JOB_OF_TASK, key: task.0, subkey: 0 };
-                let later =
-                    self.reader.scan(key(TaskId(task.0.saturating_add(1))), key(tasks.end()), 1, false)?;
-                task = later.first().map_or(tasks.end(), |(found, _)| TaskId(found.key));
-                continue;
-            };
-            jobs.push(job);
-            task = record.info.tasks.end();
+    /// The ended jobs that tasks belong to. `ranges` has the first task and the length of each range. `rest` follows the
+    /// reading of each record.
+    pub(crate) fn jobs_of<E: From<StoreError>>(
+        &self,
+        ranges: &BTreeSet<(TaskId, u32)>,
+        mut rest: impl FnMut() -> Result<(), E>,
+    ) -> Result<BTreeSet<u64>, E> {
+        let (mut jobs, mut task) = (BTreeSet::new(), TaskId(0));
+        let key = |task: TaskId| RecordKey { kind: JOB_OF_TASK, key: task.0, subkey: 0 };
+        for (first, count) in ranges {
+            let end = TaskRange { first: *first, count: *count }.end();
+            task = task.max(*first);
+            while task < end {
+                task = match self.job_of(task)? {
+                    Some((job, record)) => {
+                        jobs.insert(job.0);
+                        record.info.tasks.end()
+                    }
+                    // The task's job is live or has expired. The next job with a record begins later.
+                    None => {
+                        let later =
+                            self.reader.scan(key(TaskId(task.0.saturating_add(1))), key(end), 1, false)?;
+                        later.first().map_or(end, |(found, _)| TaskId(found.key))
+                    }
+                };
+                rest()?;
+            }
         }
         Ok(jobs)
     }

@@ -269,7 +269,8 @@ impl Application<'_> {
         if let Some(task) = self.rows.reexecutions.get(&job).copied() {
             self.rows.reexecutions.remove(&job);
             if self.rows.verifications.get(&task).is_some_and(|row| row.started == Some(job)) {
-                self.conclude(task, Verification::judge)?;
+                let level = self.rows.meta.feature_level;
+                self.conclude(task, |row| row.judge(level))?;
             }
         }
         let Some(row) = self.rows.verified_jobs.get(&job).cloned() else { return Ok(()) };

@@ -183,6 +183,12 @@ fn verdict_is_inconclusive_without_comparable_result() {
     let ended = end(&mut state, again, Outcome::TimedOut, "");
     assert_eq!(verdicts(&ended), [(JobId(1), TaskId(1), Verdict::Inconclusive)]);
     assert_eq!(reason(&state), "an attempt ended with `timed_out`, which can depend on its worker");
+    // A secret of the task was removed meanwhile.
+    applied(&mut state, Command::VerifyTask(request(1))).answer.unwrap();
+    start(&mut state, TaskId(1));
+    let [(again, _)] = place(&mut state)[..] else { panic!("not placed") };
+    end(&mut state, again, Outcome::InputRefused, "");
+    assert_eq!(reason(&state), "an attempt ended with `input_refused`, so its program did not start");
     // The inputs are gone.
     applied(&mut state, Command::VerifyTask(request(1))).answer.unwrap();
     let abandon = AbandonVerification { task: TaskId(1), reason: "its inputs are gone".to_owned() };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::Problem;
-use grey_core::{TaskRange, WorkRow};
+use grey_core::WorkRow;
 use grey_proof::Digest;
 use grey_store::{Frozen, RecordKey, SnapshotWriter, StoreError};
 use tokio::runtime::Handle;
@@ -97,12 +97,8 @@ fn named(
     runtime: &Handle,
 ) -> Result<BTreeSet<Digest>, String> {
     let Needed { blobs: mut named, mut lists, tasks, .. } = live;
-    let mut needed = BTreeSet::new();
-    for (first, count) in tasks {
-        let found =
-            snapshots.records.jobs_of(TaskRange { first, count }).map_err(|error| error.to_string())?;
-        needed.extend(found.iter().map(|job| job.0));
-    }
+    let needed =
+        snapshots.records.jobs_of(&tasks, || Ok(())).map_err(|error: StoreError| error.to_string())?;
     let (cutoffs, view) = (snapshots.keeping.cutoffs_at(wall_ms()), snapshots.keeping.applied.view());
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
         named.insert(kept.blob.digest);

@@ -110,9 +110,16 @@ pub(crate) async fn rerun(
         within_quota: false,
     };
     let proposed = propose(&node, behalf.scope, submission, &[], Some(id)).await;
-    let advised = |Refusal(problem)| match problem.code {
+    let advised = |Refusal(problem)| {
+        match problem.code {
         ErrorCode::TooLarge => Refusal(problem.hint(FEWER_TASKS)),
+        ErrorCode::OutOfBounds if problem.limit == Some(limits::STAGE_LINKS as u64) && problem.field.as_deref() == Some("after") => {
+            Refusal(problem.hint(format!(
+                "the tasks that succeeded are too scattered to gather their files; `grey job rerun {id} --all` runs all"
+            )))
+        }
         _ => Refusal(problem),
+    }
     };
     created(&node, &headers, proposed.map_err(advised)?)
 }

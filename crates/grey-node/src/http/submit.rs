@@ -268,9 +268,7 @@ pub(super) async fn propose_as(
         true => None,
         false => Some(node.keeping.name_earlier().await),
     };
-    for tasks in earlier {
-        may_be_named(node, tasks).await?;
-    }
+    may_be_named(node, earlier).await?;
     node.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
@@ -326,41 +324,44 @@ fn earlier(submission: &Submit) -> Vec<TaskRange> {
     }))
 }
 
-/// Refuses earlier tasks whose output files may have been removed. They can belong to several jobs.
-async fn may_be_named(node: &Node, mut tasks: TaskRange) -> Result<(), Refusal> {
-    while tasks.count > 0 {
-        let checked = may_name_first_job(node, tasks).await?.max(1);
-        tasks = TaskRange {
-            first: TaskId(tasks.first.0.saturating_add(checked.into())),
-            count: tasks.count.saturating_sub(checked),
-        };
+/// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
+/// record can have megabytes.
+async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Refusal> {
+    let (mut job_end, mut ended_at_ms) = (TaskId(0), None);
+    for range in ranges {
+        let mut first = range.first;
+        while first < range.end() {
+            let expired =
+                || Refusal(node.keeping.not_retained(format!("the output of task {first}"), Class::Results));
+            if first >= job_end {
+                (job_end, ended_at_ms) = job_of(node, first).await?.ok_or_else(expired)?;
+            }
+            let end = job_end.min(range.end());
+            let tasks =
+                TaskRange { first, count: u32::try_from(end.0.saturating_sub(first.0)).unwrap_or(u32::MAX) };
+            let are_kept = |are_small| {
+                ended_at_ms.is_none_or(|ended_at_ms| {
+                    node.keeping.may_be_named(&node.records, ended_at_ms, are_small)
+                })
+            };
+            if !(are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?)) {
+                return Err(expired());
+            }
+            first = end;
+        }
     }
     Ok(())
 }
 
-/// Checks those of the tasks that belong to the job of the first one, and returns their number.
-async fn may_name_first_job(node: &Node, tasks: TaskRange) -> Result<u32, Refusal> {
-    let task = tasks.first;
-    let count_in = |job: TaskRange| {
-        u32::try_from(job.end().0.saturating_sub(task.0)).map_or(tasks.count, |rest| rest.min(tasks.count))
-    };
+/// The task that follows the job of a task, and the time of the job's end, unless it is live.
+async fn job_of(node: &Node, task: TaskId) -> Result<Option<(TaskId, Option<u64>)>, Problem> {
     let live =
         move |state: &grey_core::State| Some(state.jobs().get(&state.group_of(task)?.1.job)?.info.tasks);
-    if let Some(job) = node.control.find_live(live).await? {
-        return Ok(count_in(job));
+    if let Some(tasks) = node.control.find_live(live).await? {
+        return Ok(Some((tasks.end(), None)));
     }
     let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
-    let count = found.as_ref().map_or(tasks.count, |(_, record)| count_in(record.info.tasks));
-    let are_kept = |are_small| {
-        let ended_at_ms = found.as_ref().map(|(_, record)| record.ended_at_ms);
-        ended_at_ms
-            .is_some_and(|ended_at_ms| node.keeping.may_be_named(&node.records, ended_at_ms, are_small))
-    };
-    if are_kept(false) || (are_kept(true) && have_small_files(node, TaskRange { first: task, count }).await?)
-    {
-        return Ok(count);
-    }
-    Err(Refusal(node.keeping.not_retained(format!("the output of task {task}"), Class::Results)))
+    Ok(found.map(|(_, record)| (record.info.tasks.end(), Some(record.ended_at_ms))))
 }
 
 /// Whether the records of ended tasks contain all their output files. More than [`EARLIER_TASKS`] are not read.

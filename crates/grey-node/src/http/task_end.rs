@@ -9,7 +9,7 @@ use crate::problems::unreadable;
 use crate::records::FoundAttempt;
 use crate::reports::LastReport;
 
-/// The most attempts that are read to find out how a task ended.
+/// The most attempts that are read to find out how a task ended, if its job has no cancelled tasks.
 const MAX_ATTEMPTS_CHECKED: usize = 64;
 
 /// How a task has ended.
@@ -45,7 +45,9 @@ pub(super) fn end_of(
     reports: &mut LastReport,
 ) -> Result<End, Problem> {
     let (mut failures, mut losses) = (0u32, 0u32);
-    for found in attempts.iter().rev().take(MAX_ATTEMPTS_CHECKED) {
+    // Beside cancelled tasks, only the whole count tells a failed one.
+    let most = if facts.counts.cancelled > 0 { attempts.len() } else { MAX_ATTEMPTS_CHECKED };
+    for found in attempts.iter().rev().take(most) {
         match reports.attempt(&node.records, *found)?.outcome() {
             Some(outcome) if outcome.is_success() => return Ok(End::Completed),
             Some(Outcome::Infrastructure) => losses += 1,

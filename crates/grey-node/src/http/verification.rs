@@ -254,22 +254,30 @@ pub(crate) async fn start_requested(node: Weak<Node>) {
         let read = move |replica: &grey_replica::Replica| {
             let requested = replica.state().requested_verifications();
             let requested = requested.filter(|(task, ..)| *task >= from).take(PAGE);
-            requested.map(|(task, row, _)| (task, row.submitter.clone())).collect::<Vec<_>>()
+            requested
+                .map(|(task, request, row)| (task, request.submitter.clone(), row.reexecutions))
+                .collect::<Vec<_>>()
         };
         let Ok(requested) = node.control.read_local(read).await else { return };
         from = match requested.last() {
-            Some((last, _)) if requested.len() == PAGE => TaskId(last.0.saturating_add(1)),
+            Some((last, ..)) if requested.len() == PAGE => TaskId(last.0.saturating_add(1)),
             _ => TaskId(0),
         };
         refused.retain(|_, until| *until > Instant::now());
-        for (task, submitter) in requested {
-            start(&node, task, submitter, &mut refused).await;
+        for (task, submitter, reexecutions) in requested {
+            start(&node, task, submitter, reexecutions, &mut refused).await;
         }
     }
 }
 
 /// Starts the re-executions of a task. If they can never start, the verification ends.
-async fn start(node: &Node, task: TaskId, submitter: String, refused: &mut BTreeMap<TenantId, Instant>) {
+async fn start(
+    node: &Node,
+    task: TaskId,
+    submitter: String,
+    reexecutions: u16,
+    refused: &mut BTreeMap<TenantId, Instant>,
+) {
     let facts = match views::facts(node, task).await {
         Ok(facts) => facts,
         Err(problem) if problem.code == ErrorCode::NotRetained => return abandon(node, task, &problem).await,
@@ -289,32 +297,32 @@ async fn start(node: &Node, task: TaskId, submitter: String, refused: &mut BTree
         Err(refusal) => Err(refusal),
     };
     if let Err(Refusal(problem)) = started {
-        if !is_final(&problem) {
-            refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
+        if is_final(&problem, reexecutions) {
+            return abandon(node, task, &problem).await;
         }
-        abandon(node, task, &problem).await;
+        refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
+        tracing::info!(%task, reason = problem.detail, "the re-execution of a task waits");
     }
 }
 
-/// Whether a later attempt to start the re-executions would fail as well.
-fn is_final(problem: &Problem) -> bool {
-    matches!(
-        problem.code,
+/// Whether a later attempt to start the re-executions would fail as well. Storage can stay full for days, and a waiting
+/// verification delays the later ones of its tenant.
+fn is_final(problem: &Problem, reexecutions: u16) -> bool {
+    match problem.code {
+        ErrorCode::QueueFull => problem.limit.is_some_and(|limit| limit < u64::from(reexecutions)),
         ErrorCode::NotRetained
-            | ErrorCode::OutOfBounds
-            | ErrorCode::InvalidRequest
-            | ErrorCode::BurstExceeded
-            | ErrorCode::QuotaExceeded
-            | ErrorCode::UnknownSecret
-    )
+        | ErrorCode::OutOfBounds
+        | ErrorCode::InvalidRequest
+        | ErrorCode::BurstExceeded
+        | ErrorCode::QuotaExceeded
+        | ErrorCode::QuotaInUse
+        | ErrorCode::UnknownSecret => true,
+        _ => false,
+    }
 }
 
 /// Ends a verification after a final refusal.
 async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
-    if !is_final(problem) {
-        tracing::info!(%task, reason = problem.detail, "the re-execution of a task waits");
-        return;
-    }
     let mut reason = format!("no re-execution could start: {}", problem.detail);
     while reason.len() > limits::MESSAGE_BYTES {
         reason.pop();

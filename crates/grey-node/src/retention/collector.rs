@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
-use grey_core::{JobId, TaskRange};
+use grey_core::JobId;
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, Rewritten, SegmentFacts, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -363,11 +363,7 @@ impl Collector {
         for list in needed.lists {
             self.mark_list(list, marks, lists)?;
         }
-        let mut jobs = BTreeSet::new();
-        for (first, count) in needed.tasks {
-            jobs.extend(self.records.jobs_of(TaskRange { first, count })?.iter().map(|job| job.0));
-            self.rest()?;
-        }
+        let jobs = self.records.clone().jobs_of(&needed.tasks, || self.rest())?;
         Ok((jobs, needed.oldest_started_ms))
     }
 
