@@ -124,11 +124,12 @@ func transport(to address, trust *tls.Config) *http.Transport {
 
 // FromEnvironment creates a client for the cluster that GREY_ADDR, GREY_TOKEN and GREY_CA name. GREY_CA is a file.
 // Without GREY_ADDR it is the local cluster of [LocalDirectory], which must be running: `grey dev` starts it.
-// GREY_TENANT is the tenant of jobs that name none. GREY_CONTEXT without GREY_ADDR is an error.
+// GREY_TENANT is the tenant of jobs that name none. Without GREY_ADDR, a GREY_CONTEXT other than
+// local is an error.
 func FromEnvironment() (*Client, error) {
 	addresses, tenant := os.Getenv("GREY_ADDR"), os.Getenv("GREY_TENANT")
 	if addresses == "" {
-		if os.Getenv("GREY_CONTEXT") != "" {
+		if name := os.Getenv("GREY_CONTEXT"); name != "" && name != "local" {
 			return nil, errors.New("grey: GREY_CONTEXT is set, but this client reads no contexts; set GREY_ADDR, " +
 				"GREY_TOKEN and GREY_CA, or unset it for the local cluster")
 		}

@@ -277,7 +277,7 @@ func TestFromEnvironmentUsesTheSocketOfTheLocalCluster(t *testing.T) {
 	if _, err := FromEnvironment(); err == nil {
 		t.Error("the local cluster stands in for a context")
 	}
-	t.Setenv("GREY_CONTEXT", "")
+	t.Setenv("GREY_CONTEXT", "local")
 	client, err := FromEnvironment()
 	if err != nil {
 		t.Fatal(err)

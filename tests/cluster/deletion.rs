@@ -118,6 +118,10 @@ fn upload_with_the_content_of_a_deleted_job_stays() {
 fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
+    // The upload below then gets no longer promise than that of a worker.
+    wait_until("the cluster has retention times", || {
+        cluster.grey(&["cluster", "retention", "--inputs", "24h"]).status == 0
+    });
     let script = "seq 5000; seq 6000 >&2";
     let printed = cluster.grey(&["run", "--", "sh", "-c", script]).text;
     assert_eq!(cluster.grey(&["submit", cluster.task_file("slow", "sleep 600").to_str().unwrap()]).status, 0);

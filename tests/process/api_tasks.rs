@@ -248,7 +248,14 @@ fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
     let job = json!({ "tenant": "red", "tasks": [{ "command": ["true"] }] }).to_string();
     let post = |key| home.post::<JobCreated>("/v1/jobs", JSON, job.clone(), key);
     let accepted = post(Some("a")).unwrap();
+    std::fs::write(home.path("lines"), "{\"command\":[\"true\"]}\n").unwrap();
+    let stream = |key| {
+        let mut submit = home.command(&["submit", "-", "--tenant", "red", "--key", key]);
+        submit.stdin(std::fs::File::open(home.path("lines")).unwrap()).output().unwrap().status.success()
+    };
+    assert!(stream("c"));
     assert_eq!(home.grey(&["tenant", "suspend", "red"]).status, 0);
+    assert!(stream("c") && !stream("d"));
     let repeated = post(Some("a")).unwrap();
     assert!(repeated.duplicate && repeated.job == accepted.job);
     for key in [Some("b"), None] {

@@ -242,6 +242,17 @@ fn deletion_removes_a_small_file_that_a_later_task_took() {
 }
 
 #[test]
+fn deletion_keeps_an_upload_with_the_content_of_a_small_output() {
+    let home = Home::new();
+    let script = "echo no | tee $GREY_OUT/x; seq 3000 >&2";
+    assert_eq!(home.grey(&["run", "--out", "x", "--", "sh", "-c", script]).status, 0);
+    let _: grey_api::BlobCreated = home.post("/v1/blobs", "application/octet-stream", "no\n", None).unwrap();
+    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    let kept_bytes = || home.json(&["cluster", "status", "--json"])["retention"]["blob_bytes"].as_u64();
+    wait_until("a scan has removed only the large log", || kept_bytes() == Some(3));
+}
+
+#[test]
 fn files_of_items_are_charged_until_their_deletion() {
     let home = Home::new();
     assert_eq!(home.grey(&["tenant", "create", "red", "--max-storage", "3MiB"]).status, 0);

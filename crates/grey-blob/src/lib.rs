@@ -8,4 +8,4 @@ mod sweep;
 
 pub use error::BlobError;
 pub use store::{BlobStore, Pieces};
-pub use sweep::{FOLDERS, Hold, Sweep, Swept};
+pub use sweep::{Deletion, FOLDERS, Hold, Sweep, Swept};

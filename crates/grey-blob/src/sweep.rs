@@ -155,6 +155,17 @@ impl Drop for Hold {
     }
 }
 
+/// The facts that tell a deleted job's blob from the same content of another job.
+#[derive(Debug, Clone, Copy)]
+pub struct Deletion {
+    /// A blob that was stored or promised later belongs to another job.
+    pub at: SystemTime,
+    /// A blob that was stored a second time after this can be the upload of an attempt whose report is still to come.
+    pub unreported_since: SystemTime,
+    /// The longest promise that the output of an attempt gets. A longer one was given to a client for an input.
+    pub longest_promise: Duration,
+}
+
 /// The result of a sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Swept {
@@ -190,24 +201,22 @@ impl BlobStore {
         self.watch.reuse().note(digest);
     }
 
-    /// Removes a blob that a user has deleted, also if it is promised. Returns false if it is held or absent, or if
-    /// it was stored or promised again after `deleted_at`. It also stays if it was stored a second time after
-    /// `unreported_since`, because that can be the upload of an attempt whose report is still to come.
+    /// Removes a blob that a user has deleted, also if it is promised. Returns false if it is held or absent, or if the
+    /// deletion shows that somebody else may need it.
     ///
     /// # Errors
     /// When the file cannot be removed.
-    pub fn remove(
-        &self,
-        digest: &Digest,
-        deleted_at: SystemTime,
-        unreported_since: SystemTime,
-    ) -> Result<bool, BlobError> {
+    pub fn remove(&self, digest: &Digest, deletion: Deletion) -> Result<bool, BlobError> {
         let _place = self.watch.place(digest);
         let is_in_use = |facts: std::fs::Metadata| {
             // The modification time is the end of the promise, so only the time of the inode tells the last change.
             let (seconds, nanos) = (facts.ctime().try_into(), facts.ctime_nsec().try_into());
             let changed_at = SystemTime::UNIX_EPOCH + Duration::new(seconds.unwrap_or(0), nanos.unwrap_or(0));
-            changed_at > deleted_at || self.watch.reuse().latest(digest, changed_at) >= Some(unreported_since)
+            changed_at > deletion.at
+                || self.watch.reuse().latest(digest, changed_at) >= Some(deletion.unreported_since)
+                || facts
+                    .modified()
+                    .is_ok_and(|until| until > changed_at + deletion.longest_promise + PROMISE_STEP)
         };
         let is_held = self.watch.held().now.contains_key(digest);
         if is_held || self.path_of(digest).metadata().is_ok_and(is_in_use) {

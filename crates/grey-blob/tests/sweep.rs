@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
+use grey_blob::{BlobError, BlobStore, Deletion, FOLDERS, Sweep};
 use grey_proof::Digest;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -160,21 +160,16 @@ async fn promised_blob_survives_concurrent_sweep() {
 #[tokio::test]
 async fn deleted_blob_is_removed_despite_its_promise_unless_it_is_held() {
     let (_directory, store) = opened();
+    let at = |at| Deletion { at, unreported_since: SystemTime::now(), longest_promise: DAY };
+    let input = put(&store, 3, Some(SystemTime::now() + DAY * 7)).await;
+    assert!(!store.remove(&input, at(SystemTime::now())).unwrap(), "a client may name it");
     let promised = put(&store, 1, Some(SystemTime::now() + DAY)).await;
-    assert!(
-        !store.remove(&promised, SystemTime::now() - DAY, SystemTime::now()).unwrap(),
-        "it came after the deletion"
-    );
-    assert!(store.remove(&promised, SystemTime::now(), SystemTime::now()).unwrap());
-    assert!(
-        !store.path_of(&promised).exists()
-            && !store.remove(&promised, SystemTime::now(), SystemTime::now()).unwrap()
-    );
+    assert!(!store.remove(&promised, at(SystemTime::now() - DAY)).unwrap(), "it came after the deletion");
+    assert!(store.remove(&promised, at(SystemTime::now())).unwrap());
+    assert!(!store.path_of(&promised).exists() && !store.remove(&promised, at(SystemTime::now())).unwrap());
     let mut hold = store.hold();
     let held = hold.put(content(2)).await.unwrap();
-    assert!(
-        !store.remove(&held, SystemTime::now(), SystemTime::now()).unwrap() && store.path_of(&held).exists()
-    );
+    assert!(!store.remove(&held, at(SystemTime::now())).unwrap() && store.path_of(&held).exists());
     drop(hold);
-    assert!(store.remove(&held, SystemTime::now(), SystemTime::now()).unwrap());
+    assert!(store.remove(&held, at(SystemTime::now())).unwrap());
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -15,7 +15,7 @@ use crate::membership::ServerPlace;
 use crate::node_client::{Servers, content_of};
 
 /// How long content from another node stays without a record that names it. Records arrive far sooner.
-const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
+pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
 
 /// How long fetched content stays if something already names it. A sweep in flight may have missed that name, and takes
 /// less time than this.
@@ -59,6 +59,9 @@ impl BlobsError {
     }
 }
 
+/// Held during a fetch. It has the time and the reason of the last failure to find the blob on a server.
+type FetchLock = tokio::sync::Mutex<Option<(Instant, String)>>;
+
 /// The local blobs, and access to those of other servers.
 pub(crate) struct Blobs {
     pub(crate) local: Arc<BlobStore>,
@@ -67,7 +70,7 @@ pub(crate) struct Blobs {
     /// See [`Blobs::copied_among`].
     copied_among: Mutex<Vec<u64>>,
     /// A lock for each blob that is being fetched, so that the attempts of an array share 1 download.
-    fetches: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+    fetches: Mutex<BTreeMap<Digest, Weak<FetchLock>>>,
 }
 
 struct Others {
@@ -127,7 +130,7 @@ impl Blobs {
         self.fetch(digest, SystemTime::now() + SWEEP_GRACE).await
     }
 
-    fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+    fn fetch_lock(&self, digest: Digest) -> Arc<FetchLock> {
         let mut fetches = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
         fetches.retain(|_, lock| lock.strong_count() > 0);
         let lock = fetches.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
@@ -147,17 +150,24 @@ impl Blobs {
         let Some(Others { servers, own }) = &self.others else {
             return Err(self.local.damage(digest).unwrap_or(BlobError::NotFound { digest: *digest }).into());
         };
-        let lock = self.fetch_lock(*digest);
-        let _alone = lock.lock().await;
+        let (lock, asked) = (self.fetch_lock(*digest), Instant::now());
+        let mut failure = lock.lock().await;
         if self.local.size_bytes(digest).await?.is_some() {
             return Ok(());
+        }
+        // Each search can take seconds, so those that have waited for a failed one do not repeat it in turn.
+        if let Some((_, reason)) = failure.as_ref().filter(|(failed, _)| *failed > asked) {
+            return Err(elsewhere(reason.clone()));
         }
         // A server asks each other server for its own copy. A worker asks one server, which asks the others.
         let content = match own {
             Some(_) => servers.fetch(digest, false).await,
             None => servers.fetch(digest, true).await,
         };
-        let content = content.map_err(|error| elsewhere(error.to_string()))?;
+        let content = content.map_err(|error| {
+            *failure = Some((Instant::now(), error.to_string()));
+            elsewhere(error.to_string())
+        })?;
         self.keep_until(*digest, content, limits::OUTPUT_LIMIT_BYTES, until).await
     }
 

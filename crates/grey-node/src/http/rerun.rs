@@ -14,7 +14,7 @@ use grey_proof::Digest;
 use grey_request::ranges;
 
 use super::reply::{Refusal, value};
-use super::submit::{created, key, keyed_behalf, propose, refuse};
+use super::submit::{created, given_key, key, keyed_behalf, propose, refuse};
 use super::{flow, task_filter, task_ranges, views};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
@@ -97,7 +97,7 @@ pub(crate) async fn rerun(
     selection.sort_unstable();
     let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
-    let behalf = keyed_behalf(&node, &principal, named, &headers).await?;
+    let behalf = keyed_behalf(&node, &principal, named, given_key(&headers)?).await?;
     let submission = Submit {
         tenant: info.tenant,
         submitter: behalf.submitter.clone(),

@@ -48,7 +48,7 @@ pub(crate) async fn job(
 ) -> Result<Response, Refusal> {
     let body = whole(body)?;
     let (heading, runs) = job_request(&body)?;
-    let behalf = keyed_behalf(&node, &principal, heading.tenant.as_deref(), &headers).await?;
+    let behalf = keyed_behalf(&node, &principal, heading.tenant.as_deref(), given_key(&headers)?).await?;
     let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
     created(&node, &headers, submit(&node, &behalf, key, heading, runs).await?)
 }
@@ -89,7 +89,9 @@ pub(crate) async fn tasks(
     } else {
         document(&body)?
     };
-    let behalf = keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), &headers).await?;
+    let behalf =
+        keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), given_key(&headers)?)
+            .await?;
     let name = query.remove("name").unwrap_or_default();
     let heading = Heading { name, listed, ..Heading::default() };
     let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
@@ -456,13 +458,13 @@ pub(super) async fn keyed_behalf(
     node: &Node,
     principal: &Principal,
     named: Option<&str>,
-    headers: &HeaderMap,
+    key: Option<String>,
 ) -> Result<Behalf, Refusal> {
     let (behalf, is_suspended) = auth::behalf_and_suspension(&node.directory(), principal, named)?;
     if !is_suspended {
         return Ok(behalf);
     }
-    let (tenant, key) = (behalf.id, given_key(headers)?);
+    let tenant = behalf.id;
     let is_known = move |replica: &Replica| key.is_some_and(|key| replica.state().knows_key(tenant, &key));
     match node.control.read_linearizable(is_known).await? {
         true => Ok(behalf),

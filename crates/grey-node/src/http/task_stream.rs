@@ -30,8 +30,7 @@ use super::body_timeout::paced;
 use super::objects;
 use super::open_stream::Session;
 use super::reply::{Refusal, typed};
-use super::submit::{body_digest, given_key, lines, submit, trace_job};
-use crate::auth;
+use super::submit::{body_digest, given_key, keyed_behalf, lines, submit, trace_job};
 use crate::auth::{Behalf, Principal};
 use crate::node::Node;
 
@@ -301,7 +300,7 @@ impl Submitter {
 
     /// The idempotency key of the next job.
     fn job_key(&self) -> Option<String> {
-        self.key.as_ref().map(|key| format!("{key}/{}", self.end.jobs + 1))
+        self.key.as_deref().map(|key| key_of_job(key, self.end.jobs))
     }
 
     /// Submits the next job; `None` at the end of the stream.
@@ -398,6 +397,11 @@ impl Submitter {
     }
 }
 
+/// The idempotency key of the job that follows `jobs_before` others in a stream.
+fn key_of_job(key: &str, jobs_before: u64) -> String {
+    format!("{key}/{}", jobs_before.saturating_add(1))
+}
+
 /// The lines and jobs that an earlier stream under the same key has confirmed. This stream continues after them.
 fn before(query: &HashMap<String, String>, has_key: bool) -> Result<(u64, u64), Problem> {
     let invalid = |detail: String| {
@@ -458,9 +462,10 @@ pub(crate) async fn stream(
     let key = given_key(request.headers())?.map(|key| {
         if key.len() > MAX_PLAIN_KEY_BYTES { Digest::of(key.as_bytes()).to_string() } else { key }
     });
-    let behalf = auth::behalf(&node.directory(), &principal, query.get("tenant").map(String::as_str))?;
     let name = query.remove("name").unwrap_or_default();
     let (lines, jobs) = before(&query, key.is_some()).map_err(Refusal)?;
+    let first_key = key.as_deref().map(|key| key_of_job(key, jobs));
+    let behalf = keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), first_key).await?;
     let session = Session::open(&node, principal).await?;
     let end = StreamEnd { lines, jobs, tasks: 0, problem: None };
     let headers = request.headers().clone();

@@ -17,8 +17,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
-use grey_core::JobId;
+use grey_blob::{BlobError, BlobStore, Deletion, FOLDERS, Sweep};
+use grey_core::{JobId, limits};
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, Rewritten, SegmentFacts, StoreError};
 use tokio::sync::{oneshot, watch};
@@ -28,10 +28,10 @@ use super::audit::remove_expired;
 use super::deletion::redact_segment;
 use super::live::LiveReferences;
 use super::marks::Marks;
-use super::note::{Gathered, Note, Role};
+use super::note::{Gathered, Named, Note, Role};
 use super::stopwatch::Stopwatch;
 use super::{Cutoffs, RetentionState};
-use crate::blobs::{Blobs, BlobsError};
+use crate::blobs::{Blobs, BlobsError, UPLOAD_GRACE};
 use crate::clock::wall_ms;
 use crate::error::NodeError;
 use crate::membership::MembershipView;
@@ -422,7 +422,12 @@ impl Collector {
                 self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
                 wants_checkpoint = true;
             }
-            for named in note.named.iter().filter(|named| matches!(named.role, Role::Log | Role::Result)) {
+            // A small log was never a blob, so a blob with its content is the input of another job.
+            let is_output = |named: &&Named| match named.role {
+                Role::Log => named.blob.size_bytes > limits::INLINE_OUTPUT_BYTES as u64,
+                role => role == Role::Result,
+            };
+            for named in note.named.iter().filter(is_output) {
                 if let Some(deleted_at) = applied.deleted_at.get(&JobId(named.job)) {
                     let latest = self.deleted_blobs.entry(named.blob.digest).or_insert(*deleted_at);
                     *latest = (*latest).max(*deleted_at);
@@ -540,9 +545,10 @@ impl Collector {
     /// Removes the logs and output files of deleted jobs at once. A worker's upload is promised for days, in case that its
     /// report comes late. A copy that was stored after the deletion belongs to another job.
     fn remove_deleted_blobs(&mut self, marks: &Marks, unreported_since: SystemTime) -> Result<(), Stop> {
-        for (digest, deleted_at) in core::mem::take(&mut self.deleted_blobs) {
+        for (digest, at) in core::mem::take(&mut self.deleted_blobs) {
             if !marks.has(&digest) {
-                self.wiring.blobs.remove(&digest, deleted_at, unreported_since)?;
+                let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
+                self.wiring.blobs.remove(&digest, deletion)?;
             }
         }
         Ok(())

@@ -45,7 +45,7 @@ pub(crate) struct Needed {
     pub(crate) lists: BTreeSet<Digest>,
     /// The first task and the length of each range of earlier jobs' tasks whose output files are used.
     pub(crate) tasks: BTreeSet<(TaskId, u32)>,
-    /// The creation of the oldest job that may have an attempt, wall clock.
+    /// The creation of the oldest job that has an attempt, wall clock.
     pub(crate) oldest_started_ms: Option<u64>,
 }
 
@@ -88,8 +88,7 @@ fn part(state: &State, from: JobId) -> Part {
             part.next = Some(*id);
             break;
         }
-        // A cancelled task may still stop.
-        if job.counts.assigned + job.counts.running + job.counts.cancelled > 0 {
+        if job.held() > 0 {
             part.oldest_started_ms = part.oldest_started_ms.into_iter().chain([job.info.created_at_ms]).min();
         }
         let tasks = job.info.tasks;
