@@ -63,6 +63,8 @@ mod support;
 mod switch;
 #[path = "cluster/test_cluster.rs"]
 mod test_cluster;
+#[path = "cluster/token_renewal.rs"]
+mod token_renewal;
 #[path = "cluster/traces.rs"]
 mod traces;
 #[path = "cluster/unplaceable_tasks.rs"]
@@ -95,6 +97,16 @@ fn only_task(cluster: &TestCluster, job: &str) -> Value {
     let mut tasks = cluster.rows(&["task", "list", "--job", job]);
     assert_eq!(tasks.len(), 1, "{tasks:?}");
     tasks.remove(0)
+}
+
+#[test]
+fn init_says_that_it_joins_no_cluster() {
+    let cluster = TestCluster::new(1);
+    let address = cluster.join();
+    let arguments = ["cluster", "init", "--name", "s1", "--listen", &address, "--join", &address];
+    let ran = Ran::of(cluster.command(&arguments).env("GREY_DATA", cluster.path("s1")).output().unwrap());
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    assert!(ran.errors.contains("this is a new cluster"), "{}", ran.errors);
 }
 
 #[test]

@@ -141,7 +141,8 @@ pub async fn exec(
     };
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
     // The default action of the signal would leave the terminal raw.
-    let mut stops = raw.0.as_ref().map(|_| StopSignals::watch_for_cleanup()).transpose()?;
+    let watch = |mode: InputMode| StopSignals::watch_with_last_step(move || drop(mode.restore()));
+    let mut stops = raw.0.clone().map(watch).transpose()?;
     let (input, (unreadable, mut input_errors)) = (pieces.clone(), channel(1));
     if arguments.interactive {
         std::thread::spawn(move || send_input(&input).map_err(|error| unreadable.blocking_send(error)));

@@ -32,6 +32,8 @@ pub struct Remote {
     token: Option<String>,
     tenant: Option<String>,
     context: Option<String>,
+    /// The context as the command found it, if `token` is that of the context.
+    token_context: Option<Context>,
 }
 
 impl fmt::Display for Remote {
@@ -127,8 +129,11 @@ impl Target {
     pub fn client(&self, output: &Output) -> Client {
         let client = match self {
             Target::Remote(remote) => {
-                let client = Client::new(remote.address.clone(), remote.token.clone())
+                let mut client = Client::new(remote.address.clone(), remote.token.clone())
                     .with_others(remote.others.clone());
+                if let Some((name, found)) = remote.context.clone().zip(remote.token_context.clone()) {
+                    client = client.with_token_source(move || present_token(&name, &found));
+                }
                 match &remote.trust {
                     Some(trust) => client.with_trust(trust.clone()),
                     None => client,
@@ -191,8 +196,10 @@ impl Remote {
         } else {
             (first(environment_token, || context.token())?, first(environment_trust, || Ok(own))?)
         };
+        let is_own_token = by_flag || environment_token()?.is_none();
+        let token_context = is_own_token.then(|| context.clone());
         let remote = Remote::new(context.addresses()?, trust, token)?;
-        Ok(Remote { tenant: context.tenant.clone(), context: Some(name.to_owned()), ..remote })
+        Ok(Remote { tenant: context.tenant.clone(), context: Some(name.to_owned()), token_context, ..remote })
     }
 
     fn new(addresses: Vec<Address>, trust: Option<Trust>, token: Option<String>) -> Result<Remote, CliError> {
@@ -207,8 +214,16 @@ impl Remote {
         let trust = if accepts_expired { trust.map(Trust::accepting_expired) } else { trust };
         let mut addresses = addresses.into_iter();
         let address = addresses.next().ok_or_else(|| CliError::usage("no address is given"))?;
-        Ok(Remote { address, others: addresses.collect(), trust, token, tenant: None, context: None })
+        let others = addresses.collect();
+        Ok(Remote { address, others, trust, token, tenant: None, context: None, token_context: None })
     }
+}
+
+/// The token that a context has now. `None` if it names another cluster than `found`, which must not get that token.
+fn present_token(name: &str, found: &Context) -> Option<String> {
+    let contexts = Contexts::read().ok()?;
+    let now = contexts.get(name).ok().filter(|now| now.addresses == found.addresses && now.ca == found.ca)?;
+    now.token().ok()?
 }
 
 /// The first value if there is one, else the other.

@@ -11,22 +11,27 @@ use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
 /// The time in which a command removes its unfinished files, or restores the terminal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Ends the process with the exit status that `signal` returns. It has a thread of its own, because a stalled reader
-/// blocks the command.
-fn exit_soon_after(signal: impl AsyncFnOnce() -> Result<u8, CliError> + Send + 'static) {
+/// Calls `before_exit`, and ends the process with the exit status that `signal` returns. It has a thread of its own,
+/// because a stalled reader blocks the command.
+fn exit_soon_after(
+    signal: impl AsyncFnOnce() -> Result<u8, CliError> + Send + 'static,
+    before_exit: impl FnOnce() + Send + 'static,
+) {
     std::thread::spawn(|| -> Result<(), CliError> {
         let exit_status = runtime()?.block_on(signal())?;
         std::thread::sleep(CLEANUP_TIMEOUT);
+        before_exit();
         std::process::exit(exit_status.into())
     });
 }
 
 /// Watches for Ctrl-C in a command that only prints. If a stalled reader blocks it, it ends with `exit_status`.
 pub fn interrupts_while_printing(exit_status: u8) -> Result<Interrupts, CliError> {
-    exit_soon_after(async move || {
+    let signal = async move || {
         interrupts()?.recv().await;
         Ok(exit_status)
-    });
+    };
+    exit_soon_after(signal, || {});
     interrupts()
 }
 
@@ -50,11 +55,19 @@ impl StopSignals {
     /// Like [`StopSignals::watch`], for a command that only cleans up. The process ends soon after a signal also if a
     /// stalled reader blocks it, because the signals never get their default actions back.
     pub fn watch_for_cleanup() -> Result<StopSignals, CliError> {
-        exit_soon_after(async || {
+        StopSignals::watch_with_last_step(|| {})
+    }
+
+    /// Like [`StopSignals::watch_for_cleanup`]. A blocked command drops nothing, so its process calls `before_exit`.
+    pub fn watch_with_last_step(
+        before_exit: impl FnOnce() + Send + 'static,
+    ) -> Result<StopSignals, CliError> {
+        let signal = async || {
             let mut stops = StopSignals::watch()?;
             stops.recv().await;
             Ok(stops.exit_status)
-        });
+        };
+        exit_soon_after(signal, before_exit);
         StopSignals::watch()
     }
 

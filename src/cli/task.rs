@@ -160,7 +160,8 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
         let path = relative(file).ok_or_else(|| {
             CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
         })?;
-        if file.size_bytes == 0 && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
+        let is_plain_and_empty = file.size_bytes == 0 && !file.executable;
+        if is_plain_and_empty && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
             to.create(path.parent().unwrap_or(Path::new("")))?;
             continue;
         }

@@ -26,6 +26,7 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
     wait_until("every server has said what it runs", || {
         ["s1", "s2", "s3"].into_iter().all(|server| understood(&cluster, server) == Some(EARLIER.into()))
     });
+    assert_eq!(understood(&cluster, "w1"), Some(NEW));
     let quota = ["tenant", "quota", "default", "--queued", "5"];
     // When: they become the new version one at a time, with both side by side meanwhile.
     cluster.set_limit(None);

@@ -319,6 +319,26 @@ fn exec_passes_on_keys_that_were_typed_ahead() {
 }
 
 #[test]
+fn exec_behind_a_stalled_reader_restores_the_terminal_after_a_signal() {
+    let home = Home::new();
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    let (_unread, mut output) = std::io::pipe().unwrap();
+    rustix::io::ioctl_fionbio(&output, true).unwrap();
+    while std::io::Write::write(&mut output, b"x").is_ok() {}
+    rustix::io::ioctl_fionbio(&output, false).unwrap();
+    let script = "echo blocks; touch printed; sleep 600";
+    let exec = home.command(&["task", "exec", "-it", "t1", "--", "sh", "-c", script]);
+    let terminal = Terminal::with_output(exec, Some(output.into()));
+    crate::support::wait_until("it has printed", || {
+        home.grey(&["task", "exec", "t1", "--", "test", "-e", "printed"]).status == 0
+    });
+    kill(terminal.process_id(), "TERM");
+    assert!(terminal.echoes_after_end(143));
+}
+
+#[test]
 fn fetch_keeps_the_output_files_of_another_cluster_with_the_same_task_id() {
     let (first, second) = (Home::new(), Home::new());
     let saved = first.path("saved");

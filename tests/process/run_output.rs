@@ -187,7 +187,8 @@ fn verification_names_a_missing_empty_directory() {
 #[test]
 fn verification_tells_directory_marks_from_added_files() {
     let home = Home::new();
-    let script = "cd $GREY_OUT; mkdir a d empty; touch .grey-directory a/.grey-directory a/f d/f";
+    let script = "cd $GREY_OUT; mkdir a d empty x; touch .grey-directory a/.grey-directory a/f d/f; \
+                  install /dev/null x/.grey-directory";
     let ran =
         home.grey(&["run", "--proof", "p.json", "--out", "**", "--results", "r", "--", "sh", "-c", script]);
     assert_eq!(ran.status, 0, "{}", ran.errors);

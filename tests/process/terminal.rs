@@ -21,7 +21,12 @@ pub struct Terminal {
 
 impl Terminal {
     /// Starts a command with all of its streams at the terminal.
-    pub fn with(mut command: Command) -> Terminal {
+    pub fn with(command: Command) -> Terminal {
+        Terminal::with_output(command, None)
+    }
+
+    /// The same, with standard output elsewhere if `stdout` is given.
+    pub fn with_output(mut command: Command, stdout: Option<Stdio>) -> Terminal {
         let person: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&person).unwrap();
         unlockpt(&person).unwrap();
@@ -30,7 +35,8 @@ impl Terminal {
             std::fs::OpenOptions::new().read(true).write(true).open(path.to_str().unwrap()).unwrap();
         tcsetwinsize(&terminal, Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
         let stream = || Stdio::from(terminal.try_clone().unwrap());
-        let command = command.stdin(stream()).stdout(stream()).stderr(stream()).spawn().unwrap();
+        let command =
+            command.stdin(stream()).stdout(stdout.unwrap_or_else(stream)).stderr(stream()).spawn().unwrap();
         Terminal { person: File::from(person), _terminal: terminal, command }
     }
 

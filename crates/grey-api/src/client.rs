@@ -26,6 +26,7 @@ use crate::problem::{ErrorCode, Problem};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
 use crate::slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
 use crate::system::read_exact_at;
+use crate::token::Token;
 use crate::trust::Trust;
 
 /// The most bytes of a response that is read as a whole.
@@ -145,7 +146,7 @@ pub struct Client {
     address: Address,
     others: Vec<Address>,
     trust: Option<Trust>,
-    token: Option<String>,
+    token: Token,
     /// The position of the address that is tried first; the others follow it in their order.
     current: AtomicUsize,
     /// The position of the address that accepted the last connection.
@@ -166,7 +167,7 @@ impl Client {
             address,
             others: Vec::new(),
             trust: None,
-            token,
+            token: Token::new(token),
             current: AtomicUsize::new(0),
             asked: AtomicUsize::new(0),
             idle: Mutex::new(Vec::new()),
@@ -187,6 +188,16 @@ impl Client {
     #[must_use]
     pub fn with_trust(mut self, trust: Trust) -> Client {
         self.trust = Some(trust);
+        self
+    }
+
+    /// Asks `source` for another token when the cluster refuses the present one, and repeats the request with it.
+    #[must_use]
+    pub fn with_token_source(
+        mut self,
+        source: impl Fn() -> Option<String> + Send + Sync + 'static,
+    ) -> Client {
+        self.token.source = Some(Box::new(source));
         self
     }
 
@@ -322,7 +333,7 @@ impl Client {
     ) -> Result<Request<B>, ClientError> {
         let host = self.at(number).authority();
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, host);
-        if let Some(token) = &self.token {
+        if let Some(token) = self.token.current() {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         for (name, value) in headers {
@@ -490,12 +501,19 @@ impl Client {
         error: &ClientError,
         repeat: Repeat,
     ) -> bool {
+        if self.has_new_token_for(error) {
+            return !core::mem::replace(&mut attempts.has_renewed_token, true);
+        }
         let Some(wait) = self.retries.wait(attempts, error, repeat) else { return false };
         if is_elsewhere_perhaps(error) {
             self.leave().await;
         }
         tokio::time::sleep(wait).await;
         true
+    }
+
+    fn has_new_token_for(&self, error: &ClientError) -> bool {
+        error.problem().is_some_and(|problem| problem.code == ErrorCode::Unauthorized) && self.token.renew()
     }
 
     pub(crate) fn retries(&self) -> &Retries {
@@ -540,7 +558,10 @@ impl Client {
     /// Continues a stream of events after the one with this id, as [`Client::stream`] begins one.
     pub async fn stream_after(&self, path: &str, event: Option<&str>) -> Result<Body, ClientError> {
         let headers: Vec<(&str, &str)> = event.map(|id| ("last-event-id", id)).into_iter().collect();
-        let opened = self.observed(path, true, self.open_stream(path, &headers)).await;
+        let mut opened = self.observed(path, true, self.open_stream(path, &headers)).await;
+        if opened.as_ref().is_err_and(|error| self.has_new_token_for(error)) {
+            opened = self.observed(path, true, self.open_stream(path, &headers)).await;
+        }
         if opened.as_ref().is_err_and(is_elsewhere_perhaps) {
             self.leave().await;
         }

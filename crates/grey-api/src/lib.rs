@@ -25,6 +25,7 @@ mod system;
 #[path = "system/windows.rs"]
 mod system;
 mod task_stream;
+mod token;
 mod trust;
 mod types;
 mod types_access;

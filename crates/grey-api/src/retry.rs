@@ -76,6 +76,8 @@ pub(crate) struct Retries {
 pub(crate) struct Attempts {
     begun: Instant,
     ceiling: Duration,
+    /// The request was repeated with a new token. A refusal of that token is final.
+    pub(crate) has_renewed_token: bool,
 }
 
 impl Retries {
@@ -98,7 +100,7 @@ impl Retries {
 
     pub(crate) fn begin(&self) -> Attempts {
         let ceiling = self.options.map_or(Duration::ZERO, |options| options.first_wait);
-        Attempts { begun: Instant::now(), ceiling }
+        Attempts { begun: Instant::now(), ceiling, has_renewed_token: false }
     }
 
     /// How long to wait before another attempt; `None` when the failure is final.

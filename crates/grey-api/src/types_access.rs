@@ -292,10 +292,10 @@ pub struct NodeStatus {
     /// Address of a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Version of a server, once the server has reported it.
+    /// Version of a server once it has reported it, or of a worker while it is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The newest feature level that the server understands.
+    /// The newest feature level that the node understands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<u16>,
     /// The node's trust tier.

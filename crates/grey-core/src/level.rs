@@ -168,7 +168,7 @@ pub const LISTED_FILES_LEVEL: u16 = 28;
 /// A re-execution whose inputs were refused, as after the removal of a secret, contradicts no result.
 pub(crate) const REFUSED_INPUT_LEVEL: u16 = 28;
 
-/// The version of a server, as the server reported it to the leader.
+/// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {
     pub understands: u16,

@@ -53,6 +53,7 @@ mod successors;
 mod traces;
 mod webhooks;
 mod worker;
+mod worker_versions;
 
 pub use backup::{SnapshotSummary, check_snapshot};
 pub use cluster::{

@@ -49,6 +49,7 @@ use crate::worker::{
     Gatherer, Inputs, ItemLists, Leader, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees, Worker, WorkerWiring,
     cdi_directories, follow_mounts,
 };
+use crate::worker_versions::WorkerVersions;
 use crate::{http, loopback, metrics_listener};
 
 /// The number of the only server.
@@ -204,6 +205,7 @@ async fn serve(
         items,
         process: Some(process),
         streams: None,
+        worker_versions: WorkerVersions::default(),
         signing: Arc::new(identity.into_signing()),
         issuing: None,
         keyring,

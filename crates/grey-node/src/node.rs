@@ -38,6 +38,7 @@ use crate::successors::Successors;
 use crate::traces::Traces;
 use crate::webhooks::Webhooks;
 use crate::worker::ItemLists;
+use crate::worker_versions::WorkerVersions;
 
 /// Uploads that are written at once. More uploads wait, and are refused after `wait`. Admission control does not count
 /// uploads, because they are no proposals.
@@ -83,6 +84,7 @@ pub(crate) struct Node {
     pub(crate) programs: Option<Arc<ProcessExecutor>>,
     /// The logs of tasks that run on other machines, if there are any.
     pub(crate) streams: Option<Arc<RemoteLogs>>,
+    pub(crate) worker_versions: WorkerVersions,
     pub(crate) signing: Arc<Signing>,
     pub(crate) prover: Arc<Prover>,
     /// Issues certificates; `None` in a local cluster.
@@ -186,6 +188,7 @@ pub(crate) struct NodeParts {
     pub(crate) items: Arc<ItemLists>,
     pub(crate) process: Option<Arc<ProcessExecutor>>,
     pub(crate) streams: Option<Arc<RemoteLogs>>,
+    pub(crate) worker_versions: WorkerVersions,
     pub(crate) signing: Arc<Signing>,
     pub(crate) issuing: Option<Arc<Issuing>>,
     pub(crate) keyring: Arc<Keyring>,
@@ -241,6 +244,7 @@ impl Node {
             process: parts.process.clone().map(|process| process as Arc<dyn Executor>),
             programs: parts.process,
             streams: parts.streams,
+            worker_versions: parts.worker_versions,
             signing: parts.signing,
             prover,
             issuing: parts.issuing,

@@ -1,11 +1,11 @@
 //! The due times of a cron expression in a time zone. The time zones are a part of the binary, so that all servers of a
 //! version agree on them.
 
-use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
+use croner::{Cron, JobType};
 use grey_api::{Problem, closest_match};
-use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{SignedDuration, Timestamp};
 
 use crate::refuse;
 
@@ -66,7 +66,10 @@ impl Calendar {
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         let after = Timestamp::from_millisecond(i64::try_from(after_ms).ok()?).ok()?;
         let next = self.cron.find_next_occurrence(&after.to_zoned_datetime(self.zone.clone()), false).ok()?;
-        u64::try_from(next.timestamp().as_millisecond()).ok().filter(|next_ms| *next_ms > after_ms)
+        let changes = self.zone.following(after).map(|change| change.timestamp());
+        let mut changes = changes.take_while(|change| *change < next.timestamp());
+        let next = changes.find(|change| self.is_due_in_gap_before(*change)).unwrap_or(next.timestamp());
+        u64::try_from(next.as_millisecond()).ok().filter(|next_ms| *next_ms > after_ms)
     }
 
     /// The last due time before `before_ms`.
@@ -75,7 +78,23 @@ impl Calendar {
         let before = Timestamp::from_second(i64::try_from(before_ms.div_ceil(1_000)).ok()?).ok()?;
         let zoned = before.to_zoned_datetime(self.zone.clone());
         let last = self.cron.find_previous_occurrence(&zoned, false).ok()?;
-        u64::try_from(last.timestamp().as_millisecond()).ok().filter(|last_ms| *last_ms < before_ms)
+        let changes = self.zone.preceding(before).map(|change| change.timestamp());
+        let mut changes = changes.take_while(|change| *change > last.timestamp());
+        let last = changes.find(|change| self.is_due_in_gap_before(*change)).unwrap_or(last.timestamp());
+        u64::try_from(last.as_millisecond()).ok().filter(|last_ms| *last_ms < before_ms)
+    }
+
+    /// Whether the clocks skip a fixed due time at `change`. The library loses it if the gap ends on another day.
+    fn is_due_in_gap_before(&self, change: Timestamp) -> bool {
+        let Ok(before) = change.checked_sub(SignedDuration::from_secs(1)) else { return false };
+        let old_offset = self.zone.to_offset(before);
+        let gap = self.zone.to_offset(change).duration_since(old_offset);
+        if !gap.is_positive() || self.cron.determine_job_type() != JobType::FixedTime {
+            return false;
+        }
+        let unchanged = before.to_zoned_datetime(TimeZone::fixed(old_offset));
+        let due = self.cron.find_next_occurrence(&unchanged, false);
+        due.is_ok_and(|due| due.timestamp().duration_since(change) < gap)
     }
 
     /// Converts a local time of the time zone to UTC. `local_ms` is the local date and time, read as if they were UTC.
@@ -163,6 +182,15 @@ mod tests {
             dues("30 2 * * *", "Europe/Berlin", "2027-10-30T00:00", 3),
             ["2027-10-30 00:30", "2027-10-31 00:30", "2027-11-01 01:30"]
         );
+    }
+
+    #[test]
+    fn run_of_a_gap_that_ends_at_midnight_comes_at_its_end() {
+        // Clocks in Nuuk go from 23:00 to 00:00 on Saturday, 27 March 2027, which is 01:00 of Sunday in UTC.
+        let in_nuuk = |cron| dues(cron, "America/Nuuk", "2027-03-20T12:00", 3);
+        assert_eq!(in_nuuk("30 23 * * sat"), ["2027-03-21 01:30", "2027-03-28 01:00", "2027-04-04 00:30"]);
+        assert_eq!(in_nuuk("*/30 23 * * sat"), ["2027-03-21 01:00", "2027-03-21 01:30", "2027-04-04 00:00"]);
+        assert_eq!(in_nuuk("30 22 * * sat"), ["2027-03-21 00:30", "2027-03-28 00:30", "2027-04-03 23:30"]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::error::WireError;
 use crate::{Hello, OLDEST_VERSION, VERSION, WorkReply, WorkRequest, work_request};
 
-/// The first message of a stream. A server adds its version.
+/// The first message of a stream. A node adds its version.
 pub fn hello(cluster: &Digest, runs: Option<&NodeVersion>) -> Hello {
     Hello {
         version: VERSION,
@@ -19,7 +19,7 @@ pub fn hello(cluster: &Digest, runs: Option<&NodeVersion>) -> Hello {
     }
 }
 
-/// The version that a server reports; `None` if it reports none.
+/// The version that a node reports; `None` if it reports none.
 ///
 /// # Errors
 /// [`WireError::Malformed`] for an invalid level, and for a name that is too long or has control characters.
@@ -27,7 +27,7 @@ pub fn decode_version(hello: &Hello) -> Result<Option<NodeVersion>, WireError> {
     let understands =
         u16::try_from(hello.feature_level).map_err(|_| WireError::Malformed("feature level"))?;
     if hello.release.len() > limits::NAME_BYTES || hello.release.chars().any(char::is_control) {
-        return Err(WireError::Malformed("version of a server"));
+        return Err(WireError::Malformed("version of a node"));
     }
     Ok((understands > 0).then(|| NodeVersion { understands, name: hello.release.clone() }))
 }

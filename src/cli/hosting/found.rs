@@ -55,6 +55,11 @@ pub fn init(arguments: &InitArguments, data_dir: Option<&Path>, output: &Output)
     };
     if result.before {
         output.note("the cluster already exists; nothing was changed");
+    } else if config.join.is_some() {
+        output.note(
+            "this is a new cluster, although servers to join are named; to join theirs, start `grey server` with an \
+             empty data directory",
+        );
     }
     let root_key = if result.root_key_file.exists() {
         "keep it elsewhere; no server needs it to run"

@@ -142,6 +142,7 @@ pub fn has_unread_input() -> bool {
 }
 
 /// The settings of the terminal behind standard input.
+#[derive(Clone)]
 pub struct InputMode(Termios);
 
 impl InputMode {

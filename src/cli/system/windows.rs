@@ -119,6 +119,7 @@ pub fn window_size(stream: impl IsTerminal) -> Option<(usize, usize)> {
 }
 
 /// The settings of the terminal behind standard input.
+#[derive(Clone)]
 pub struct InputMode;
 
 impl InputMode {

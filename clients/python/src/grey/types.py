@@ -841,7 +841,7 @@ class NodeStatus(_NodeStatus, total=False):
     appraisal: NodeAppraisalStatus | None
     # Whether an operator cordoned this worker, so that it gets no new work.
     cordoned: bool
-    # The newest feature level that the server understands.
+    # The newest feature level that the node understands.
     feature_level: int | None
     # Why the worker cannot enforce the level `full`, and what to change.
     full_missing: str | None
@@ -860,7 +860,7 @@ class NodeStatus(_NodeStatus, total=False):
     shut_executors: list[str]
     # Number of attempts that its worker asks for; 0 while it drains or its disk is full.
     slots: int | None
-    # Version of a server, once the server has reported it.
+    # Version of a server once it has reported it, or of a worker while it is connected.
     version: str | None
     # A worker's number, once the worker has registered.
     worker: str | None

@@ -64,6 +64,7 @@ use crate::successors::Successors;
 use crate::traces::{SpanSource, Traces};
 use crate::webhooks::Webhooks;
 use crate::worker::Gatherer;
+use crate::worker_versions::WorkerVersions;
 use crate::{http, metrics_listener};
 
 /// Blobs that wait to be fetched from other servers. The collector fetches those that find no room.
@@ -327,7 +328,7 @@ async fn serve(
         papers.class(),
     ));
     let snapshots = SnapshotSource::new(threads.control.clone(), threads.side.clone());
-    let streams = Arc::new(RemoteLogs::default());
+    let (streams, worker_versions) = (Arc::new(RemoteLogs::default()), WorkerVersions::default());
     let signing = Arc::new(papers.signing()?);
     let others = Servers::new(dialler.clone(), places.clone());
     let key_file = config.secrets_key_file.clone();
@@ -358,6 +359,7 @@ async fn serve(
         },
         vault: Vault { cluster, control, keyring: keyring.clone() },
         worker_addresses: WorkerAddresses::default(),
+        worker_versions: worker_versions.clone(),
         standings: Semaphore::new(MAX_STANDING_REQUESTS),
         servers: Servers::new(dialler.clone(), places.clone()),
         known,
@@ -389,6 +391,7 @@ async fn serve(
         items: Arc::default(),
         process: None,
         streams: Some(streams),
+        worker_versions,
         signing,
         issuing: Some(issuing.clone()),
         keyring,

@@ -70,7 +70,7 @@ fn status(
 
 /// Every node of the current state, servers first, with its version and its worker.
 pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Problem> {
-    let full = node.full_servers();
+    let (full, worker_versions) = (node.full_servers(), node.worker_versions.clone());
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
         let announced = state.workers().iter().map(|(id, worker)| {
@@ -102,8 +102,8 @@ pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
             found.map(|found| found.replication.clone())
         };
         let shown = rows.into_iter().map(|row| {
-            let (version, announced) = (state.version_of(&row.node), announced.get(&row.node));
-            let status = status(row, version, leader, announced);
+            let version = state.version_of(&row.node).cloned().or_else(|| worker_versions.of(&row.node));
+            let status = status(row, version.as_ref(), leader, announced.get(&row.node));
             let appraisal = state.appraisal_of(&row.node).map(trust::appraisal);
             (row.node, NodeStatus { replication: keeps_up(row), appraisal, ..status })
         });

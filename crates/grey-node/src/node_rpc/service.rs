@@ -41,6 +41,7 @@ use crate::remote_logs::{Asked, Connected, RemoteLogs, Unanswered};
 use crate::secrets::Vault;
 use crate::server::{SnapshotSource, stream};
 use crate::worker::Gatherer;
+use crate::worker_versions::WorkerVersions;
 
 /// Timeout for the first message on a stream.
 const FIRST_MESSAGE: Duration = Duration::from_secs(5);
@@ -72,6 +73,7 @@ pub(crate) struct Plane {
     pub(crate) vault: Vault,
     /// The addresses of connected workers.
     pub(crate) worker_addresses: WorkerAddresses,
+    pub(crate) worker_versions: WorkerVersions,
     /// Permits for requests for the standing of a node.
     pub(crate) standings: Semaphore,
     pub(crate) servers: Servers,
@@ -349,10 +351,11 @@ impl NodePlane for Served {
         let key = VerifyingKey::from_bytes(&row.public_key)
             .map_err(|error| Status::internal(format!("the node's key: {error}")))?;
         let mut stream = request.into_inner();
-        let version = match first(&mut stream).await?.message {
-            Some(work_request::Message::Hello(hello)) => plane.greeted(&hello)?,
-            _ => return Err(Status::invalid_argument("the first message must be a hello")),
+        let Some(work_request::Message::Hello(hello)) = first(&mut stream).await?.message else {
+            return Err(Status::invalid_argument("the first message must be a hello"));
         };
+        let version = plane.greeted(&hello)?;
+        let runs = decode_version(&hello).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let (peer, connection) = (Peer::Worker(row.node), next_connection());
         let (parcels, written) = unbounded_channel();
         plane
@@ -361,10 +364,12 @@ impl NodePlane for Served {
             .map_err(stopping)?;
         let (out, outgoing) = channel(WORKER_QUEUE_LENGTH);
         let connected = plane.worker_addresses.connected(remote.ip());
+        plane.worker_versions.connected(row.node, connection, runs);
         tokio::spawn(async move {
             let _connected = connected;
             let status =
                 plane.converse(stream, written, &out, Talk { version, peer, connection, key, tls_key }).await;
+            plane.worker_versions.disconnected(&row.node, connection);
             drop(plane.control.send(Message::Peer(PeerEvent::Disconnected { peer, connection })));
             // The worker may be gone, or accept nothing.
             let _ = say(&out, Err(status)).await;

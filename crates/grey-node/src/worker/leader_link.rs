@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{PollNext, select_with_strategy};
 use futures_util::{Stream, StreamExt};
-use grey_core::{AttemptId, Epoch, FromWorker, TaskId, ToWorker, WorkerMessage as Told};
+use grey_core::{AttemptId, Epoch, FromWorker, NodeVersion, TaskId, ToWorker, WorkerMessage as Told};
 use grey_exec::ProcessExecutor;
 use grey_health::{Backoff, BackoffOptions, Chance};
 use grey_proof::Digest;
@@ -216,7 +216,8 @@ async fn converse(
     };
     let (sender, receiver) = channel(QUEUE_LENGTH);
     let (pieces, read) = channel(PIECES_WAITING);
-    let first = request(work_request::Message::Hello(hello(&cluster, None)));
+    let runs = NodeVersion::newest(env!("CARGO_PKG_VERSION"));
+    let first = request(work_request::Message::Hello(hello(&cluster, Some(&runs))));
     if sender.send(first).await.is_err() {
         return Ended::Broken("the connection broke".to_owned());
     }

@@ -9,10 +9,10 @@ pub struct Hello {
     /// The cluster's identity, 32 bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub cluster: ::prost::bytes::Bytes,
-    /// The newest feature level that a server supports.
+    /// The newest feature level that the node supports.
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
-    /// The version of a server, for people.
+    /// The version of the node, for people.
     #[prost(string, tag = "4")]
     pub release: ::prost::alloc::string::String,
 }
