@@ -9,11 +9,13 @@ use crate::state::{ReadyKey, State};
 const KINDS_CHECKED: usize = 64;
 
 impl State {
-    /// Whether a tenant has a task that would start if a worker had room.
-    pub(crate) fn waits_for_room(&self, tenant: TenantId) -> bool {
+    /// Whether a tenant has a task that would start if a worker had room. Tasks with devices count only `with_devices`.
+    pub(crate) fn waits_for_room(&self, tenant: TenantId, with_devices: bool) -> bool {
         let Some(row) = self.tenants.get(&tenant) else { return false };
         let quota = self.quota_room(tenant, row);
-        self.first_of_kinds(tenant).any(|(key, spec)| quota.times(spec) > 0 && self.could_start(key, spec))
+        let mut kinds =
+            self.first_of_kinds(tenant).filter(|(_, spec)| with_devices || spec.devices.is_empty());
+        kinds.any(|(key, spec)| quota.times(spec) > 0 && self.could_start(key, spec))
     }
 
     /// The limit of its tenant's quota that a waiting task leaves to an earlier one, and that earlier task.

@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = DRAINED_LOSS_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = FAIR_RETURN_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -167,6 +167,13 @@ pub const LISTED_FILES_LEVEL: u16 = 28;
 
 /// A re-execution whose inputs were refused, as after the removal of a secret, contradicts no result.
 pub(crate) const REFUSED_INPUT_LEVEL: u16 = 28;
+
+/// A pause by a quota earns no credit, a higher weight shortens a tenant's lead in service, and only a returning tenant
+/// that needs devices is compared with those that wait for them.
+pub(crate) const FAIR_RETURN_LEVEL: u16 = 29;
+
+/// The oldest outcomes of webhooks make room for new ones, and not those of the oldest jobs.
+pub(crate) const OUTCOME_ORDER_LEVEL: u16 = 29;
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

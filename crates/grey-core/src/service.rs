@@ -35,7 +35,7 @@ pub struct TenantService {
 }
 
 impl TenantService {
-    /// The sum, by which tenants are ordered. The lowest goes next.
+    /// The sum of both.
     pub fn total(&self) -> u128 {
         self.settled.saturating_add(self.charged)
     }
@@ -140,6 +140,18 @@ impl State {
     /// A tenant's service. It is 0 before the first placement, and below the feature level that introduced it.
     pub fn tenant_service(&self, tenant: TenantId) -> TenantService {
         self.tenant_services.get(&tenant).copied().unwrap_or_default()
+    }
+
+    /// The service by which tenants are ordered; the lowest goes next. Running attempts count with their time so far if
+    /// that exceeds their charge. Otherwise a tenant could run for hours at the charge of 1 s for each task.
+    pub fn service_so_far(&self, tenant: TenantId) -> u128 {
+        let service = self.tenant_service(tenant);
+        let Some(elapsed) = self.running.elapsed(tenant, self.meta.time_ms) else { return service.total() };
+        let weight_milli = self.tenants.get(&tenant).map_or(1, |row| row.weight_milli.max(1));
+        let shares = elapsed.zip(self.totals.divisors()).map(|(amount_ms, total)| {
+            amount_ms.saturating_mul(1_000 * PARTS * 1_000) / (u128::from(total) * u128::from(weight_milli))
+        });
+        service.settled.saturating_add(shares.fold(service.charged, u128::max))
     }
 
     /// The half-life of service in milliseconds. Service does not decay without one.

@@ -565,6 +565,7 @@ impl State {
     fn index_live(&mut self, task: TaskId, present: bool) {
         let Some(live) = self.live.get(&task) else { return };
         let (of_group, phase, clock) = (live.group, live.phase, live.clock);
+        let started_ms = clock.map(|clock| clock.started_ms);
         if let Some(worker) = phase.worker()
             && let Some(spec) = self.specs.get(&of_group)
         {
@@ -589,21 +590,23 @@ impl State {
             }
             Phase::Backoff { until_ms } => self.set_deadline(until_ms, Deadline::Backoff(task), present),
             Phase::Running { worker } => {
-                self.index_running(worker, of_group, present);
+                self.index_running(worker, of_group, started_ms, present);
                 if let Some(clock) = clock {
                     self.set_deadline(clock.overdue_ms, Deadline::Overdue(task), present);
                 }
             }
             // A cancelled attempt that had started runs until the end of its `stop_grace`.
-            Phase::Stopping { worker } if clock.is_some() => self.index_running(worker, of_group, present),
+            Phase::Stopping { worker } if clock.is_some() => {
+                self.index_running(worker, of_group, started_ms, present)
+            }
             Phase::Assigned { .. } | Phase::Stopping { .. } => {}
         }
     }
 
-    fn index_running(&mut self, worker: WorkerId, group: TaskId, present: bool) {
+    fn index_running(&mut self, worker: WorkerId, group: TaskId, started_ms: Option<u64>, present: bool) {
         let job = self.groups.get(&group).and_then(|group| self.jobs.get(&group.job));
         if let (Some(job), Some(spec)) = (job, self.specs.get(&group)) {
-            self.running.set(worker, job.info.tenant, &spec.resources, present);
+            self.running.set(worker, job.info.tenant, &spec.resources, started_ms, present);
         }
     }
 

@@ -319,7 +319,7 @@ impl Submit {
     }
 
     /// The inputs for which the job's tenant is charged.
-    pub(crate) fn stored_inputs(&self) -> StoredBytes {
+    pub fn stored_inputs(&self) -> StoredBytes {
         StoredBytes::of_inputs(self.blobs()).with_listed(self.groups.first().map(|group| &group.spec))
     }
 }

@@ -237,11 +237,17 @@ impl WebhookTable {
             && self.due_count < limits::WEBHOOKS
     }
 
-    /// The earliest jobs of a tenant whose outcome has no place, once `more` are added.
-    pub(crate) fn surplus(&self, tenant: TenantId, more: usize) -> Vec<JobId> {
+    /// The jobs of a tenant whose outcome has no place, once `more` are added: the oldest outcomes, or else those of the
+    /// earliest jobs.
+    pub(crate) fn surplus(&self, tenant: TenantId, more: usize, by_outcome: bool) -> Vec<JobId> {
         let Some(of_tenant) = self.of_tenants.get(&tenant) else { return Vec::new() };
         let surplus = (of_tenant.ended.len() + more).saturating_sub(limits::TENANT_WEBHOOK_OUTCOMES);
-        of_tenant.ended.iter().take(surplus).copied().collect()
+        let mut ended: Vec<JobId> = of_tenant.ended.iter().copied().collect();
+        if by_outcome && surplus > 0 {
+            ended.sort_by_cached_key(|job| self.rows.get(job).map(|row| row.tried_wall_ms));
+        }
+        ended.truncate(surplus);
+        ended
     }
 }
 

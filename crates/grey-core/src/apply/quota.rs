@@ -15,7 +15,10 @@ impl Application<'_> {
         let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) else {
             return Err(Rejection::UnknownTenant(body.tenant).into());
         };
-        tenant.weight_milli = body.weight_milli.unwrap_or(tenant.weight_milli);
+        if let Some(weight_milli) = body.weight_milli {
+            let before_milli = core::mem::replace(&mut tenant.weight_milli, weight_milli);
+            self.reweigh_service(body.tenant, before_milli, weight_milli);
+        }
         let before = self.rows.quotas.get(&body.tenant).copied().unwrap_or_default();
         let quota = Quota {
             queued_tasks: body.queued_tasks.unwrap_or(before.quota.queued_tasks),
@@ -51,6 +54,7 @@ impl Application<'_> {
         }
         let key = body.tenant.unwrap_or(DEFAULT_QUOTA);
         let quota = self.rows.resource_quotas.get(&key).cloned().unwrap_or_default().changed(body)?;
+        self.return_after_quota(body.tenant);
         if quota.is_empty() {
             self.rows.resource_quotas.remove(&key);
         } else {

@@ -4,7 +4,7 @@ use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId};
-use crate::level::{CONTENTION_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL};
+use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::rows::LiveTask;
@@ -128,16 +128,62 @@ impl Application<'_> {
 
     /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
     /// earns no credit.
-    pub(super) fn return_to_service(&mut self, tenant: TenantId) {
+    pub(super) fn return_to_service(&mut self, tenant: TenantId, needs_devices: bool) {
         let lowest = match self.rows.meta.feature_level {
             ..SERVICE_LEVEL => None,
             SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
-            _ => self.lowest_of_contending(tenant),
+            _ if self.contends(tenant) => None,
+            CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
+            _ => self.lowest_of_contending(needs_devices, None),
         };
+        self.raise_service(tenant, lowest);
+    }
+
+    /// Lets the waiting tasks that a changed quota may release return without credit: those of `tenant`, or of all.
+    pub(super) fn return_after_quota(&mut self, tenant: Option<TenantId>) {
+        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL {
+            return;
+        }
+        let (state, lowest) = (self.rows.base, self.lowest_of_contending(true, None));
+        for waiting in state.ready.keys().filter(|waiting| tenant.is_none_or(|tenant| tenant == **waiting)) {
+            if !self.contends(*waiting) {
+                self.raise_service(*waiting, lowest);
+            }
+        }
+    }
+
+    /// Converts a tenant's lead over its competitors to a higher weight. Otherwise the correction of a tiny weight would
+    /// leave it without a processor for many times as long as it has run.
+    pub(super) fn reweigh_service(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
+        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL || weight_milli <= before_milli {
+            return;
+        }
+        let Some(own) = self.rows.tenant_services.get(&tenant).copied() else { return };
+        let others = self.rows.base.tenants.keys().filter(|other| **other != tenant);
+        let highest = || others.map(|other| self.settled_service(*other)).max();
+        let Some(base) = self.lowest_of_contending(false, Some(tenant)).or_else(highest) else { return };
+        if let Some(lead) = own.settled.checked_sub(base) {
+            let settled = base + lead / u128::from(weight_milli) * u128::from(before_milli);
+            self.rows.tenant_services.insert(tenant, TenantService { settled, ..own });
+        }
+    }
+
+    fn raise_service(&mut self, tenant: TenantId, lowest: Option<u128>) {
         let own = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
         if let Some(lowest) = lowest.filter(|lowest| *lowest > own.settled) {
             self.rows.tenant_services.insert(tenant, TenantService { settled: lowest, ..own });
         }
+    }
+
+    /// This entry may have halved the service, so it is not that of `rows.base`.
+    fn settled_service(&self, tenant: TenantId) -> u128 {
+        self.rows.tenant_services.get(&tenant).map_or(0, |row| row.settled)
+    }
+
+    /// Whether a tenant holds tasks or waits for room. An unknown one gets no service either.
+    fn contends(&self, tenant: TenantId) -> bool {
+        self.rows.tenants.get(&tenant).is_none_or(|row| row.held_tasks > 0)
+            || self.rows.base.waits_for_room(tenant, true)
     }
 
     /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
@@ -150,22 +196,17 @@ impl Application<'_> {
         others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
     }
 
-    /// The lowest settled service of tenants that wait for room, or else of those that hold tasks. `None` if `tenant`
-    /// does either itself. The service of a tenant that waits for anything else stands still, and a newcomer that
-    /// started there would get the whole cluster.
-    fn lowest_of_contending(&self, tenant: TenantId) -> Option<u128> {
+    /// The lowest settled service of tenants that wait for room, or else of those that hold tasks. The service of a
+    /// tenant that waits for anything else stands still, and a newcomer that started there would get the whole cluster.
+    fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
         let state = self.rows.base;
-        if self.rows.tenants.get(&tenant)?.held_tasks > 0 || state.waits_for_room(tenant) {
-            return None;
-        }
-        // This entry may have halved the service.
-        let settled = |other: &TenantId| self.rows.tenant_services.get(other).map_or(0, |row| row.settled);
-        let waiting = state.ready.keys().fold(None, |lowest: Option<u128>, other| {
-            let service = settled(other);
+        let counts = |other: &&TenantId| Some(**other) != except;
+        let waiting = state.ready.keys().filter(counts).fold(None, |lowest: Option<u128>, other| {
+            let service = self.settled_service(*other);
             let is_lower = lowest.is_none_or(|lowest| service < lowest);
-            if is_lower && state.waits_for_room(*other) { Some(service) } else { lowest }
+            if is_lower && state.waits_for_room(*other, with_devices) { Some(service) } else { lowest }
         });
-        let holding = state.tenants.iter().filter(|(_, row)| row.held_tasks > 0);
-        waiting.or_else(|| holding.map(|(other, _)| settled(other)).min())
+        let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
+        waiting.or_else(|| holding.map(|(other, _)| self.settled_service(*other)).min())
     }
 }

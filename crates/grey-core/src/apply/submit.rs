@@ -54,7 +54,7 @@ impl Application<'_> {
         let inputs = body.stored_inputs();
         let (job, tasks) = self.number(total)?;
         self.rows.meta.wall_ms = body.wall_ms;
-        self.return_to_service(body.tenant);
+        self.return_to_service(body.tenant, body.groups.iter().any(|group| !group.spec.devices.is_empty()));
         if let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) {
             tenant.queued_tasks = queued;
             tenant.keys = keys;

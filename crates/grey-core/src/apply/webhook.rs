@@ -6,6 +6,7 @@ use super::{Application, Stop};
 use crate::command::Submit;
 use crate::effect::Answer;
 use crate::ids::{JobId, TaskRange, TenantId};
+use crate::level::OUTCOME_ORDER_LEVEL;
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::spec::TaskSpec;
@@ -84,8 +85,9 @@ impl Application<'_> {
                 *ended.entry(row.tenant).or_default() += 1;
             }
         }
+        let by_outcome = self.rows.meta.feature_level >= OUTCOME_ORDER_LEVEL;
         for (tenant, more) in ended {
-            for job in self.rows.base.webhooks.surplus(tenant, more) {
+            for job in self.rows.base.webhooks.surplus(tenant, more, by_outcome) {
                 self.rows.webhooks.remove(&job);
             }
         }

@@ -87,7 +87,7 @@ impl<'a> Forecast<'a> {
     /// service then.
     fn pass(&mut self, tenant: TenantId, until: Until) -> Option<u128> {
         let weight_milli = self.state.tenants.get(&tenant)?.weight_milli;
-        let mut total = self.state.tenant_service(tenant).total();
+        let mut total = self.state.service_so_far(tenant);
         let mut line = self.state.ready.get(&tenant)?.iter();
         while let Some(key) = line.peek() {
             let at_end = matches!(until, Until::Service(most) if total >= most);

@@ -28,9 +28,10 @@ struct Prefetched<'a> {
     rank: (u64, TaskId),
 }
 
-/// Attempts to revoke, by worker, at most `budget` of them. An attempt is revoked in 3 cases:
+/// Attempts to revoke, by worker, at most `budget` of them. An attempt is revoked in 4 cases:
 /// - its worker has prefetched too many,
 /// - another worker has room for it,
+/// - its worker is stalled, and tasks of another tenant or rank would overtake it on other workers,
 /// - it blocks a task that goes first, by priority within its tenant or by service between tenants.
 pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<AttemptId>> {
     let mut asked: BTreeMap<WorkerId, Vec<AttemptId>> = BTreeMap::new();
@@ -57,6 +58,8 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
         for one in &prefetched {
             seat.discharge(&one.spec.resources);
         }
+        let is_stalled =
+            planner.is_stalled(*worker, |task| prefetched.iter().any(|one| one.attempt.task == task));
         for one in prefetched {
             if left == 0 {
                 return asked;
@@ -71,6 +74,8 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
                 && planner.fitting_beyond(&seat, one.spec, one.expected_us / 2) > 0;
             let is_revoked = !keeps
                 || planner.finds_room(one.spec, one.expected_us)
+                || (is_stalled
+                    && blocked.iter().any(|other| (other.tenant, other.rank.0) != (one.tenant, one.rank.0)))
                 || (one.expected_us > CONTROL_LOOP_US
                     && blocked.iter_mut().any(|first| first.goes_before(&one, &planner, &seat)));
             if is_revoked {
@@ -131,7 +136,7 @@ impl Blocked<'_> {
         let is_first = if self.tenant == one.tenant {
             self.rank < one.rank
         } else {
-            self.service < planner.room.state.tenant_service(one.tenant).total().saturating_sub(one.charge)
+            self.service < planner.room.state.service_so_far(one.tenant).saturating_sub(one.charge)
         };
         let has_place = || {
             planner.room.suitable_to_wait(self.spec, seat.worker).is_some()

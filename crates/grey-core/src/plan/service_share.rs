@@ -34,6 +34,9 @@ pub(super) const CONTROL_LOOP_US: u64 = 50_000;
 /// The run time from which an attempt is long, whatever its job's mean, in milliseconds. It covers late reports of short
 /// ones.
 const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
+/// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
+/// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
+const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 /// Attempts of a worker that are checked for long ones.
 const MAX_LONG_CHECKED: usize = 256;
 /// Kinds of a tenant's tasks that a plan skips because they cannot be placed. Real tenants have far fewer kinds.
@@ -132,6 +135,8 @@ pub(super) struct Planner<'a> {
     charges: Charges,
     /// The resources of each worker's long attempts, as far as the plan needed them.
     long_running: RefCell<BTreeMap<WorkerId, Resources>>,
+    /// Whether each worker is stalled before this plan, as far as the plan needed it.
+    stalled: RefCell<BTreeMap<WorkerId, bool>>,
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
 }
@@ -150,6 +155,7 @@ impl<'a> Planner<'a> {
             last_placed: None,
             charges: Charges::default(),
             long_running: RefCell::default(),
+            stalled: RefCell::default(),
             blocked: Vec::new(),
         }
     }
@@ -165,7 +171,7 @@ impl<'a> Planner<'a> {
         let (mut turns, mut places) = (Vec::new(), Vec::new());
         for (tenant, waiting) in &state.ready {
             let Some(row) = state.tenants.get(tenant) else { continue };
-            let service = state.tenant_service(*tenant).total();
+            let service = state.service_so_far(*tenant);
             // The mistake of favouring the tenant with the most service.
             #[cfg(feature = "mutants")]
             let service = match state.mutant {
@@ -302,6 +308,8 @@ impl<'a> Planner<'a> {
             }
             let (range, epoch) = (run.range, run.epoch);
             let Choice::Place(mut seat, fitting) = choice else {
+                // Later tasks of the tenant would take the quota, and the next plan would make no reservation.
+                line.quota.take(run.spec, 1);
                 line.current = run.after(1);
                 return Some(Step { placement: None, service: charge });
             };
@@ -400,7 +408,12 @@ impl<'a> Planner<'a> {
         let gives_way = is_short && self.blocked.iter().take(GIVES_WAY_TO).any(waits_here);
         let expected_us = if gives_way { CONTROL_LOOP_US + 1 } else { expected_us };
         let count = self.prefetched_by(seat, spec, expected_us);
-        (count > 0).then_some(Choice::Place(*seat, count))
+        let is_stalled = || {
+            let mut known = self.stalled.borrow_mut();
+            *known.entry(seat.worker).or_insert_with(|| self.is_stalled(seat.worker, |_| false))
+        };
+        (count > 0 && (self.placed.contains_key(&seat.worker) || !is_stalled()))
+            .then_some(Choice::Place(*seat, count))
     }
 
     /// Whether a worker has room for a task. If so, the room is taken.
@@ -454,6 +467,17 @@ impl<'a> Planner<'a> {
             0 => 0,
             _ => self.fitting_beyond(seat, spec, expected_us),
         }
+    }
+
+    /// Whether the attempts of a worker have run for [`STALLED_MS`], without those that `is_prefetched`.
+    pub(super) fn is_stalled(&self, worker: WorkerId, is_prefetched: impl Fn(TaskId) -> bool) -> bool {
+        let state = self.room.state;
+        let is_old = |task: &TaskId| {
+            let clock = state.live.get(task).and_then(|live| live.clock);
+            clock.is_some_and(|clock| state.meta.time_ms.saturating_sub(clock.started_ms) >= STALLED_MS)
+        };
+        let Some(tasks) = state.occupants.get(&worker) else { return false };
+        tasks.len() <= MAX_LONG_CHECKED && tasks.iter().all(|task| is_old(task) || is_prefetched(*task))
     }
 
     /// Like [`Planner::prefetched_by`], for processors, memory and disk only.
@@ -522,10 +546,9 @@ impl<'a> Planner<'a> {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
-                && match self.room.times_devices_free(spec, seat.worker) {
-                    0 => needs_devices_of_several(self.room.state, seat.worker, spec),
-                    _ => !self.fits_after_one(seat, spec),
-                }
+                && (!self.fits_after_one(seat, spec)
+                    || (self.room.times_devices_free(spec, seat.worker) == 0
+                        && needs_devices_of_several(self.room.state, seat.worker, spec)))
         };
         let candidates = seats.iter().filter(is_free).take(RESERVED_AMONG);
         let reservations = candidates

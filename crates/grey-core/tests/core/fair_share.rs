@@ -4,14 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grey_core::{
-    AttemptId, Command, CreateTenant, Effect, Entry, Epoch, ExecutorKind, LoadError, LoseWorker, Meta,
-    Outcome, RegisterWorker, Rejection, Resources, Revoked, SERVICE_LEVEL, SandboxLevel, SetServiceHalfLife,
-    State, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply_entry, expected_wait_us, limits, plan,
-    steal,
+    AttemptId, Command, CreateTenant, Devices, Effect, Entry, Epoch, ExecutorKind, LoadError, LoseWorker,
+    Meta, Outcome, RegisterWorker, Rejection, Resources, Revoked, SERVICE_LEVEL, SandboxLevel,
+    SetServiceHalfLife, State, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply_entry,
+    expected_wait_us, limits, plan, steal,
 };
 use grey_proof::Digest;
 
 use crate::support::{applied, finished, founded, founded_at_newest, report, spec, submit};
+
+mod starvation;
 
 /// The interval at which the leader selects attempts to revoke, in milliseconds.
 const REVOKE_INTERVAL_MS: u64 = 100;
@@ -31,6 +33,10 @@ struct Cluster {
     workers: Vec<Worker>,
     /// The duration of a tenant's tasks, in milliseconds.
     duration_ms: BTreeMap<TenantId, u64>,
+    /// Other durations for the tasks of some groups.
+    group_duration_ms: BTreeMap<TaskId, u64>,
+    /// The devices of workers that are added from now on.
+    devices: Vec<Devices>,
     /// Processor time of each tenant, in milliseconds of a core.
     used: BTreeMap<TenantId, u64>,
     /// The first start of each task.
@@ -54,6 +60,8 @@ impl Cluster {
             now_ms: 0,
             workers: Vec::new(),
             duration_ms: BTreeMap::new(),
+            group_duration_ms: BTreeMap::new(),
+            devices: Vec::new(),
             used: BTreeMap::new(),
             starts: BTreeMap::new(),
         };
@@ -80,7 +88,7 @@ impl Cluster {
             slots,
             sandbox: SandboxLevel::PidNamespace,
             labels: Vec::new(),
-            devices: Vec::new(),
+            devices: self.devices.clone(),
             certificate: Digest([node; 32]),
             holding: Vec::new(),
             options: Default::default(),
@@ -125,6 +133,11 @@ impl Cluster {
         (self.state.jobs()[&row.job].info.tenant, self.state.spec(group).unwrap().resources)
     }
 
+    fn duration_of(&self, task: TaskId) -> u64 {
+        let of_group = self.group_duration_ms.get(&self.state.group_of(task).unwrap().0);
+        *of_group.unwrap_or(&self.duration_ms[&self.spec_of(task).0])
+    }
+
     fn place(&mut self) {
         loop {
             let planned = plan(&self.state, 16_384);
@@ -135,7 +148,7 @@ impl Cluster {
         }
         for at in 0..self.workers.len() {
             while let Some(attempt) = self.workers[at].waiting.front().copied() {
-                let (tenant, needs) = self.spec_of(attempt.task);
+                let (needs, duration_ms) = (self.spec_of(attempt.task).1, self.duration_of(attempt.task));
                 let used = self.workers[at].running.iter().map(|(_, one)| self.spec_of(one.task).1);
                 let used = used.fold(needs, |sum, next| sum.checked_add(&next).unwrap());
                 if !used.fits(&self.workers[at].capacity) {
@@ -145,7 +158,7 @@ impl Cluster {
                 let worker = &mut self.workers[at];
                 worker.waiting.pop_front();
                 worker.started.push(attempt);
-                worker.running.insert((self.now_ms + self.duration_ms[&tenant], attempt));
+                worker.running.insert((self.now_ms + duration_ms, attempt));
             }
         }
     }
@@ -184,7 +197,7 @@ impl Cluster {
         let mut runs = Vec::new();
         for (_, attempt) in ended {
             let (tenant, needs) = self.spec_of(attempt.task);
-            let duration_ms = self.duration_ms[&tenant];
+            let duration_ms = self.duration_of(attempt.task);
             *self.used.entry(tenant).or_default() += duration_ms * needs.cpu_millicores / 1_000;
             let mut run = finished(TaskRange::single(attempt.task), attempt.epoch, Outcome::Exited(0));
             run.usage[0].duration_us = duration_ms * 1_000;

@@ -148,6 +148,20 @@ fn latest_outcomes_of_a_tenant_are_stored() {
     assert!(matches!(record(&mut state, many), Err(Rejection::OutOfBounds { .. })));
 }
 
+#[test]
+fn outcome_of_a_long_job_outlasts_earlier_outcomes_of_later_jobs() {
+    let mut state = with_secret();
+    let jobs: Vec<JobId> = (0..limits::TENANT_WEBHOOK_OUTCOMES + 1).map(|_| ended(&mut state, URL)).collect();
+    for part in jobs[2..].chunks(limits::WEBHOOK_RESULTS) {
+        record(&mut state, part.iter().map(|job| (*job, WebhookOutcome::Delivered)).collect()).unwrap();
+    }
+    for job in &jobs[..2] {
+        let results = vec![WebhookResult { job: *job, wall_ms: 9_000, outcome: WebhookOutcome::Delivered }];
+        applied(&mut state, Command::RecordWebhooks(RecordWebhooks { results })).answer.unwrap();
+    }
+    assert!(state.webhook(jobs[0]).is_some() && state.webhook(jobs[2]).is_none());
+}
+
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

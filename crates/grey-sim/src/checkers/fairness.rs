@@ -83,7 +83,7 @@ impl Fairness {
             let by_service = state.feature_level() >= SERVICE_LEVEL;
             let (own, largest) = if by_service {
                 let before = self.service.get(&tenant).copied().unwrap_or(0);
-                (before, state.tenant_service(tenant).total().saturating_sub(before))
+                (before, state.service_so_far(tenant).saturating_sub(before))
             } else {
                 (share(&used, held, &totals), share(&needs, 1, &totals))
             };
@@ -91,7 +91,7 @@ impl Fairness {
                 // The poorer tenant has less after the plan than the richer one had before it.
                 let row = state.tenants().get(other);
                 let theirs = if by_service {
-                    state.tenant_service(*other).total()
+                    state.service_so_far(*other)
                 } else {
                     row.map_or(0, |row| share(&row.usage, row.held_tasks, &totals))
                 };
@@ -167,7 +167,7 @@ impl Checker for Fairness {
         self.index = *index;
         self.usage =
             state.tenants().iter().map(|(id, tenant)| (*id, (tenant.usage, tenant.held_tasks))).collect();
-        self.service = state.tenants().keys().map(|id| (*id, state.tenant_service(*id).total())).collect();
+        self.service = state.tenants().keys().map(|id| (*id, state.service_so_far(*id))).collect();
         self.overtaken.retain(|task, _| now.values().any(|line| line.contains_key(task)));
         self.waiting = now;
         Ok(())

@@ -1,0 +1,178 @@
+//! Tasks and tenants that must not wait for hours while others run.
+
+use grey_core::{Limited, SetResourceQuota, SetTenantQuota};
+
+use super::*;
+
+const HOUR_MS: u64 = 3_600_000;
+
+fn gpus(count: u32) -> Vec<Devices> {
+    vec![Devices { name: "gpu".to_owned(), count }]
+}
+
+fn long(spec: TaskSpec) -> TaskSpec {
+    TaskSpec { timeout_ms: 2 * HOUR_MS, ..spec }
+}
+
+fn urgent(spec: TaskSpec) -> TaskSpec {
+    TaskSpec { priority: 255, ..spec }
+}
+
+impl Cluster {
+    fn with_gpu(size: u64) -> Cluster {
+        let mut cluster = Cluster { devices: gpus(1), ..Cluster::new(&[]) };
+        cluster.add_worker(size);
+        cluster
+    }
+
+    fn submit_lasting(&mut self, tenant: TenantId, spec: TaskSpec, count: u32, duration_ms: u64) {
+        let first = self.submit(tenant, spec, count);
+        self.group_duration_ms.insert(first, duration_ms);
+    }
+
+    fn limit(&mut self, tenant: TenantId, limited: Limited, most: Option<u64>) {
+        let limits = BTreeMap::from([(limited, most)]);
+        self.apply(Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits }));
+    }
+
+    /// The share of `first` in the processor time that both tenants get in the next 100 s, in thousandths.
+    fn next_share(&mut self, first: TenantId, second: TenantId) -> u64 {
+        let used = |cluster: &Cluster| [first, second].map(|id| cluster.used.get(&id).copied().unwrap_or(0));
+        let before = used(self);
+        self.run(self.now_ms + 100_000);
+        let [first, second] = [0, 1].map(|place| used(self)[place] - before[place]);
+        first * 1_000 / (first + second)
+    }
+
+    #[track_caller]
+    fn assert_starts_within(&mut self, task: TaskId, time_ms: u64) {
+        self.run(self.now_ms + time_ms);
+        assert!(self.starts.contains_key(&task), "{task} has not started within {time_ms} ms");
+    }
+}
+
+#[test]
+fn long_attempts_count_before_they_end() {
+    let mut cluster = Cluster::new(&[8]);
+    let (short, slow) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, HOUR_MS));
+    cluster.submit(slow, long(task(1)), 5);
+    cluster.submit(short, task(1), 20_000);
+    cluster.run(100_000);
+    cluster.submit(slow, long(task(1)), 100);
+    let before = cluster.used[&short];
+    cluster.run(200_000);
+    assert_eq!(cluster.used[&short] - before, 3 * 100_000, "it keeps its 3 cores");
+}
+
+#[test]
+fn urgent_task_does_not_wait_behind_long_attempts_while_another_worker_starts_tasks() {
+    let mut cluster = Cluster::new(&[2]);
+    let tenant = cluster.add_tenant(1, 2_000);
+    cluster.submit_lasting(tenant, long(task(1)), 2, HOUR_MS);
+    cluster.run(100);
+    cluster.add_worker(2);
+    cluster.submit(tenant, task(1), 20_000);
+    for _ in 0..5 {
+        let first = cluster.submit(tenant, urgent(task(1)), 1);
+        cluster.assert_starts_within(first, 10_000);
+    }
+}
+
+#[test]
+fn task_with_1_device_and_many_cores_starts_among_small_ones() {
+    let mut cluster = Cluster::with_gpu(8);
+    let tenant = cluster.add_tenant(1, 4_100);
+    cluster.submit_lasting(tenant, TaskSpec { priority: 200, devices: gpus(1), ..task(1) }, 20_000, 900);
+    for duration_ms in [3_100, 3_700, 4_300, 4_900] {
+        cluster.submit_lasting(tenant, task(1), 2, duration_ms);
+    }
+    cluster.submit(tenant, task(2), 20_000);
+    cluster.run(20_000);
+    let large = cluster.submit(tenant, urgent(TaskSpec { devices: gpus(1), ..task(8) }), 1);
+    cluster.assert_starts_within(large, 15_000);
+}
+
+#[test]
+fn newcomer_gets_no_credit_from_a_tenant_that_waits_for_a_device() {
+    let mut cluster = Cluster::with_gpu(3);
+    let bystander = cluster.add_tenant(1, HOUR_MS);
+    let (steady, newcomer) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
+    cluster.submit(bystander, long(TaskSpec { devices: gpus(1), ..task(1) }), 2);
+    assert_equal_shares_after_arrival(cluster, steady, newcomer);
+}
+
+#[test]
+fn newcomer_with_devices_is_compared_with_the_tenant_that_waits_for_them() {
+    let mut cluster = Cluster::with_gpu(16);
+    let [steady, first, newcomer] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
+    let with_gpu = TaskSpec { devices: gpus(1), ..task(1) };
+    cluster.submit(steady, task(1), 20_000);
+    cluster.submit(first, with_gpu.clone(), 20_000);
+    cluster.run(100_000);
+    cluster.submit(newcomer, with_gpu, 20_000);
+    assert_near(cluster.next_share(first, newcomer), 500, 30);
+}
+
+#[test]
+fn task_for_a_worker_that_takes_none_holds_no_quota_back() {
+    let mut cluster = Cluster::new(&[2]);
+    cluster.add_worker_with_slots(4, 0);
+    let tenant = cluster.add_tenant(1, HOUR_MS);
+    cluster.limit(tenant, Limited::Cpu, Some(4_000));
+    cluster.submit(tenant, long(task(1)), 1);
+    cluster.run(1_000);
+    cluster.submit(tenant, task(4), 1);
+    let small = cluster.submit(tenant, task(1), 1);
+    cluster.assert_starts_within(small, 1_000);
+}
+
+#[test]
+fn large_task_keeps_its_quota_while_it_has_a_reservation() {
+    let mut cluster = Cluster::new(&[4, 4]);
+    let (other, tenant) = (cluster.add_tenant(1, 1_700), cluster.add_tenant(1, 1_100));
+    cluster.limit(tenant, Limited::Cpu, Some(4_000));
+    cluster.submit(other, task(1), 20_000);
+    cluster.submit(tenant, task(1), 20_000);
+    cluster.run(10_000);
+    let large = cluster.submit(tenant, urgent(task(4)), 1);
+    cluster.assert_starts_within(large, 10_000);
+}
+
+#[test]
+fn pause_by_a_quota_earns_no_credit() {
+    for is_default in [false, true] {
+        let mut cluster = Cluster::new(&[2]);
+        let (steady, paused) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
+        cluster.submit(steady, task(1), 20_000);
+        cluster.submit(paused, task(1), 20_000);
+        cluster.limit(steady, Limited::ConcurrentTasks, Some(100));
+        let limit = |cluster: &mut Cluster, most| {
+            let (tenant, limits) =
+                ((!is_default).then_some(paused), [(Limited::ConcurrentTasks, most)].into());
+            cluster.apply(Command::SetResourceQuota(SetResourceQuota { tenant, limits }));
+        };
+        limit(&mut cluster, Some(0));
+        cluster.run(300_000);
+        assert!(!cluster.used.contains_key(&paused));
+        limit(&mut cluster, None);
+        assert_near(cluster.next_share(steady, paused), 500, 20);
+    }
+}
+
+#[test]
+fn higher_weight_also_counts_for_the_lead_of_a_tenant() {
+    let mut cluster = Cluster::new(&[2]);
+    let (steady, corrected) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
+    let weigh = |cluster: &mut Cluster, weight_milli| {
+        let weight_milli = Some(weight_milli);
+        let body = SetTenantQuota { tenant: corrected, weight_milli, queued_tasks: None, rate: None };
+        cluster.apply(Command::SetTenantQuota(body));
+    };
+    weigh(&mut cluster, 2);
+    cluster.submit(steady, task(1), 20_000);
+    cluster.run(300_000);
+    cluster.submit(corrected, task(1), 20_000);
+    cluster.run(310_000);
+    weigh(&mut cluster, 2_000);
+    assert_near(cluster.next_share(corrected, steady), 667, 20);
+}
