@@ -37,7 +37,8 @@ fn server_installing_snapshot_also_gets_history_of_ended_jobs() {
     };
     asked("at once");
     wait_until("its history is complete", || cluster.said(away).contains("history backfill is complete"));
-    cluster.terminate(away);
+    // Without a checkpoint after the backfill, a crash would discard it.
+    cluster.kill_9(away);
     cluster.start_server(away);
     wait_until("all servers have the same state", || cluster.states_agree(3));
     asked("after a start");

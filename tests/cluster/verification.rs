@@ -205,3 +205,21 @@ fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
     let refused = verification(&cluster, &large);
     assert!(refused["verdict"] == "inconclusive" && refused.to_string().contains("storage"), "{refused}");
 }
+
+#[test]
+fn verification_waits_for_storage_that_running_tasks_have_reserved() {
+    let cluster = cluster();
+    std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
+    let task = serde_json::json!({ "command": ["true"], "stdin": "input", "output_limit": "1KiB" });
+    let task = ended(&cluster, "large", &task);
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-storage", "11MiB"]).status, 0);
+    let other = serde_json::json!({ "command": ["sleep", "300"], "output_limit": "8MiB" });
+    let path = cluster.path("other.json");
+    std::fs::write(&path, serde_json::json!({ "version": 1, "task": [other] }).to_string()).unwrap();
+    assert_eq!(cluster.grey(&["submit", path.to_str().unwrap()]).status, 0);
+    wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
+    cluster.grey(&["task", "verify", &task, "--no-wait"]);
+    wait_until("the verification waits", || cluster.said("s1").contains("the re-execution of a task waits"));
+    assert_eq!(cluster.grey(&["task", "cancel", "t2"]).status, 0);
+    wait_until("it has its verdict", || verification(&cluster, &task)["verdict"] == "reproduced");
+}

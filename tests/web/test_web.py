@@ -474,4 +474,19 @@ def test_long_output_of_many_tasks_has_one_cause(local: Cluster, page: Page) -> 
         expect(page.locator(".legend")).to_contain_text("30 failed")
         expect(page.locator(".causes > li")).to_have_count(1)
         expect(page.locator(".causes")).to_contain_text("ValueError: bad")
-        expect(page.get_by_text("of the first 24 of 30")).to_be_visible()
+        expect(page.get_by_text("of 24 of the 30")).to_be_visible()
+
+
+def test_short_output_after_many_long_ones_has_its_cause(
+    local: Cluster, page: Page
+) -> None:
+    """The limit of reads leaves out only tasks that need a read."""
+    long = {"name": "long", "command": ["sh", "-c", "seq 3000; exit 1"], "count": 25}
+    short = {
+        "name": "short",
+        "command": ["sh", "-c", "echo ImportError >&2; exit 1"],
+        "count": 5,
+    }
+    page.goto(local.link(local.submit({"task": [long, short]})))
+    expect(page.locator(".legend")).to_contain_text("30 failed")
+    expect(page.locator(".causes")).to_contain_text("ImportError")

@@ -1,6 +1,7 @@
 //! The nodes, tenants and tokens of the cluster as of an applied entry. Requests are checked against them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use grey_core::{
     AuthorityRow, JoinTokenRow, NodeRole, NodeRow, NodeStanding, SandboxLevel, SecretsKeyRow, State,
@@ -56,6 +57,7 @@ pub(crate) struct MembershipView {
     pub(crate) secrets_key: Option<SecretsKeyRow>,
     /// The key that replaces it, during a replacement.
     pub(crate) next_secrets_key: Option<SecretsKeyRow>,
+    tenant_names: BTreeMap<TenantId, Arc<str>>,
     nodes: BTreeMap<Digest, NodeRow>,
     by_tls_key: BTreeMap<Digest, Digest>,
     join_tokens: BTreeMap<Digest, JoinTokenRow>,
@@ -82,6 +84,7 @@ impl MembershipView {
         MembershipView {
             outdated_appraisals: outdated.collect(),
             tenants: state.tenants().iter().map(tenant).collect(),
+            tenant_names: state.tenants().iter().map(|(id, tenant)| (*id, tenant.name.clone())).collect(),
             tokens: state.tokens().map(|row| (row.id, row.clone())).collect(),
             issuers: state.issuers().map(<[u8]>::to_vec).collect(),
             authority: state.issuing_authority().cloned(),
@@ -101,8 +104,7 @@ impl MembershipView {
 
     /// The name of a tenant, or its number if it is unknown.
     pub(crate) fn tenant_name(&self, id: TenantId) -> String {
-        let found = self.tenants.iter().find(|(_, tenant)| tenant.id == id);
-        found.map_or_else(|| id.to_string(), |(name, _)| name.clone())
+        self.tenant_names.get(&id).map_or_else(|| id.to_string(), ToString::to_string)
     }
 
     /// All nodes; none in a cluster of one process.

@@ -138,7 +138,8 @@ pub(crate) enum HistoryRequest {
     Freeze(oneshot::Sender<Result<Option<Frozen>, StoreError>>),
     /// Replace the data by a snapshot, then pass the batch on to the log thread.
     Install(Box<PersistBatch>),
-    /// Backfill history from another server's snapshot, and reply when the step is done.
+    /// Backfill history from another server's snapshot, and reply when the step is done: after the next
+    /// checkpoint for a step that can close the gap.
     Fill(FillStep, Sender<()>),
     /// End the thread. Responses to slow clients can still hold senders.
     Stop,

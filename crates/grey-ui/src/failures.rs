@@ -99,19 +99,19 @@ fn decoded(content: Option<&String>) -> String {
 /// The stream that has a task's last words, and its size, if it is too long to be part of the result. Many programs write
 /// their errors to standard output.
 fn long_stream(task: &EndedTask) -> Option<(&'static str, u64)> {
-    let (result, content) = (task.result.as_ref()?, task.content.as_ref());
-    let stderr = content.and_then(|content| content.stderr.as_ref());
+    let (result, content) = (task.result.as_ref()?, task.content.as_ref()?);
+    let stderr = content.stderr.as_ref();
     if stderr.is_none() && result.stderr.size_bytes > 0 {
         return Some(("stderr", result.stderr.size_bytes));
     }
-    let is_long = content.is_none_or(|content| content.stdout.is_none()) && result.stdout.size_bytes > 0;
+    let is_long = content.stdout.is_none() && result.stdout.size_bytes > 0;
     (is_long && decoded(stderr).trim().is_empty()).then_some(("stdout", result.stdout.size_bytes))
 }
 
 /// The end of a task's output; `None` if it cannot be read.
 async fn end_of(session: &Session, task: &EndedTask) -> Option<String> {
+    let content = task.content.as_ref()?;
     let Some((stream, size_bytes)) = long_stream(task) else {
-        let content = task.content.as_ref()?;
         let text = decoded(content.stderr.as_ref());
         return Some(if text.trim().is_empty() { decoded(content.stdout.as_ref()) } else { text });
     };
@@ -170,11 +170,15 @@ pub(crate) async fn of_job(session: &Session, job: &JobStatus) -> Result<Failure
     let request = EndedTasksRequest { tasks, with_content: true };
     let found: EndedTasks = session.post("/v1/tasks/ended", None, &request).await?;
     // A task whose output is not read would seem to have another cause.
-    let long = found.ended.iter().enumerate().filter(|(_, task)| long_stream(task).is_some());
-    let first_unread = long.map(|(place, _)| place).nth(MAX_READ).unwrap_or(usize::MAX);
-    let ends = join_all(found.ended.iter().take(first_unread).map(|task| end_of(session, task))).await;
+    let (mut ended, mut reads) = (found.ended, 0);
+    ended.retain(|task| {
+        let needs_read = long_stream(task).is_some();
+        reads += usize::from(needs_read);
+        !needs_read || reads <= MAX_READ
+    });
+    let ends = join_all(ended.iter().map(|task| end_of(session, task))).await;
     let tasks: Vec<(EndedTask, String)> =
-        found.ended.into_iter().zip(ends.into_iter().map(Option::unwrap_or_default)).collect();
+        ended.into_iter().zip(ends.into_iter().map(Option::unwrap_or_default)).collect();
     let mut groups = grouped(&tasks);
     let others = groups.len().saturating_sub(MAX_GROUPS);
     groups.truncate(MAX_GROUPS);

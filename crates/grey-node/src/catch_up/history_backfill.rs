@@ -1,6 +1,6 @@
 //! History backfill: a server that caught up with a snapshot fetches the missing history from another server.
 
-use std::sync::mpsc::{Sender, SyncSender, channel};
+use std::sync::mpsc::{RecvTimeoutError, Sender, SyncSender, channel};
 use std::time::{Duration, Instant};
 
 use grey_store::{SnapshotPart, SnapshotReader};
@@ -21,6 +21,8 @@ const MAX_PARTS: usize = 256;
 /// The approximate size of a batch, in bytes.
 const MAX_BYTES: usize = 1024 * 1024;
 
+/// The time after which a checkpoint is requested again. A server takes none while it installs a snapshot.
+const CHECKPOINT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest wait between two rounds.
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(600);
 /// The longest wait until this server has applied the entries whose history another server sends.
@@ -105,14 +107,15 @@ impl Backfiller {
                 ),
             }
             if self.gap.borrow().index == 0 {
+                tracing::info!(server = place.number, "history backfill is complete");
                 return true;
             }
         }
         if (others == 0 && !is_known) || read < others {
             return false;
         }
-        let side = self.side.clone();
-        let accepted = tokio::task::spawn_blocking(move || ask(&side, FillStep::Accept));
+        let (side, control) = (self.side.clone(), self.control.clone());
+        let accepted = tokio::task::spawn_blocking(move || finish(&side, &control, FillStep::Accept));
         matches!(accepted.await, Ok(Ok(())))
     }
 }
@@ -122,6 +125,24 @@ fn ask(side: &SyncSender<HistoryRequest>, step: FillStep) -> Result<(), NodeErro
     let (done, is_done) = channel();
     side.send(HistoryRequest::Fill(step, done)).map_err(|_| gone())?;
     is_done.recv().map_err(|_| gone())
+}
+
+/// Asks for a step that can close the gap, and for the checkpoint that makes it durable.
+fn finish(
+    side: &SyncSender<HistoryRequest>,
+    control: &Sender<Message>,
+    step: FillStep,
+) -> Result<(), NodeError> {
+    let gone = || NodeError::ThreadEnded("history");
+    let (done, is_done) = channel();
+    side.send(HistoryRequest::Fill(step, done)).map_err(|_| gone())?;
+    loop {
+        control.send(Message::Checkpoint).map_err(|_| NodeError::ThreadEnded("control"))?;
+        match is_done.recv_timeout(CHECKPOINT_RETRY_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => {}
+            answer => return answer.map_err(|_| gone()),
+        }
+    }
 }
 
 fn size_bytes(part: &SnapshotPart) -> usize {
@@ -191,7 +212,7 @@ impl Transfer {
             }
         }
         ask(&self.side, FillStep::Parts(parts))?;
-        ask(&self.side, FillStep::End)?;
+        finish(&self.side, &self.control, FillStep::End)?;
         Ok(index)
     }
 

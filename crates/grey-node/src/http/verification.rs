@@ -288,8 +288,10 @@ async fn start(
     if refused.contains_key(&tenant) {
         return;
     }
+    let mut input_bytes = 0;
     let started = match submission(node, &facts, submitter).await {
         Ok(submission) => {
+            input_bytes = submission.stored_inputs().total();
             let command =
                 |submission| Command::StartVerification(Box::new(StartVerification { task, submission }));
             propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await.map(drop)
@@ -297,7 +299,12 @@ async fn start(
         Err(refusal) => Err(refusal),
     };
     if let Err(Refusal(problem)) = started {
-        if is_final(&problem, reexecutions) {
+        let Ok(stored_bytes) =
+            node.control.read_local(move |replica| replica.state().stored_by(tenant).total()).await
+        else {
+            return;
+        };
+        if is_final(&problem, reexecutions, stored_bytes.saturating_add(input_bytes)) {
             return abandon(node, task, &problem).await;
         }
         refused.insert(tenant, Instant::now() + RETRY_INTERVAL);
@@ -306,16 +313,16 @@ async fn start(
 }
 
 /// Whether a later attempt to start the re-executions would fail as well. Storage can stay full for days, and a waiting
-/// verification delays the later ones of its tenant.
-fn is_final(problem: &Problem, reexecutions: u16) -> bool {
+/// verification delays the later ones of its tenant. `needed_bytes` leaves out the room that running tasks have reserved.
+fn is_final(problem: &Problem, reexecutions: u16, needed_bytes: u64) -> bool {
     match problem.code {
+        ErrorCode::QuotaInUse => problem.limit.is_some_and(|limit| limit < needed_bytes),
         ErrorCode::QueueFull => problem.limit.is_some_and(|limit| limit < u64::from(reexecutions)),
         ErrorCode::NotRetained
         | ErrorCode::OutOfBounds
         | ErrorCode::InvalidRequest
         | ErrorCode::BurstExceeded
         | ErrorCode::QuotaExceeded
-        | ErrorCode::QuotaInUse
         | ErrorCode::UnknownSecret => true,
         _ => false,
     }

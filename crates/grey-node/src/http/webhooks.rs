@@ -149,12 +149,29 @@ impl InFlight {
         self.jobs.values().filter(|(other, _)| *other == tenant).count()
     }
 
+    fn to_host_of(&self, due: &Due) -> usize {
+        self.jobs.values().filter(|(tenant, host)| *tenant == due.tenant && *host == due.host).count()
+    }
+
+    /// Orders deliveries for the free places: the tenant with the fewest requests first, then its host with the fewest,
+    /// then first tries. Otherwise a few dead hosts would take each place of their tenant.
+    fn in_turn(&self, mut due: Vec<Due>) -> Vec<Due> {
+        let mut earlier: BTreeMap<(TenantId, Arc<str>), usize> = BTreeMap::new();
+        due.retain(|due| !self.jobs.contains_key(&due.job));
+        due.sort_by_cached_key(|due| {
+            let of_host =
+                earlier.entry((due.tenant, due.host.clone())).or_insert_with(|| self.to_host_of(due));
+            *of_host += 1;
+            (self.of(due.tenant), *of_host, due.failures)
+        });
+        due
+    }
+
     /// Takes a place for a delivery, if there is one.
     fn admit(&mut self, due: &Due) -> bool {
-        let to_host = self.jobs.values().filter(|(tenant, host)| *tenant == due.tenant && *host == due.host);
         let has_room = self.jobs.len() < MAX_REQUESTS
             && !self.jobs.contains_key(&due.job)
-            && to_host.count() < MAX_HOST_REQUESTS
+            && self.to_host_of(due) < MAX_HOST_REQUESTS
             && self.of(due.tenant) < MAX_TENANT_REQUESTS;
         if has_room {
             self.jobs.insert(due.job, (due.tenant, due.host.clone()));
@@ -190,10 +207,7 @@ pub(crate) async fn deliver_webhooks(node: Weak<Node>) {
         let Ok(due) = due(&strong, after).await else { return };
         // A page that is full ends within a tenant, or with it. Its other deliveries come after those of later tenants.
         after = due.last().filter(|_| due.len() == PAGE).map_or(TenantId(0), |last| last.tenant);
-        let mut due: Vec<(usize, Due)> = due.into_iter().map(|due| (in_flight.of(due.tenant), due)).collect();
-        // When all places are taken, the next free one goes to the tenant with the fewest requests.
-        due.sort_by_key(|(of_tenant, _)| *of_tenant);
-        for (_, due) in due {
+        for due in in_flight.in_turn(due) {
             if in_flight.admit(&due) {
                 requests.spawn(send(node.clone(), due));
             }
@@ -309,6 +323,15 @@ mod tests {
         assert_eq!(admitted(2, "dead", 200), MAX_HOST_REQUESTS);
         assert_eq!(in_flight.of(TenantId(1)), MAX_TENANT_REQUESTS);
         assert!(!in_flight.admit(&due(200, 2, "other")), "it is in flight already");
+    }
+
+    #[test]
+    fn several_dead_hosts_leave_a_place_for_a_live_one() {
+        let of_dead = |job: u64| due(job, 1, &format!("dead-{}", job / 8));
+        let page = (0..32).map(of_dead).chain([due(99, 1, "live")]).collect();
+        let mut in_flight = InFlight::default();
+        let admitted = in_flight.in_turn(page).into_iter().filter(|due| in_flight.admit(due));
+        assert!(admitted.map(|due| due.job).any(|job| job == JobId(99)));
     }
 
     #[test]

@@ -509,8 +509,9 @@ impl Collector {
             self.rest()?;
         }
         let live = self.wiring.references.live_of(&gathered.unknown())?;
-        let records = &self.records;
-        gathered.finish(live, |job| Ok(records.end_of(job)?))
+        // A snapshot opens its gap before it replaces the state, so the gap is read after `live`.
+        let (records, has_gap) = (&self.records, self.lacks_history());
+        gathered.finish(live, has_gap, |job| Ok(records.end_of(job)?))
     }
 
     fn remove_segments(&mut self, over: &[(u32, u64)]) -> Result<u64, Stop> {

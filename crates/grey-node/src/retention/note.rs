@@ -15,7 +15,7 @@ use crate::applied_retention::RetentionView;
 use crate::records::{Record, decoded};
 
 /// Version of the encoding. A note of another version is computed again.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// The role of a blob in the job that refers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,16 +165,20 @@ impl Gathered {
     }
 
     /// Computes the note. `live` has those of the unknown jobs that have not ended, ascending. `end_of`
-    /// returns the end of the others, or `None` if their record was removed.
+    /// returns the end of the others, or `None` without a record. While history `has_gap`, that record may still
+    /// arrive: its job counts as live, so that nothing of it expires and the note is computed again.
     pub(crate) fn finish<E>(
         mut self,
-        live: Vec<u64>,
+        mut live: Vec<u64>,
+        has_gap: bool,
         mut end_of: impl FnMut(u64) -> Result<Option<u64>, E>,
     ) -> Result<Note, E> {
         for job in self.unknown() {
-            if live.binary_search(&job).is_err() {
-                // The record was removed with its segment, so the job's retention has ended.
-                self.jobs.insert(job, Some(end_of(job)?.unwrap_or(0)));
+            let Err(place) = live.binary_search(&job) else { continue };
+            match end_of(job)? {
+                None if has_gap => live.insert(place, job),
+                // A record that was removed with its segment belongs to a job whose retention has ended.
+                end_ms => drop(self.jobs.insert(job, Some(end_ms.unwrap_or(0)))),
             }
         }
         let mut jobs: Vec<(u64, u64)> = Vec::new();
@@ -214,9 +218,10 @@ mod tests {
     #[test]
     fn segment_expires_after_all_its_jobs_ended_and_none_is_needed() {
         let known = [(3, Some(50)), (4, Some(70)), (9, None), (12, None)];
-        let note = gathered(&known).finish::<()>(vec![9], |job| Ok((job == 12).then_some(90))).unwrap();
+        let note =
+            gathered(&known).finish::<()>(vec![9], false, |job| Ok((job == 12).then_some(90))).unwrap();
         assert!(!note.is_over(&cutoffs(1_000), []), "j9 lives");
-        let note = gathered(&known).finish::<()>(vec![], |job| Ok((job == 12).then_some(90))).unwrap();
+        let note = gathered(&known).finish::<()>(vec![], false, |job| Ok((job == 12).then_some(90))).unwrap();
         assert_eq!((note.first_end_ms, note.last_end_ms), (Some(0), 90));
         assert!(!note.is_over(&cutoffs(89), []) && note.is_over(&cutoffs(90), []));
         assert!(note.is_over(&cutoffs(90), [2, 5, 8, 10, 13]));
@@ -227,8 +232,17 @@ mod tests {
     }
 
     #[test]
+    fn job_whose_end_is_in_a_gap_of_history_does_not_expire() {
+        let note = gathered(&[(1, None), (2, None)]).finish::<()>(vec![2], true, |_| Ok(None)).unwrap();
+        assert_eq!(note.live, [1, 2]);
+        assert!(note.named.iter().all(|named| named.is_kept(&cutoffs(1_000))));
+        let note = gathered(&[(1, None)]).finish::<()>(vec![], true, |_| Ok(None)).unwrap();
+        assert!(!note.is_over(&cutoffs(1_000), []));
+    }
+
+    #[test]
     fn blobs_of_live_jobs_are_kept_and_other_blobs_expire_by_role() {
-        let note = gathered(&[(1, None), (2, Some(50))]).finish::<()>(vec![1], |_| Ok(None)).unwrap();
+        let note = gathered(&[(1, None), (2, Some(50))]).finish::<()>(vec![1], false, |_| Ok(None)).unwrap();
         let kept = |at: &Cutoffs| note.named.iter().map(|named| named.is_kept(at)).collect::<Vec<_>>();
         assert_eq!(kept(&cutoffs(49)), [true, true]);
         assert_eq!(kept(&cutoffs(50)), [true, false]);

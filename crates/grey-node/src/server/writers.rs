@@ -109,6 +109,9 @@ fn write_side(
     news: &HistoryProgress,
 ) -> Result<(), NodeError> {
     let (mut records, mut backfill, mut is_stopped) = (Vec::new(), None, false);
+    // The last step of a backfill is answered after the next checkpoint. A start cuts history back to the checkpoint,
+    // and a backup reads no further.
+    let mut last_step: Option<Sender<()>> = None;
     while !is_stopped && let Ok(first) = requests.recv() {
         let (mut next, mut checkpoint, mut index, mut taken) = (Some(first), None, None, 0usize);
         let (mut seal, mut install, mut freeze, mut fill) = (None, None, None, None);
@@ -147,10 +150,14 @@ fn write_side(
             news.kept.send_replace(index);
         }
         if let Some((step, done)) = fill {
+            let is_last = matches!(step, FillStep::End | FillStep::Accept);
             take_in(side, &mut backfill, step)?;
-            news.publish_gap(side.gap());
-            // A requester that has disconnected needs no answer.
-            let _ = done.send(());
+            if is_last {
+                last_step = Some(done);
+            } else {
+                // A requester that has disconnected needs no answer.
+                let _ = done.send(());
+            }
         }
         if let Some(reply) = freeze {
             // A requester that has disconnected needs no answer.
@@ -169,6 +176,10 @@ fn write_side(
         if let Some(checkpoint) = checkpoint {
             let checkpoint = checkpoint.encode();
             side.write_checkpoint(&checkpoint)?;
+            if let Some(done) = last_step.take() {
+                news.publish_gap(side.gap());
+                let _ = done.send(());
+            }
             if control.send(Message::Checkpointed(checkpoint.truncate_through)).is_err() {
                 return Ok(());
             }
@@ -187,12 +198,13 @@ fn take_in(
         (FillStep::Begin(facts), backfill) => *backfill = Some(Backfill::begin(facts)),
         (FillStep::Parts(parts), Some(backfill)) => side.fill(backfill, &parts)?,
         (FillStep::End, backfill) => {
-            if let Some(backfill) = backfill.take() {
-                let index = backfill.index();
-                match side.filled(&backfill) {
-                    true => tracing::info!(index, "history backfill is complete"),
-                    false => tracing::warn!(index, "another server lacks a part of the missing history, too"),
-                }
+            if let Some(backfill) = backfill.take()
+                && !side.filled(&backfill)
+            {
+                tracing::warn!(
+                    index = backfill.index(),
+                    "another server lacks a part of the missing history, too"
+                );
             }
         }
         (FillStep::Parts(_), None) => {}
