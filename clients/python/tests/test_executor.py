@@ -353,6 +353,47 @@ def test_ctrl_c_cancels_the_calls_of_a_program(client, tmp_path):
     assert {client.wait_job(job["id"], 60)["state"] for job in client.jobs(name="interrupted")} == {"cancelled"}
 
 
+@pytest.mark.parametrize(
+    ("method", "owner", "step"),
+    [
+        ("map", "executor", "forget"),
+        ("map", "executor.client", "cancel_job"),
+        ("map_futures", "futures.Future", "cancel"),
+        ("map_futures", "executor.client", "cancel_job"),
+    ],
+)
+def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, method, owner, step):
+    name = f"twice-{method}-{step}"
+    process = program(
+        tmp_path,
+        f"""
+        from concurrent import futures
+        def interrupt(owner, name):
+            original = getattr(owner, name)
+            def once(*_):
+                setattr(owner, name, original)
+                raise KeyboardInterrupt
+            setattr(owner, name, once)
+
+        with grey.Executor(name="{name}") as executor:
+            results = executor.{method}(time.sleep, [600] * 4, chunksize=2)
+            while not all(call.task for call in executor._open):
+                time.sleep(0.01)
+            interrupt(grey.mapped.MappedCall, "result")
+            interrupt({owner}, "{step}")
+            list(results)
+            raise KeyboardInterrupt
+        """,
+    )
+    try:
+        assert process.communicate(timeout=30)[1].count("\nKeyboardInterrupt") == 2
+        assert {client.wait_job(job["id"], 20)["state"] for job in client.jobs(name=name)} == {"cancelled"}
+    finally:
+        process.kill()
+        for job in client.jobs(name=name):
+            client.cancel_job(job["id"])
+
+
 def test_end_of_a_program_cancels_calls_that_nobody_waits_for(client, tmp_path):
     process = program(
         tmp_path,
@@ -388,3 +429,18 @@ def test_calls_survive_a_restart_of_the_cluster(tmp_path):
         assert run("--data-dir", str(tmp_path / "data"), "down").returncode == 0
         assert call.result(60) == 2
         client.request("POST", "/v1/cluster/shutdown")
+
+
+def test_job_that_is_cancelled_during_its_submission_takes_one_request(client, monkeypatch):
+    submit, single = client.submit, []
+
+    def cancelling(*arguments, **options):
+        executor.abort(wait=False)
+        return submit(*arguments, **options)
+
+    monkeypatch.setattr(client, "submit", cancelling)
+    monkeypatch.setattr(client, "cancel_task", single.append)
+    with grey.Executor(client, name="cancelled-early") as executor:
+        executor.map(time.sleep, [600] * 6, chunksize=2)
+    assert not single
+    assert [client.wait_job(job["id"], 60)["state"] for job in client.jobs(name="cancelled-early")] == ["cancelled"]

@@ -95,3 +95,12 @@ def test_take_makes_no_more_tasks_than_the_caller_allows():
     assert packing.take(10, 3) == [2, 2, 2]
     assert packing.take(4, 0) == []
     assert packing.in_flight == 3
+
+
+def test_only_a_first_call_that_may_be_an_import_gets_more_time():
+    assert Packing().import_seconds == 0
+    for first, allowed in ((2.0, 4.0), (60.0, 0.0)):
+        packing = Packing()
+        packing.take(1)
+        packing.ended([first])
+        assert packing.import_seconds == allowed

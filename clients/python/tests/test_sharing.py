@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import time
 from concurrent import futures
 from itertools import pairwise
@@ -181,3 +182,29 @@ def test_busy_pool_that_a_call_leaves_does_not_hold_back_its_result(executor, ki
         return number
 
     assert list(executor.map(abandon, [1, 2], chunksize=chunksize, timeout=60)) == [1, 2]
+
+
+def test_calls_share_tasks_after_a_slow_import(client):
+    def imports(number):
+        if not hasattr(sys, "has_imported"):
+            time.sleep(3)
+            sys.has_imported = True
+        return number
+
+    with grey.Executor(client, max_workers=1) as executor:
+        calls = executor.map_futures(imports, range(7))
+    assert [call.result() for call in calls] == list(range(7))
+    # One call, two that measure a second call, and the others.
+    assert len({call.task for call in calls}) <= 4
+
+
+def test_no_further_single_calls_are_sent_while_the_newest_task_waits(client, monkeypatch):
+    executor = grey.Executor(client)
+    function = executor._function(abs)
+    function.packing.take(100)
+    executor._waiting[function] = []
+    # A poll moves its tasks to the end.
+    executor._tasks = {number: grey.tasks.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
+    monkeypatch.setattr(executor, "_runs", lambda number: number == 1)
+    executor._check()
+    assert not function.packing.has_room

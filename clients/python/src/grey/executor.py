@@ -129,6 +129,8 @@ class Executor(futures.Executor):
         self._alone: deque[list[Call]] = deque()
         self._waiting: dict[Function, deque[Call]] = {}
         self._tasks: dict[int, Task] = {}
+        # The jobs of cancelled tasks, until the cluster knows of the cancel.
+        self._dropped: dict[int, str] = {}
         # A task runs one call at a time.
         self._max_tasks = max_workers or sys.maxsize
         self._sending = 0
@@ -221,22 +223,55 @@ class Executor(futures.Executor):
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, also while they run. Returns how many had not ended."""
         cancelled = [call for call in calls if isinstance(call, (Future, MappedCall)) and call.cancel_here()]
-        self._sessions.cancel(set(cancelled))
         with self._changed:
-            numbers = {number_of(call.task) for call in cancelled if call.task} & self._tasks.keys()
-            ended = {number: self._tasks.pop(number) for number in numbers if is_cancelled(self._tasks[number])}
-            for number in numbers - ended.keys():
-                # Other calls of the task have not ended. If the cancelled one runs, they leave it.
-                self._tasks[number].split_at = 0.0
-            for task in ended.values():
-                self._left(task)
-            live_jobs = {task.job for task in self._tasks.values()}
-        for job in {task.job for task in ended.values()} - live_jobs:
-            self.client.cancel_job(job)
-        for number, task in ended.items():
-            if task.job in live_jobs:
-                self.client.cancel_task(f"t{number}")
+            for number in {number_of(call.task) for call in cancelled if call.task} & self._tasks.keys():
+                self._drop_if_cancelled(number)
+        self._end_cancelled()
         return len(cancelled)
+
+    def _drop_if_cancelled(self, number: int) -> None:
+        """Stop watching a task that nobody waits for. The caller has the lock."""
+        if is_cancelled(task := self._tasks[number]):
+            self._dropped[number] = task.job
+            self._left(self._tasks.pop(number))
+        elif has_cancelled_call(task):
+            # Other calls of the task have not ended. If the cancelled one runs, they leave it.
+            task.split_at = 0.0
+
+    def _end_cancelled(self) -> None:
+        """End the sessions and the dropped tasks of cancelled calls. After Ctrl-C, the next use does the rest."""
+        self._sessions.end_cancelled()
+        with self._changed:
+            dropped = dict(self._dropped)
+            live_jobs = {task.job for task in self._tasks.values()}
+        try:
+            for job in set(dropped.values()) - live_jobs:
+                self.client.cancel_job(job)
+            for number, job in dropped.items():
+                # Another thread can cancel the task or its whole job in the meantime.
+                if job in live_jobs and number in self._dropped:
+                    self.client.cancel_task(f"t{number}")
+                    self._forget_dropped([number])
+        except GreyError:
+            # Only this caller gets the error.
+            self._forget_dropped(dropped)
+            raise
+        self._forget_dropped(dropped)
+
+    def _forget_dropped(self, numbers: Iterable[int]) -> None:
+        with self._changed:
+            for number in numbers:
+                self._dropped.pop(number, None)
+
+    def _finish_cancels(self) -> None:
+        """End the tasks of all cancelled calls, also those that a `cancel` leaves if Ctrl-C interrupts it."""
+        with self._changed:
+            for call in list(self._open):
+                if call.cancelled():
+                    self.forget(call)
+            for number in list(self._tasks):
+                self._drop_if_cancelled(number)
+        self._end_cancelled()
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
         """Accept no further calls. `cancel_futures` cancels those that have not started; running ones end as usual."""
@@ -253,8 +288,10 @@ class Executor(futures.Executor):
             self._sent.notify_all()
             waiting = list(self._open)
         self._sessions.retire()
-        if cancelled := [call for call in waiting if cancels(call)]:
-            self.cancel(cancelled)
+        cancelled = [call for call in waiting if cancels(call)]
+        for call in cancelled:
+            call.cancel_here()
+        self._finish_cancels()
         # A callback would wait for its own future and thread.
         if wait and not self.callbacks.is_in_callback:
             with self._changed:
@@ -472,11 +509,11 @@ class Executor(futures.Executor):
             self._changed.notify_all()
             cancelled = [number for number, task in enumerate(tasks, first) if is_cancelled(task)]
             for number in cancelled:
-                self._left(self._tasks.pop(number))
+                self._drop_if_cancelled(number)
             self._sent.notify()
-        for number in cancelled:
+        if cancelled:
             with contextlib.suppress(GreyError):
-                self.client.cancel_task(f"t{number}")
+                self._end_cancelled()
 
     def job_name(self, function: Function) -> str:
         """The name of jobs with calls of a function."""
@@ -568,7 +605,9 @@ class Executor(futures.Executor):
                 return
             unknown = {function for function in self._waiting if not function.packing.is_known}
             self._next_check = now + (UNKNOWN_POLL_SECONDS if unknown else POLL_SECONDS) / 2
-            latest = {task.function: number for number, task in self._tasks.items() if task.function in unknown}
+            # Polls change the order of the tasks.
+            numbers = sorted(number for number, task in self._tasks.items() if task.function in unknown)
+            latest = {self._tasks[number].function: number for number in numbers}
             shared = ((number, task) for number, task in self._tasks.items() if len(task.calls) > 1)
             slow = list(
                 itertools.islice(((number, task) for number, task in shared if now > task.split_at), MAX_SPLITS)
@@ -615,12 +654,13 @@ class Executor(futures.Executor):
 
     def _split(self, number: int, task: Task) -> None:
         """Get the results so far of a slow task. If one of its calls takes long, the others leave the task."""
+        packing, must_end = task.function.packing, has_cancelled_call(task)
         # A chunk of the caller's size stays whole, unless one of its calls has to be ended.
-        is_whole = task.function.packing.fixed and not any(call.future.cancelled() for call in task.calls)
-        argument = PEEK if is_whole else SPLIT
+        argument = PEEK if packing.fixed and not must_end else SPLIT
+        import_seconds = 0.0 if must_end else packing.import_seconds
         python = task.function.surroundings.python if task.function.surroundings else ""
         try:
-            ended = self.client.exec(f"t{number}", [python, LAUNCHER, argument])
+            ended = self.client.exec(f"t{number}", [python, LAUNCHER, argument, str(import_seconds)])
         except GreyError:  # It waits for a worker, or ends now, or its worker has no such programs.
             return
         if ended.exit_code not in (0, CONTINUES):
@@ -635,7 +675,7 @@ class Executor(futures.Executor):
                 rest = task.calls[len(outcomes) + 1 :]
                 del task.calls[len(outcomes) + 1 :]
                 task.is_split = True
-                task.function.packing.slow(SPLIT_SECONDS)
+                packing.slow(SPLIT_SECONDS)
                 self._give_back(task, rest)
         for call, outcome in early:
             pickled = content[outcome.begin : outcome.begin + outcome.size]
@@ -771,7 +811,12 @@ def _cancel_open_calls() -> None:
 
 def is_cancelled(task: Task) -> bool:
     """Whether nobody waits for a task any more, because its last calls were cancelled."""
-    return all(call.future.done() for call in task.calls) and any(call.future.cancelled() for call in task.calls)
+    return all(call.future.done() for call in task.calls) and has_cancelled_call(task)
+
+
+def has_cancelled_call(task: Task) -> bool:
+    """Whether a call of a task was cancelled."""
+    return any(call.future.cancelled() for call in task.calls)
 
 
 def number_of(task: str) -> int:

@@ -134,7 +134,9 @@ class Future(futures.Future[T]):
 
     def cancel_here(self) -> bool:
         """Cancel the future alone. Returns whether this call did it."""
-        if not (self._first_cancel.acquire(blocking=False) and super().cancel()):
+        is_first = self._first_cancel.acquire(blocking=False)
+        # A later cancel sets the state, too, because Ctrl-C can interrupt the first one.
+        if not (super().cancel() and is_first):
             return False
         self.set_running_or_notify_cancel()
         self._executor.forget(self)

@@ -26,6 +26,8 @@ MAX_LONG_IN_FLIGHT = 10_000
 SHORT_SECONDS = 0.05
 # Further calls are tried in the same process if the first one took less time than this.
 MAX_FIRST_SECONDS = 5.0
+# A first call may take so many times the average of first calls, for example on a busy worker.
+IMPORT_MARGIN = 2
 # The weight of the latest task in an average.
 LATEST = 0.3
 # After a slow call, so many tasks end before more are sent than can start. The average has forgotten the call by then.
@@ -82,6 +84,11 @@ class Packing:
     def seconds(self) -> float:
         """The expected duration of a call that is not the first one of its process."""
         return self._later or 0.0
+
+    @property
+    def import_seconds(self) -> float:
+        """How long the first call of a process may take before it says that further calls are slow."""
+        return IMPORT_MARGIN * self._first if self._first is not None and self._first < MAX_FIRST_SECONDS else 0.0
 
     def measured(self, seconds: float) -> None:
         """Count the duration of a call in a process that has run others."""

@@ -177,10 +177,10 @@ class Sessions:
         """How many there are."""
         return len(self._sessions)
 
-    def cancel(self, cancelled: set[Future[object] | MappedCall]) -> None:
+    def end_cancelled(self) -> None:
         """End the processes that run cancelled calls."""
         with self.lock:
-            running = [session for session in self._sessions if session.running in cancelled]
+            running = [session for session in self._sessions if (call := session.running) and call.cancelled()]
         for session in running:
             session.close()
 

@@ -33,7 +33,7 @@ INDEX = f"{RESULT}.index"
 TIME_BYTES = 8
 HEAD_BYTES = TIME_BYTES + 1
 # Arguments of the launcher that return the results so far. The first one also keeps the task from starting further
-# calls, if the present one is slow.
+# calls, if the present one is slow. The next argument is the time that the first call may take for its imports.
 SPLIT = "--split"
 PEEK = "--peek"
 SLOW_SECONDS = 0.3
@@ -672,7 +672,7 @@ def main() -> int:
     """Run the calls of the task. Returns the exit status."""
     out = os.environ["GREY_OUT"] + "/"
     if sys.argv[1] in (SPLIT, PEEK):
-        return results_so_far(out, may_stop=sys.argv[1] == SPLIT)
+        return results_so_far(out, float(sys.argv[2]), may_stop=sys.argv[1] == SPLIT)
     if sys.argv[1] == HOLD:
         return hold(out)
     if sys.argv[1] == SERVE:
@@ -791,11 +791,14 @@ def serve(out: str) -> None:
     flush()
 
 
-def results_so_far(out: str, *, may_stop: bool) -> int:
+def results_so_far(out: str, import_seconds: float, *, may_stop: bool) -> int:
     """Write the results so far. Returns the exit status."""
+    is_importing = import_seconds > SLOW_SECONDS and not read_so_far(out)[0]
     with open(out + INDEX, "r+b", buffering=0) as index:  # noqa: PTH123
         latest = int.from_bytes(index.read(TIME_BYTES), "little") / 1000
-        is_stopped = may_stop and time.monotonic() - latest > SLOW_SECONDS
+        limit = import_seconds if is_importing else SLOW_SECONDS
+        # Before the first call, the head has no time.
+        is_stopped = may_stop and latest > 0 and time.monotonic() - latest > limit
         if is_stopped:
             index.write(b"\1")
     outcomes, size = read_so_far(out)
