@@ -44,10 +44,10 @@ pub struct TenantOutlook {
 /// The result of a simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outlook {
-    /// The simulated time, in milliseconds. It is shorter than requested if nothing is left to do, or if there are more
-    /// attempts than the limit.
+    /// The simulated time, in milliseconds. It is shorter than requested if nothing is left to do, or if the
+    /// simulation is cut.
     pub simulated_ms: u64,
-    /// Whether the limit of attempts ended the simulation.
+    /// Whether the caller's limit ended the simulation.
     pub is_cut: bool,
     /// Tenants with waiting or running tasks.
     pub tenants: BTreeMap<TenantId, TenantOutlook>,
@@ -411,8 +411,9 @@ fn finished(run: &[Attempt]) -> Option<Finished> {
     })
 }
 
-/// Simulates the next `length_ms` milliseconds, and at most `most` starts.
-pub fn simulate(state: State, length_ms: u64, most: u64) -> Outlook {
+/// Simulates the next `length_ms` milliseconds. After each step, `is_enough` gets the number of starts so far and can
+/// end the simulation.
+pub fn simulate(state: State, length_ms: u64, is_enough: &dyn Fn(u64) -> bool) -> Outlook {
     let mut simulation = Simulation::new(state);
     let until_ms = simulation.begun_ms.saturating_add(length_ms);
     loop {
@@ -423,7 +424,7 @@ pub fn simulate(state: State, length_ms: u64, most: u64) -> Outlook {
             simulation.start();
         }
         let started: u64 = simulation.outlook.tenants.values().map(|tenant| tenant.started).sum();
-        simulation.outlook.is_cut = started >= most;
+        simulation.outlook.is_cut = is_enough(started);
         if simulation.outlook.is_cut || !simulation.pass(until_ms) {
             break;
         }

@@ -19,7 +19,7 @@ fn busy() -> State {
 }
 
 fn started(state: &State, length_ms: u64) -> [u64; 2] {
-    let outlook = simulate(state.clone(), length_ms, u64::MAX);
+    let outlook = simulate(state.clone(), length_ms, &|_| false);
     [OTHER, TENANT].map(|tenant| outlook.tenants[&tenant].started)
 }
 
@@ -40,7 +40,7 @@ fn simulation_follows_changed_weights_and_leaves_the_state_alone() {
 fn another_worker_halves_the_time_and_a_cordoned_one_starts_nothing() {
     let state = busy();
     let last = |state: State| {
-        let outlook = simulate(state, 3_600_000, u64::MAX);
+        let outlook = simulate(state, 3_600_000, &|_| false);
         assert!(!outlook.is_cut && outlook.tenants.values().all(|tenant| tenant.waiting == 0));
         outlook.tenants[&TENANT].last_start_ms.unwrap()
     };
@@ -55,10 +55,10 @@ fn another_worker_halves_the_time_and_a_cordoned_one_starts_nothing() {
     assert!(last(replaced) < 45_000, "the new worker is not lost");
     let mut smaller = state.clone();
     smaller.cordon_worker(WorkerId(1)).unwrap();
-    let outlook = simulate(smaller, 3_600_000, u64::MAX);
+    let outlook = simulate(smaller, 3_600_000, &|_| false);
     assert_eq!(outlook.tenants[&TENANT].started, 0);
     assert_eq!(outlook.tenants[&TENANT].waiting, 200);
-    assert!(simulate(state, 3_600_000, 50).is_cut);
+    assert!(simulate(state, 3_600_000, &|started| started >= 50).is_cut);
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn short_tasks_leave_no_time_between_them() {
     run.usage.iter_mut().for_each(|usage| usage.duration_us = 2_000);
     let ended = report(&state, WorkerId(1), Vec::new(), vec![run]);
     applied(&mut state, Command::Report(ended)).answer.unwrap();
-    let outlook = simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    let outlook = simulate(state, 3_600_000, &|_| false).tenants[&TENANT];
     assert_eq!((outlook.started, outlook.waiting), (50_000, 0));
     assert_eq!(outlook.last_start_ms, Some(9_998), "5,000 tasks of 2 ms in each of 10 places");
 }
@@ -90,7 +90,7 @@ fn cancelled_attempts_do_not_start_again() {
         applied(&mut state, Command::Cancel(cancel)).answer.unwrap();
     }
     assert!(!state.live().is_empty(), "attempts are stopping");
-    assert!(simulate(state, 3_600_000, u64::MAX).tenants.values().all(|tenant| tenant.started == 0));
+    assert!(simulate(state, 3_600_000, &|_| false).tenants.values().all(|tenant| tenant.started == 0));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn tasks_of_a_job_without_an_ended_one_take_twice_the_time_so_far() {
     let started = report(&state, WorkerId(1), started, Vec::new());
     applied(&mut state, Command::Report(started)).answer.unwrap();
     state.pass_time_until(state.meta().time_ms + 300_000);
-    let outlook = simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    let outlook = simulate(state, 3_600_000, &|_| false).tenants[&TENANT];
     assert_eq!((outlook.started, outlook.last_start_ms), (20, Some(300_000 + 600_000)));
 }
 
@@ -118,7 +118,7 @@ fn prefetched_attempts_move_to_a_new_worker_and_leave_a_cordoned_one() {
     let planned = plan(&state, 100);
     applied(&mut state, Command::Plan(planned)).answer.unwrap();
     assert_eq!(state.live().len(), 11, "1 more than the worker has room for");
-    let outlook = |state: State| simulate(state, 3_600_000, u64::MAX).tenants[&TENANT];
+    let outlook = |state: State| simulate(state, 3_600_000, &|_| false).tenants[&TENANT];
     assert_eq!(outlook(state.clone()).last_start_ms, Some(1_000));
     let mut larger = state.clone();
     larger.add_worker_like(WorkerId(1)).unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
@@ -26,6 +27,9 @@ const HOUR_MS: u64 = 3_600_000;
 const MAX_OVER_MS: u64 = 7 * 24 * HOUR_MS;
 /// The most attempts of a simulation. It takes some seconds then.
 const MAX_ATTEMPTS: u64 = 200_000;
+/// The longest computation of a simulation: the cost of an attempt grows with the number of tenants. A request makes up
+/// to 3 simulations, and clients wait for 60 s.
+const MAX_RUN_TIME: Duration = Duration::from_secs(12);
 /// The most workers that a simulation adds.
 const MAX_ADDED: u32 = 1_000;
 
@@ -99,25 +103,32 @@ fn shown(tenant: Option<&TenantOutlook>) -> Outlook {
     }
 }
 
+/// The limit of a simulation that begins now.
+fn limit(run_time: Duration) -> impl Fn(u64) -> bool {
+    let begun = Instant::now();
+    move |started| started >= MAX_ATTEMPTS || begun.elapsed() >= run_time
+}
+
 fn compare(
     present: CoreState,
     request: &WhatIfRequest,
     over_ms: u64,
-    most_attempts: u64,
+    run_time: Duration,
 ) -> Result<WhatIf, Problem> {
     let mut changed = present.clone();
     change(&mut changed, request)?;
     let names: BTreeMap<String, TenantId> =
         present.tenants().iter().map(|(id, tenant)| (tenant.name.as_ref().to_owned(), *id)).collect();
-    let mut now = grey_core::simulate(present.clone(), over_ms, most_attempts);
+    let mut now = grey_core::simulate(present.clone(), over_ms, &limit(run_time));
     // Both must cover the same time.
     let covered_ms =
         |outlook: &grey_core::Outlook, asked_ms| if outlook.is_cut { outlook.simulated_ms } else { asked_ms };
     let first_ms = covered_ms(&now, over_ms);
-    let then = grey_core::simulate(changed, first_ms, most_attempts);
+    let then = grey_core::simulate(changed, first_ms, &limit(run_time));
     let (is_cut, over_ms) = (now.is_cut || then.is_cut, covered_ms(&then, first_ms));
     if over_ms < first_ms {
-        now = grey_core::simulate(present, over_ms, most_attempts);
+        // It repeats a part of the first simulation, which bounds it.
+        now = grey_core::simulate(present, over_ms, &|_| false);
     }
     let tenants = names.into_iter().filter_map(|(name, id)| {
         let (now, then) = (now.tenants.get(&id), then.tenants.get(&id));
@@ -154,7 +165,18 @@ pub(crate) async fn simulate(
         let mut present = load(&taken.frozen)?;
         drop(taken);
         present.pass_time_until(now_ms);
-        compare(present, &request, over_ms, MAX_ATTEMPTS)
+        compare(present, &request, over_ms, MAX_RUN_TIME)
     });
     json(&compared.await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_ends_a_simulation_by_attempts_or_by_time() {
+        let long = limit(Duration::MAX);
+        assert_eq!([long(1), long(MAX_ATTEMPTS), limit(Duration::ZERO)(1)], [false, true, true]);
+    }
 }
