@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = FAIR_RETURN_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = UNUSED_SHARE_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -174,6 +174,9 @@ pub(crate) const FAIR_RETURN_LEVEL: u16 = 29;
 
 /// The oldest outcomes of webhooks make room for new ones, and not those of the oldest jobs.
 pub(crate) const OUTCOME_ORDER_LEVEL: u16 = 29;
+
+/// A tenant that holds tasks earns no credit for the part of its share that it does not ask for.
+pub(crate) const UNUSED_SHARE_LEVEL: u16 = 30;
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -144,6 +144,7 @@ impl State {
 
     /// The service by which tenants are ordered; the lowest goes next. Running attempts count with their time so far if
     /// that exceeds their charge. Otherwise a tenant could run for hours at the charge of 1 s for each task.
+    /// `apply` reads it too, so another formula needs a feature level.
     pub fn service_so_far(&self, tenant: TenantId) -> u128 {
         let service = self.tenant_service(tenant);
         let Some(elapsed) = self.running.elapsed(tenant, self.meta.time_ms) else { return service.total() };

@@ -4,7 +4,7 @@ use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId};
-use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL};
+use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL, UNUSED_SHARE_LEVEL};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::rows::LiveTask;
@@ -134,6 +134,8 @@ impl Application<'_> {
             SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
             _ if self.contends(tenant) => None,
             CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
+            // Its attempts may use devices. Above the tenants that wait for them, it would get none again.
+            _ if self.holds_tasks(tenant) => self.lowest_of_contending(true, Some(tenant)),
             _ => self.lowest_of_contending(needs_devices, None),
         };
         self.raise_service(tenant, lowest);
@@ -170,6 +172,7 @@ impl Application<'_> {
 
     fn raise_service(&mut self, tenant: TenantId, lowest: Option<u128>) {
         let own = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
+        let lowest = lowest.map(|lowest| lowest.saturating_sub(self.unsettled_service(tenant)));
         if let Some(lowest) = lowest.filter(|lowest| *lowest > own.settled) {
             self.rows.tenant_services.insert(tenant, TenantService { settled: lowest, ..own });
         }
@@ -180,9 +183,24 @@ impl Application<'_> {
         self.rows.tenant_services.get(&tenant).map_or(0, |row| row.settled)
     }
 
-    /// Whether a tenant holds tasks or waits for room. An unknown one gets no service either.
+    /// The service of a tenant's present attempts. Their ends settle it, so a return must not count it as well.
+    fn unsettled_service(&self, tenant: TenantId) -> u128 {
+        if self.rows.meta.feature_level < UNUSED_SHARE_LEVEL {
+            return 0;
+        }
+        let state = self.rows.base;
+        state.service_so_far(tenant).saturating_sub(state.tenant_service(tenant).settled)
+    }
+
+    fn holds_tasks(&self, tenant: TenantId) -> bool {
+        self.rows.tenants.get(&tenant).is_some_and(|row| row.held_tasks > 0)
+    }
+
+    /// Whether a tenant waits for room, or holds tasks below [`UNUSED_SHARE_LEVEL`]. An unknown one gets no service
+    /// either.
     fn contends(&self, tenant: TenantId) -> bool {
-        self.rows.tenants.get(&tenant).is_none_or(|row| row.held_tasks > 0)
+        self.rows.tenants.get(&tenant).is_none()
+            || (self.rows.meta.feature_level < UNUSED_SHARE_LEVEL && self.holds_tasks(tenant))
             || self.rows.base.waits_for_room(tenant, true)
     }
 

@@ -176,3 +176,29 @@ fn higher_weight_also_counts_for_the_lead_of_a_tenant() {
     weigh(&mut cluster, 2_000);
     assert_near(cluster.next_share(corrected, steady), 667, 20);
 }
+
+#[test]
+fn tenant_at_its_quota_earns_no_credit() {
+    for (limited, most) in [(Limited::ConcurrentTasks, 1), (Limited::Cpu, 1_000)] {
+        let mut cluster = Cluster::new(&[8]);
+        let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 700));
+        cluster.limit(capped, limited.clone(), Some(most));
+        cluster.submit(steady, task(1), 20_000);
+        cluster.submit(capped, task(1), 20_000);
+        cluster.run(300_000);
+        cluster.limit(capped, limited, None);
+        assert_near(cluster.next_share(steady, capped), 500, 30);
+    }
+}
+
+#[test]
+fn tenant_with_a_small_long_task_earns_no_credit_and_pays_once() {
+    let mut cluster = Cluster::new(&[8]);
+    let (steady, modest) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, HOUR_MS));
+    cluster.submit(modest, long(task(1)), 1);
+    cluster.submit(steady, task(1), 20_000);
+    cluster.run(300_000);
+    cluster.submit(modest, task(4), 1);
+    let [steady, modest] = [steady, modest].map(|tenant| cluster.state.service_so_far(tenant));
+    assert_near(u64::try_from(modest * 1_000 / steady).unwrap(), 1_000, 20);
+}
