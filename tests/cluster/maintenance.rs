@@ -337,6 +337,28 @@ fn drain_fails_when_somebody_uncordons_the_worker() {
 }
 
 #[test]
+fn end_of_a_drain_gives_a_task_its_signal_and_returns_it() {
+    let cluster = TestCluster::founded(1);
+    let mut command = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    command.args(["--drain-on-term", "1s"]);
+    cluster.spawn("w1", command);
+    let script = r#"trap 'touch "$0/saved"; exit 0' TERM; touch "$0/ready"; sleep 600 & wait"#;
+    let task = serde_json::json!({
+        "command": ["sh", "-c", script, cluster.path("")],
+        "stop_grace": "20s",
+        "retries": { "infrastructure": 0 },
+    });
+    let file = cluster.path("job.json");
+    std::fs::write(&file, serde_json::json!({ "version": 1, "task": [task] }).to_string()).unwrap();
+    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    wait_until("the task has its handler", || cluster.path("ready").exists());
+    kill(cluster.process_id("w1"), "TERM");
+    assert_eq!(cluster.status_of("w1"), Some(0));
+    assert!(cluster.path("saved").exists(), "{}", cluster.said("w1"));
+    assert_eq!(counts(&cluster, "j1")[0], 1, "its status 0 is no result");
+}
+
+#[test]
 fn idle_worker_that_drains_on_sigterm_ends_without_a_server_and_keeps_its_name() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");

@@ -175,7 +175,9 @@ fn devices_beyond_running_cluster_are_refused_and_cuda_sees_its_own() {
     let home = Home::new();
     let run = |devices: &str, arguments: &[&str]| {
         let mut command = home.command(&[&["run"], arguments].concat());
-        Ran::of(command.env("GREY_WORKER_DEVICES", devices).output().unwrap())
+        Ran::of(
+            command.env("GREY_WORKER_DEVICES", devices).env_remove("CUDA_VISIBLE_DEVICES").output().unwrap(),
+        )
     };
     let shown = ["--device", "gpu=1", "--", "sh", "-c", "echo $CUDA_VISIBLE_DEVICES $GREY_DEVICE_GPU"];
     let ran = run("gpu=2", &shown);
@@ -371,4 +373,15 @@ fn exec_takes_non_blocking_pipes_and_names_unreadable_input() {
     let directory = std::fs::File::open(home.data()).unwrap();
     assert_eq!(exec("cat").stdin(directory).output().unwrap().status.code(), Some(125));
     assert!(home.grey(&["task", "exec", "t99", "--", "true"]).errors.contains("not_found"));
+}
+
+#[test]
+fn worker_hands_out_the_cards_of_its_own_cuda_variable() {
+    let home = Home::new();
+    for devices in ["gpu=2", "gpu=3"] {
+        let mut command = home.command(&["run", "--device", devices, "printenv", "CUDA_VISIBLE_DEVICES"]);
+        command.env("GREY_WORKER_DEVICES", "gpu=3").env("CUDA_VISIBLE_DEVICES", "4, GPU-a1");
+        assert_eq!(Ran::of(command.output().unwrap()).text, "4,GPU-a1\n", "{devices}");
+    }
+    assert!(home.log().contains("offers more GPUs"), "{}", home.log());
 }

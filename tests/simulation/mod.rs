@@ -427,7 +427,7 @@ impl Simulation {
                 let Some(one) = worker.running.remove(&attempt) else { return };
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
                 };
                 worker.agent.finished(attempt, result(outcome), usage(&one, now_ms));
             }

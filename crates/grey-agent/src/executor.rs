@@ -151,6 +151,8 @@ pub enum StopReason {
     Cancelled,
     /// The worker lost its lease or shuts down: the attempt ends as [`Outcome::Infrastructure`].
     Infrastructure,
+    /// The time of a drain is over. The attempt gets its stop grace, and ends as [`Outcome::Infrastructure`].
+    Drained,
 }
 
 /// One of the two streams of an attempt.

@@ -234,7 +234,7 @@ impl TestCluster {
                     self.running.retain(|running| *running != attempt);
                     let outcome = match reason {
                         StopReason::Cancelled => Outcome::Cancelled,
-                        StopReason::Infrastructure => Outcome::Infrastructure,
+                        StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
                     };
                     self.agent.finished(attempt, result(outcome), USAGE);
                 }

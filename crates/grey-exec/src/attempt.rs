@@ -50,7 +50,9 @@ const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) fn stopped(reason: StopReason) -> (Outcome, &'static str) {
     match reason {
         StopReason::Cancelled => (Outcome::Cancelled, "the task was cancelled"),
-        StopReason::Infrastructure => (Outcome::Infrastructure, "the worker stopped the attempt"),
+        StopReason::Infrastructure | StopReason::Drained => {
+            (Outcome::Infrastructure, "the worker stopped the attempt")
+        }
     }
 }
 

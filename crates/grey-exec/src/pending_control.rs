@@ -76,6 +76,7 @@ impl PendingControl {
         let (why, gently) = match reason {
             StopReason::Cancelled => (Halted::Cancelled, true),
             StopReason::Infrastructure => (Halted::Infrastructure, false),
+            StopReason::Drained => (Halted::Infrastructure, true),
         };
         shim_client.say(ToShim::Halt(self.attempt, why, gently));
     }

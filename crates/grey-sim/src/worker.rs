@@ -423,7 +423,7 @@ impl Worker {
                 }
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
                 };
                 self.shim.stop(&attempt, self.now_us, outcome);
                 self.gone(attempt, outcome);

@@ -37,9 +37,15 @@ impl Agent {
         for (attempt, held) in &mut self.held {
             if held.phase == HeldPhase::Running && is_meant(attempt) {
                 held.phase = HeldPhase::GivenBack;
-                self.outputs.push_back(Output::Stop(*attempt, StopReason::Infrastructure));
+                self.outputs.push_back(Output::Stop(*attempt, StopReason::Drained));
             }
         }
+    }
+
+    /// Ends the stop grace of the attempts that are given back.
+    pub fn kill_given_back(&mut self) {
+        let stopping = self.held.iter().filter(|(_, held)| held.phase == HeldPhase::GivenBack);
+        self.outputs.extend(stopping.map(|(attempt, _)| Output::Stop(*attempt, StopReason::Infrastructure)));
     }
 
     /// Takes no tasks until [`Agent::resume`]. Returns the waiting attempts, and those that the executor cannot start.

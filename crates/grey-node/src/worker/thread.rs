@@ -42,6 +42,8 @@ const MESSAGES_PER_TURN: usize = 4_096;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a draining worker waits for its ended tasks and for the leader, before it leaves its tasks to its lease.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest stop grace at the end of a drain. The rest of [`RETURN_TIMEOUT`] remains to return the attempts.
+const MAX_DRAIN_GRACE: Duration = Duration::from_secs(RETURN_TIMEOUT.as_secs() / 2);
 /// How long a worker that ends without a drain waits for the leader to take back the tasks that have not started.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest that the thread sleeps.
@@ -86,6 +88,8 @@ struct PendingControl {
 struct Drain {
     /// When running attempts are ended and returned; `None` afterwards.
     give_back_at: Option<Instant>,
+    /// When the stop grace of these attempts ends.
+    kill_at: Option<Instant>,
     /// When the worker leaves in any case.
     end_at: Instant,
     /// Whether running attempts stay with the shim, for the next worker process.
@@ -190,6 +194,9 @@ impl Worker {
             tracing::info!(attempts = self.agent.held(), "returning the tasks that have not ended");
             self.agent.give_back();
         }
+        if drain.kill_at.take_if(|at| *at <= now).is_some() {
+            self.agent.kill_given_back();
+        }
         // Without a leader, the worker would wait for the whole time.
         if self.agent.is_empty() && !self.connected {
             drain.end_at = drain.end_at.min(now + LEAVE_TIMEOUT);
@@ -248,15 +255,21 @@ impl Worker {
             WorkerMessage::Drain(time, drained) => {
                 let give_back_at = Instant::now() + time;
                 let end_at = give_back_at + RETURN_TIMEOUT;
-                self.drain =
-                    Some(Drain { give_back_at: Some(give_back_at), end_at, keeps_running: false, drained });
+                self.drain = Some(Drain {
+                    give_back_at: Some(give_back_at),
+                    kill_at: Some(give_back_at + MAX_DRAIN_GRACE),
+                    end_at,
+                    keeps_running: false,
+                    drained,
+                });
                 self.agent.drain();
             }
             // The next worker process would not know such tasks, and each would lose a retry. A worker without a
             // connection also waits, because the servers may be electing a leader.
             WorkerMessage::Leave(drained) if self.connected || self.agent.held() > 0 => {
                 let end_at = Instant::now() + LEAVE_TIMEOUT;
-                self.drain = Some(Drain { give_back_at: None, end_at, keeps_running: true, drained });
+                self.drain =
+                    Some(Drain { give_back_at: None, kill_at: None, end_at, keeps_running: true, drained });
                 self.agent.drain();
                 self.agent.give_back_where(|attempt| self.preparing.contains_key(attempt));
             }
@@ -432,7 +445,7 @@ impl Worker {
             (Some(StopReason::Cancelled), _) => {
                 (Outcome::Cancelled, "cancelled before it started".to_owned())
             }
-            (Some(StopReason::Infrastructure), _) => {
+            (Some(StopReason::Infrastructure | StopReason::Drained), _) => {
                 (Outcome::Infrastructure, "stopped before it started".to_owned())
             }
             (None, Err(GatherError::Refused(reason))) => (Outcome::InputRefused, reason),
@@ -449,6 +462,21 @@ impl Worker {
 /// The variable by which CUDA programs know their devices.
 const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 
+/// The entries at these positions of the worker's own [`CUDA_VARIABLE`], if it has one. Other cards belong to other users
+/// of the machine.
+fn cards_of_worker(numbers: &[u32]) -> Option<String> {
+    let own = std::env::var(CUDA_VARIABLE).ok()?;
+    let own: Vec<&str> = own.split(',').map(str::trim).filter(|card| !card.is_empty()).collect();
+    let cards: Vec<&str> = numbers.iter().filter_map(|number| own.get(*number as usize).copied()).collect();
+    if cards.len() < numbers.len() {
+        tracing::warn!(
+            cards = own.len(),
+            "the worker offers more GPUs than its {CUDA_VARIABLE} has, so a task gets too few; lower `--device gpu`"
+        );
+    }
+    Some(cards.join(","))
+}
+
 /// The execution of an attempt, still without its inputs.
 fn execution(start: Start) -> Execution {
     let mut spec = start.spec;
@@ -456,11 +484,13 @@ fn execution(start: Start) -> Execution {
         Arc::make_mut(&mut spec).timeout_ms = start.timeout_ms;
     }
     for (kind, numbers) in start.devices {
+        // At the level `full`, the numbers select device nodes instead.
+        let cards = (kind == GPU && spec.options.full_isolation.is_none()).then(|| cards_of_worker(&numbers));
         let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
         let numbers = numbers.join(",");
         let environment = &mut Arc::make_mut(&mut spec).environment;
         if kind == GPU && !environment.iter().any(|(name, _)| name == CUDA_VARIABLE) {
-            environment.push((CUDA_VARIABLE.to_owned(), numbers.clone()));
+            environment.push((CUDA_VARIABLE.to_owned(), cards.flatten().unwrap_or_else(|| numbers.clone())));
         }
         environment.push((format!("GREY_DEVICE_{}", kind.to_uppercase()), numbers));
     }

@@ -253,7 +253,7 @@ impl TestCluster {
             AgentOutput::Stop(attempt, reason) => {
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
                 };
                 self.stopped.push(attempt);
                 self.finish(attempt, outcome);
