@@ -496,14 +496,8 @@ pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<S
     if is_stopping(job) {
         return Ok(Some(STOPPING.to_owned()));
     }
-    for state in ["assigned", "pending"] {
-        let path = format!("/v1/jobs/{}/tasks?state={state}&limit=1", job.id);
-        let list: TaskList = client.get(&path).await?;
-        if let Some(reason) = list.tasks.into_iter().find_map(|task| task.reason) {
-            return Ok(Some(harmless(&reason)));
-        }
-    }
-    Ok(None)
+    let list: TaskList = client.get(&job.next_task_path()).await?;
+    Ok(list.tasks.into_iter().find_map(|task| task.reason).map(|reason| harmless(&reason)))
 }
 
 /// Waits until a job has ended, with its progress on a terminal. Returns the exit status, or `None` after an interrupt,

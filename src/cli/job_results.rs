@@ -117,7 +117,10 @@ async fn save(
             place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await,
         )?;
     }
-    if !result.files.is_empty() && !expired.is_deleted() {
+    if result.files.is_empty() {
+        // `grey verify --results` needs the directory.
+        place.create(Path::new("out"))?;
+    } else if !expired.is_deleted() {
         expired.tolerate(save_outputs(client, result, &place.below("out")).await)?;
     }
     let text = serde_json::to_vec_pretty(result).unwrap_or_default();

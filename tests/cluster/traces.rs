@@ -61,3 +61,19 @@ fn forwarded_request_is_one_trace_and_worker_exports_attempt_span() {
         })
     });
 }
+
+#[test]
+fn job_of_a_verification_has_a_span() {
+    let (collector, cluster) = (Collector::new(), TestCluster::new(1));
+    cluster.init();
+    let mut server = cluster.server_command(1, None);
+    server.env("GREY_TRACES_ENDPOINT", collector.endpoint());
+    cluster.spawn("s1", server);
+    wait_until("the server leads", || leader(&cluster).is_some());
+    cluster.start_worker("w1");
+    cluster.start_worker("w2");
+    wait_until("the workers are there", || cluster.workers() == 2);
+    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    assert_eq!(cluster.grey(&["task", "verify", "t1", "--wait"]).status, 0);
+    wait_until("the span arrives", || collector.named("job").iter().any(|span| span.has("grey.job", "j2")));
+}

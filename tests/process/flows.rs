@@ -320,6 +320,18 @@ fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
 }
 
 #[test]
+fn rerun_takes_the_failed_items_of_a_running_sweep() {
+    let home = Home::new();
+    let job = "version = 1\nparallel = 1\n[[task]]\neach = { items = ['bad', '600'] }\ncpu = '100m'\n\
+               command = ['sh', '-c', 'echo $GREY_ITEM; sleep $GREY_ITEM']\n";
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    home.json(&["submit", "job.toml", "--json"]);
+    assert_eq!(home.grey(&["task", "wait", "t1"]).status, 1);
+    assert_eq!(home.json(&["job", "rerun", "j1", "--json"])["tasks"], 1);
+    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "bad\n");
+}
+
+#[test]
 fn files_of_an_array_are_found_beside_a_task_file_with_a_leading_dot() {
     let home = Home::new();
     std::fs::create_dir_all(home.path("jobs/in/deep")).unwrap();

@@ -273,3 +273,12 @@ fn signal_ends_the_list_of_saved_results_while_nothing_reads_it() {
     wait_until("the command has ended", || child.try_wait().unwrap().is_some());
     assert_eq!(child.wait().unwrap().code(), Some(143));
 }
+
+#[test]
+fn saved_results_without_output_files_verify() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "echo", "hi"]).status, 0);
+    assert_eq!(home.grey(&["job", "result", "j1", "--results", "r"]).status, 0);
+    let ran = home.grey(&["verify", "--results", "r/t1/out", "r/t1/proof.json"]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+}

@@ -490,3 +490,30 @@ def test_short_output_after_many_long_ones_has_its_cause(
     page.goto(local.link(local.submit({"task": [long, short]})))
     expect(page.locator(".legend")).to_contain_text("30 failed")
     expect(page.locator(".causes")).to_contain_text("ImportError")
+
+
+def test_task_of_a_running_pipeline_offers_no_rerun(local: Cluster, page: Page) -> None:
+    """The API refuses the rerun until the job has ended."""
+    first = {"name": "first", "command": ["true"]}
+    last = {"after": "first", "command": ["sleep", "600"]}
+    job = local.submit({"task": [first, last]})
+    task = local.document("job", "status", job)["first_task"]
+    local.grey("task", "wait", task)
+    page.goto(local.link(task))
+    expect(page.locator(".state")).to_have_text("Completed")
+    expect(page.locator("summary", has_text="Rerun")).to_have_count(0)
+    local.grey("job", "cancel", job)
+    page.reload()
+    expect(page.locator("summary", has_text="Rerun")).to_be_visible()
+
+
+def test_job_of_short_tasks_is_running(local: Cluster, page: Page) -> None:
+    """Short tasks end before their worker reports their start."""
+    job = local.submit({"task": [{"command": ["true"], "count": 100_000}]})
+    try:
+        page.goto(local.link(job))
+        expect(page.locator(".legend")).to_contain_text("completed")
+        expect(page.locator(".state")).to_have_text("Running")
+        expect(page.get_by_text("Nothing runs now")).to_have_count(0)
+    finally:
+        local.grey("job", "cancel", job)

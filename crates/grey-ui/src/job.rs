@@ -89,6 +89,7 @@ struct JobPage {
     graph: Option<Graph>,
     /// The number of stages, if they are too many to draw.
     undrawn: Option<String>,
+    may_rerun_part: bool,
     shown: Option<Shown>,
     /// Filters of the list of tasks: address, name and whether it is chosen.
     states: Vec<(String, &'static str, bool)>,
@@ -120,11 +121,14 @@ impl JobPage {
         self.job.counts.failed + self.job.counts.cancelled
     }
 
-    /// The API refuses it for too many tasks, and for a job with dependencies that has not ended.
     fn may_rerun_unsuccessful(&self) -> bool {
-        let has_stages = self.graph.is_some() || self.undrawn.is_some();
-        (1..=MAX_RERUN_TASKS).contains(&self.unsuccessful()) && (self.job.ended || !has_stages)
+        (1..=MAX_RERUN_TASKS).contains(&self.unsuccessful()) && self.may_rerun_part
     }
+}
+
+/// Whether the API reruns single tasks of a job. A job with dependencies must have ended.
+pub(crate) fn may_rerun_part(job: &JobStatus, stages: &JobStages) -> bool {
+    job.ended || stages.stages.iter().all(|stage| stage.after.is_empty())
 }
 
 fn tasks_address(job: &str, state: &str) -> String {
@@ -155,13 +159,8 @@ async fn waits(session: &Session, job: &JobStatus) -> Result<Option<String>, Fai
     if job.ended || job.counts.running > 0 {
         return Ok(None);
     }
-    for state in ["assigned", "pending"] {
-        let list: TaskList = session.get(&format!("/v1/jobs/{}/tasks?state={state}&limit=1", job.id)).await?;
-        if let Some(reason) = list.tasks.into_iter().find_map(|task| task.reason) {
-            return Ok(Some(reason));
-        }
-    }
-    Ok(None)
+    let list: TaskList = session.get(&job.next_task_path()).await?;
+    Ok(list.tasks.into_iter().find_map(|task| task.reason))
 }
 
 /// The task whose output says most about the job now: a running one, else the first one.
@@ -255,6 +254,7 @@ pub(crate) async fn show(
             .filter(|stages| *stages > 1 && graph.is_none())
             .map(|stages| number(stages as u64)),
         graph,
+        may_rerun_part: may_rerun_part(&job, &stages),
         shown,
         states: STATES
             .map(|(state, name)| (tasks_address(&job.id, state), name, state == query.state))

@@ -82,6 +82,8 @@ pub(crate) fn state_of(job: &JobStatus) -> (&'static str, &'static str) {
         "failed" => ("bad", "Failed"),
         "cancelled" => ("off", "Cancelled"),
         _ if job.counts.running > 0 => ("run", "Running"),
+        // Short tasks count as assigned until they end.
+        _ if job.counts.assigned > 0 && job.counts.completed + job.counts.failed > 0 => ("run", "Running"),
         _ => ("wait", "Waiting"),
     }
 }

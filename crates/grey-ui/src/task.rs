@@ -9,7 +9,7 @@ use grey_api::{JobStatus, TaskExplanation, TaskStatus};
 use grey_proof::{Evidence, Proof, RootFile};
 
 use crate::chrome::{Chrome, page};
-use crate::job::Shown;
+use crate::job::{Shown, may_rerun_part};
 use crate::resources::{self, ResourceRow};
 use crate::session::{Failure, Session, id, whole};
 use crate::tasks::{File, further, state_of, title_of};
@@ -52,6 +52,7 @@ struct TaskPage {
     more_files: Option<String>,
     proof: Option<Checked>,
     has_result: bool,
+    may_rerun: bool,
     key: String,
 }
 
@@ -106,6 +107,8 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let job_path = format!("/v1/jobs/{}", task.job);
     let (job, waits, proof) = tokio::try_join!(session.get::<JobStatus>(&job_path), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
+    let may_rerun = job.ended
+        || (task.ended() && may_rerun_part(&job, &session.get(&format!("{job_path}/stages")).await?));
     let (icon, state) = state_of(&task.state);
     let title = title_of(&task);
     let mut chrome = Chrome::new(format!("{title} {}", state.to_lowercase()), "jobs", user);
@@ -131,6 +134,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         more_files: further(more_files),
         proof,
         has_result: result.is_some(),
+        may_rerun,
         key: format!("page-{}-{}", task.id, now_ms()),
         chrome,
         job,

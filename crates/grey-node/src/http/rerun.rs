@@ -141,12 +141,12 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
 async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Again, Refusal> {
     let (mut groups, mut again, mut reports) = (Vec::new(), Vec::new(), LastReport::default());
     let flow = views::flow(node, id).await?;
-    if flow.is_some() && !job.ended {
+    // `flow::again` takes the stages that do not run again for finished.
+    let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
+    if has_dependencies && !job.ended {
         let problem = Problem::new(
             ErrorCode::NotEnded,
-            format!(
-                "{id} has not ended, and the rerun of a job with dependencies, items or limits needs its end"
-            ),
+            format!("{id} has not ended, and the rerun of a job with dependencies needs its end"),
         );
         return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
     }

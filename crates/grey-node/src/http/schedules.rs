@@ -251,7 +251,7 @@ pub(crate) async fn submit(
         Answer::Submitted { job, tasks, duplicate } => {
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
             let created = JobCreated { job, first_task, tasks, duplicate };
-            trace_job(&node, &headers, &created);
+            trace_job(&node, Some(&headers), &created);
             json(&created)
         }
         other => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),

@@ -63,14 +63,14 @@ pub(super) fn created(
     headers: &HeaderMap,
     (created, level): (JobCreated, Level),
 ) -> Result<Response, Refusal> {
-    trace_job(node, headers, &created);
+    trace_job(node, Some(headers), &created);
     Ok(with_level(json(&created)?, level))
 }
 
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
-pub(super) fn trace_job(node: &Node, headers: &HeaderMap, created: &JobCreated) {
+pub(super) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
     if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {
-        traces.submitted(job, created.tasks, Some(headers));
+        traces.submitted(job, created.tasks, headers);
     }
 }
 

@@ -381,7 +381,7 @@ impl Submitter {
                 };
                 problem
             })?;
-        trace_job(&self.node, &self.headers, &created);
+        trace_job(&self.node, Some(&self.headers), &created);
         self.pause = pause(begun.elapsed(), Backpressure::default().advice_for(level));
         self.end.lines += batch.lines;
         self.end.jobs += 1;

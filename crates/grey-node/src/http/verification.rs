@@ -18,7 +18,7 @@ use grey_proof::Digest;
 
 use super::jobs::{Parameters, wait};
 use super::reply::{Refusal, json, parse, value, whole};
-use super::submit::propose_as;
+use super::submit::{propose_as, trace_job};
 use super::{flow, rerun, views};
 use crate::accounting::VERIFIES_LABEL;
 use crate::auth;
@@ -294,7 +294,8 @@ async fn start(
             input_bytes = submission.stored_inputs().total();
             let command =
                 |submission| Command::StartVerification(Box::new(StartVerification { task, submission }));
-            propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await.map(drop)
+            let proposed = propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await;
+            proposed.map(|(created, _)| trace_job(node, None, &created))
         }
         Err(refusal) => Err(refusal),
     };
