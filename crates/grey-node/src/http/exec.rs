@@ -87,7 +87,7 @@ async fn open(node: &Arc<Node>, task: TaskId) -> Result<(RecordExec, Link), Prob
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
     match (&node.programs, &node.streams) {
         (Some(executor), _) => {
-            tokio::spawn(attend(executor.clone(), attempt, ours, theirs));
+            tokio::spawn(attend(executor.clone(), attempt, ours, theirs, core::future::pending()));
         }
         (None, Some(streams)) if streams.exec(&worker, attempt, ours, theirs).await => {}
         (None, Some(_)) => {

@@ -338,10 +338,16 @@ async fn run_program(
         }
     };
     let mut fed = core::pin::pin!(fed);
+    let disconnected = tokio::sync::Notify::new();
+    let mut attended = core::pin::pin!(attend(programs, attempt, ours, theirs, disconnected.notified()));
     tokio::select! {
-        () = attend(programs, attempt, ours, theirs) => {}
-        // The user or the leader is gone, and the program ends with this task.
-        () = &mut fed => return,
+        () = &mut attended => {}
+        // The user or the leader is gone. Dropping `attended` at once would end the input before the program is killed.
+        () = &mut fed => {
+            disconnected.notify_one();
+            drop(tokio::time::timeout(super::programs::KILL_TIME, attended).await);
+            return;
+        }
     }
     // Dropping the answer would end the call before the leader has read the last frames.
     drop(tokio::time::timeout(BEGIN_TIMEOUT, fed).await);

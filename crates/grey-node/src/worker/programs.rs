@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// The most bytes of output in a frame.
 const PIECE_BYTES: usize = 32 * 1024;
 /// The time in which a guard kills a program whose user has disconnected.
-const KILL_TIME: Duration = Duration::from_secs(2);
+pub(super) const KILL_TIME: Duration = Duration::from_secs(2);
 /// The silence after which the output of an ended program is complete, although another process still has its streams.
 const LAST_OUTPUT_SILENCE: Duration = Duration::from_millis(250);
 /// The character by which a terminal ends its input.
@@ -28,14 +28,15 @@ fn failed(problem: impl ToString) -> ExecEnd {
 }
 
 /// Runs the program that the first frame of `input` names, and sends its output and its end. It ends when `output` is
-/// closed.
+/// closed or `disconnected` resolves.
 pub(crate) async fn attend(
     executor: Arc<ProcessExecutor>,
     attempt: AttemptId,
     input: Receiver<Bytes>,
     output: Sender<Bytes>,
+    disconnected: impl Future<Output = ()>,
 ) {
-    let end = run(&executor, attempt, input, &output).await.unwrap_or_else(failed);
+    let end = run(&executor, attempt, input, &output, disconnected).await.unwrap_or_else(failed);
     // The user may be gone.
     drop(output.send(ExecFrame::End(end).encode()).await);
 }
@@ -45,6 +46,7 @@ async fn run(
     attempt: AttemptId,
     mut input: Receiver<Bytes>,
     output: &Sender<Bytes>,
+    disconnected: impl Future<Output = ()>,
 ) -> io::Result<ExecEnd> {
     let mut frames = ExecFrames::default();
     let request = loop {
@@ -81,6 +83,7 @@ async fn run(
     let carried = async { tokio::join!(carry(stdout, ExecFrame::Stdout, output, &moved), errors) };
     let (mut carried, mut fed) = (pin!(carried), pin!(feed(stdin, has_terminal, frames, input)));
     let (mut has_output, mut has_input) = (true, true);
+    let mut disconnected = pin!(disconnected);
     let end = loop {
         tokio::select! {
             news = next(&reports) => break Some(match news {
@@ -90,6 +93,7 @@ async fn run(
             _ = &mut carried, if has_output => has_output = false,
             _ = &mut fed, if has_input => has_input = false,
             () = output.closed() => break None,
+            () = &mut disconnected => break None,
         }
     };
     let Some(end) = end else {
