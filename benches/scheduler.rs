@@ -6,6 +6,8 @@
 //! timed, by the processor time that they take.
 //!
 //! `cargo bench --bench scheduler -- 1000 100 100000` measures one size: workers, tenants and pending tasks.
+//! With `pools` after them, 1 worker in 4 has a label, and 1 tenant in 2 needs it. That run also times the submissions,
+//! and the entry that closes gaps in service.
 //!
 //! Before that, while no memory has been freed, it measures the memory of a waiting task: resident memory
 //! before and after tasks were submitted singly, and before and after an array.
@@ -42,6 +44,7 @@ struct Cluster {
     sequences: BTreeMap<WorkerId, u64>,
     tenants: u32,
     submitted: u64,
+    has_pools: bool,
 }
 
 #[derive(Default)]
@@ -73,7 +76,7 @@ impl Cluster {
         apply_entry(&mut self.state, 1, index, Entry { time_ms, command }).answer.unwrap()
     }
 
-    fn new(workers: u32, tenants: u32) -> Cluster {
+    fn new(workers: u32, tenants: u32, has_pools: bool) -> Cluster {
         let mut cluster = Cluster {
             state: State::new(),
             held: BTreeMap::new(),
@@ -81,6 +84,7 @@ impl Cluster {
             sequences: BTreeMap::new(),
             tenants,
             submitted: 0,
+            has_pools,
         };
         let defaults =
             TaskDefaults { resources: NEED, timeout_ms: 60_000, output_limit_bytes: 1 << 20, priority: 100 };
@@ -100,7 +104,7 @@ impl Cluster {
                 capacity: Resources { cpu_millicores: 16_000, memory_bytes: 64 << 30, disk_bytes: 0 },
                 slots: 64,
                 sandbox: SandboxLevel::PidNamespace,
-                labels: Vec::new(),
+                labels: if has_pools && number % 4 == 0 { label() } else { Vec::new() },
                 devices: Vec::new(),
                 certificate: node,
                 holding: Vec::new(),
@@ -114,7 +118,10 @@ impl Cluster {
 
     fn submit(&mut self, count: u64) {
         for number in self.submitted..self.submitted + count {
-            let spec = spec(number.to_string());
+            let mut spec = spec(number.to_string());
+            if self.has_pools && number % u64::from(self.tenants) % 2 == 0 {
+                spec.constraints.labels = label();
+            }
             self.submit_equal(TenantId(1 + (number % u64::from(self.tenants)) as u32), spec, 1);
         }
         self.submitted += count;
@@ -178,6 +185,10 @@ impl Cluster {
     }
 }
 
+fn label() -> Vec<(String, String)> {
+    vec![("zone".to_owned(), "a".to_owned())]
+}
+
 fn spec(name: String) -> TaskSpec {
     TaskSpec { name, resources: NEED, ..grey_fixtures::task_spec() }
 }
@@ -206,7 +217,7 @@ fn resident_bytes() -> u64 {
 }
 
 fn measure_memory() {
-    let mut cluster = Cluster::new(1, 100);
+    let mut cluster = Cluster::new(1, 100, false);
     let before = resident_bytes();
     cluster.submit_equal(TenantId(1), spec(String::new()), ARRAY_TASKS);
     let array_bytes = resident_bytes().saturating_sub(before) as f64 / f64::from(ARRAY_TASKS);
@@ -217,16 +228,18 @@ fn measure_memory() {
 }
 
 /// Returns the lower of the 2 rates.
-fn measure(workers: u32, tenants: u32, pending: u64) -> f64 {
-    let mut cluster = Cluster::new(workers, tenants);
+fn measure(workers: u32, tenants: u32, pending: u64, has_pools: bool) -> f64 {
+    let mut cluster = Cluster::new(workers, tenants, has_pools);
     let slots = u64::from(workers) * 64;
     cluster.submit(pending + slots);
     let mut filling = Timed::default();
     while cluster.place(&mut filling) > 0 {}
-    let mut steady = Timed::default();
+    let (mut steady, mut submitting) = (Timed::default(), Duration::ZERO);
     while steady.placed < STEADY_PLACEMENTS {
         let ended = cluster.end(ENDED_PER_TURN);
+        let begun = processor_time();
         cluster.submit(ended);
+        submitting += processor_time() - begun;
         cluster.place(&mut steady);
     }
     println!(
@@ -236,6 +249,14 @@ fn measure(workers: u32, tenants: u32, pending: u64) -> f64 {
         steady.each_us(steady.planning),
         steady.each_us(steady.applying),
     );
+    if has_pools {
+        let (index, begun) = (cluster.state.applied_index() + 1, processor_time());
+        apply_entry(&mut cluster.state, 1, index, Entry { time_ms: 60_000, command: Command::Tick })
+            .answer
+            .unwrap();
+        let (submission_us, gaps_us) = (steady.each_us(submitting), (processor_time() - begun).as_micros());
+        println!("a submission takes {submission_us:.2} µs, and closing the gaps {gaps_us} µs");
+    }
     filling.rate().min(steady.rate())
 }
 
@@ -248,7 +269,7 @@ fn main() {
     let size: Vec<u32> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
     if let [workers, tenants, pending] = size[..] {
         println!("{header}");
-        measure(workers, tenants, pending.into());
+        measure(workers, tenants, pending.into(), std::env::args().any(|argument| argument == "pools"));
         return;
     }
     measure_memory();
@@ -263,7 +284,7 @@ fn main() {
         (1_000, 1_000, 10_000),
         (1_000, 1_000, 1_000_000),
     ] {
-        lowest = lowest.min(measure(workers, tenants, pending));
+        lowest = lowest.min(measure(workers, tenants, pending, false));
     }
     figures::note("scheduler_placements_per_s", lowest);
 }

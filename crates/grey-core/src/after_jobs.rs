@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Whether the tasks of a group wait for other tasks of their job, or for other jobs.
-    pub(crate) fn waits_for_others(&self, group: TaskId, job: JobId) -> bool {
+    pub fn waits_for_others(&self, group: TaskId, job: JobId) -> bool {
         self.automation.job_waits.contains_key(&job)
             || self.stage_progress(group).is_some_and(|progress| progress.waiting)
     }

@@ -20,6 +20,7 @@ mod schedule;
 mod secret;
 mod secret_rotation;
 mod service;
+mod service_return;
 mod spare;
 mod stages;
 mod storage;
@@ -69,6 +70,9 @@ pub(crate) struct Application<'a> {
     /// Devices and output limits of the attempts that this entry has assigned so far.
     assigned: HeldAmounts,
     charges: Charges,
+    released: service_return::Released,
+    /// The number of times that this entry has halved all service.
+    halvings: u32,
     /// The time that the leader wrote into the entry.
     entry_time_ms: u64,
     pub(crate) term: u64,
@@ -127,7 +131,17 @@ impl<'a> Application<'a> {
     fn new(state: &'a State, term: u64, index: u64) -> Application<'a> {
         let (rows, assigned) = (Overlay::new(state), HeldAmounts::default());
         let (effects, charges) = (Vec::new(), Charges::default());
-        Application { rows, effects, assigned, charges, entry_time_ms: 0, term, index }
+        Application {
+            rows,
+            effects,
+            assigned,
+            charges,
+            released: Default::default(),
+            halvings: 0,
+            entry_time_ms: 0,
+            term,
+            index,
+        }
     }
 
     fn run(&mut self, command: Command) -> Result<Answer, Stop> {

@@ -11,11 +11,18 @@ const KINDS_CHECKED: usize = 64;
 impl State {
     /// Whether a tenant has a task that would start if a worker had room. Tasks with devices count only `with_devices`.
     pub(crate) fn waits_for_room(&self, tenant: TenantId, with_devices: bool) -> bool {
-        let Some(row) = self.tenants.get(&tenant) else { return false };
-        let quota = self.quota_room(tenant, row);
-        let mut kinds =
-            self.first_of_kinds(tenant).filter(|(_, spec)| with_devices || spec.devices.is_empty());
-        kinds.any(|(key, spec)| quota.times(spec) > 0 && self.could_start(key, spec))
+        let mut kinds = self.allowed_kinds(tenant);
+        kinds.any(|(_, spec)| (with_devices || spec.devices.is_empty()) && self.has_worker_for(spec))
+    }
+
+    /// The first task of each of a tenant's kinds that the quota and the limit of its job allow to start.
+    pub(crate) fn allowed_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
+        let mut quota = None;
+        self.first_of_kinds(tenant).filter(move |(key, spec)| {
+            let quota = quota
+                .get_or_insert_with(|| self.tenants.get(&tenant).map(|row| self.quota_room(tenant, row)));
+            quota.as_ref().is_some_and(|quota| quota.times(spec) > 0) && self.needs_only_worker(key, spec)
+        })
     }
 
     /// The limit of its tenant's quota that a waiting task leaves to an earlier one, and that earlier task.
@@ -39,7 +46,7 @@ impl State {
     }
 
     /// The first task of each kind, in the order of their placement.
-    fn first_of_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
+    pub(crate) fn first_of_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
         let mut waiting = self.ready.get(&tenant).map(crate::waiting::Waiting::iter);
         let keys = core::iter::from_fn(move || {
             let waiting = waiting.as_mut()?;
@@ -52,12 +59,18 @@ impl State {
 
     /// Whether a task needs nothing but room, on a worker and in its tenant's quota.
     fn could_start(&self, key: &ReadyKey, spec: &TaskSpec) -> bool {
+        self.needs_only_worker(key, spec) && self.has_worker_for(spec)
+    }
+
+    fn has_worker_for(&self, spec: &TaskSpec) -> bool {
+        self.workers.values().any(|worker| worker.usable_slots() > 0 && worker.suits(spec))
+    }
+
+    fn needs_only_worker(&self, key: &ReadyKey, spec: &TaskSpec) -> bool {
         let is_job_full = self.groups.get(&key.group).is_some_and(|group| {
             let parallel = self.flows.get(&group.job).and_then(|flow| flow.parallel);
             parallel.zip(self.jobs.get(&group.job)).is_some_and(|(most, job)| job.held() >= most.into())
         });
-        !is_job_full
-            && !self.waits_for_secrets_key(spec)
-            && self.workers.values().any(|worker| worker.usable_slots() > 0 && worker.suits(spec))
+        !is_job_full && !self.waits_for_secrets_key(spec)
     }
 }

@@ -41,6 +41,7 @@ impl State {
         self.check_flows()?;
         self.check_identity()?;
         self.check_services()?;
+        self.check_pool_services()?;
         self.check_resource_quotas()?;
         self.check_storage()?;
         self.check_verifications()?;

@@ -70,6 +70,10 @@ pub const RATE_TASKS_PER_SECOND: u64 = 10_000_000;
 pub const RATE_BURST_TASKS: u64 = 100_000_000;
 /// Limits of a tenant's resource quota: one for each kind of device, and the others.
 pub const QUOTA_LIMITS: usize = DEVICE_KINDS + 16;
+/// The interval of cluster time at which gaps in service between groups of workers are closed, in milliseconds.
+pub const SERVICE_GAP_INTERVAL_MS: u64 = 5_000;
+/// Pools in which the service of a tenant is kept.
+pub const TENANT_POOLS: usize = 32;
 /// The largest amount of a resource that a quota may allow. No cluster has as much, so it means no limit.
 pub const QUOTA_AMOUNT: u64 = RESOURCE_TOTAL;
 /// Idempotency keys of a tenant. At the limit a new key is refused, and none is evicted.

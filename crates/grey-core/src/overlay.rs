@@ -11,6 +11,7 @@ use crate::flow::{Flow, StageProgress};
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TaskId, TenantId, WorkerId};
 use crate::kept_spec::KeptSpec;
+use crate::pool::PoolServices;
 use crate::quota::QuotaRow;
 use crate::resource_quota::ResourceQuota;
 use crate::rows::{Group, Job, KeyId, KeyRecord, LiveTask, Meta, Tenant, Worker};
@@ -116,6 +117,7 @@ pub(crate) struct Overlay<'a> {
     pub(crate) progress: Layer<'a, TaskId, StageProgress>,
     pub(crate) breakers: Layer<'a, WorkerId, WorkerBreakers>,
     pub(crate) tenant_services: Layer<'a, TenantId, TenantService>,
+    pub(crate) pool_services: Layer<'a, TenantId, PoolServices>,
     pub(crate) job_services: Layer<'a, JobId, JobService>,
     pub(crate) resource_quotas: Layer<'a, TenantId, ResourceQuota>,
     pub(crate) stored: Layer<'a, TenantId, StoredBytes>,
@@ -152,6 +154,7 @@ pub(crate) struct Changes {
     pub(crate) progress: Changed<TaskId, StageProgress>,
     pub(crate) breakers: Changed<WorkerId, WorkerBreakers>,
     pub(crate) tenant_services: Changed<TenantId, TenantService>,
+    pub(crate) pool_services: Changed<TenantId, PoolServices>,
     pub(crate) job_services: Changed<JobId, JobService>,
     pub(crate) resource_quotas: Changed<TenantId, ResourceQuota>,
     pub(crate) stored: Changed<TenantId, StoredBytes>,
@@ -186,6 +189,7 @@ impl<'a> Overlay<'a> {
             progress: Layer::new(&base.progress),
             breakers: Layer::new(&base.breakers),
             tenant_services: Layer::new(&base.tenant_services),
+            pool_services: Layer::new(&base.pool_services),
             job_services: Layer::new(&base.job_services),
             resource_quotas: Layer::new(&base.resource_quotas),
             stored: Layer::new(&base.stored),
@@ -222,6 +226,7 @@ impl<'a> Overlay<'a> {
             progress: self.progress.changes,
             breakers: self.breakers.changes,
             tenant_services: self.tenant_services.changes,
+            pool_services: self.pool_services.changes,
             job_services: self.job_services.changes,
             resource_quotas: self.resource_quotas.changes,
             stored: self.stored.changes,

@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use crate::ids::{TenantId, WorkerId};
-use crate::spec::Resources;
+use crate::pool::{Pool, pools_of};
+use crate::spec::{Resources, TaskSpec};
 
 /// Counts of attempts whose start was reported. They are updated with the rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Running {
     workers: BTreeMap<WorkerId, u32>,
-    tenants: BTreeMap<TenantId, OfTenant>,
+    /// The attempts of each tenant in the whole cluster, and in each pool.
+    tenants: BTreeMap<(TenantId, Option<Pool>), OfTenant>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,32 +30,43 @@ impl Running {
         &mut self,
         worker: WorkerId,
         tenant: TenantId,
-        resources: &Resources,
+        spec: &TaskSpec,
         started_ms: Option<u64>,
         present: bool,
     ) {
         let attempts = self.workers.entry(worker).or_default();
-        let OfTenant { tasks, used, amounts, starts } = self.tenants.entry(tenant).or_default();
+        *attempts = if present { attempts.saturating_add(1) } else { attempts.saturating_sub(1) };
+        if *attempts == 0 {
+            self.workers.remove(&worker);
+        }
+        self.count((tenant, None), &spec.resources, started_ms, present);
+        for used in pools_of(spec) {
+            self.count((tenant, Some(used.pool)), &used.amount, started_ms, present);
+        }
+    }
+
+    fn count(
+        &mut self,
+        key: (TenantId, Option<Pool>),
+        own: &Resources,
+        started_ms: Option<u64>,
+        present: bool,
+    ) {
+        let OfTenant { tasks, used, amounts, starts } = self.tenants.entry(key).or_default();
         if present {
-            *attempts = attempts.saturating_add(1);
-            (*tasks, *used) = (tasks.saturating_add(1), used.saturating_add(resources));
+            (*tasks, *used) = (tasks.saturating_add(1), used.saturating_add(own));
         } else {
-            *attempts = attempts.saturating_sub(1);
-            (*tasks, *used) = (tasks.saturating_sub(1), used.saturating_sub(resources));
+            (*tasks, *used) = (tasks.saturating_sub(1), used.saturating_sub(own));
         }
         if let Some(started_ms) = started_ms {
             let change = if present { u128::wrapping_add } else { u128::wrapping_sub };
-            let own = [resources.cpu_millicores, resources.memory_bytes, 1].map(u128::from);
+            let own = [own.cpu_millicores, own.memory_bytes, 1].map(u128::from);
             for ((amount, start), own) in amounts.iter_mut().zip(starts).zip(own) {
                 (*amount, *start) = (change(*amount, own), change(*start, own * u128::from(started_ms)));
             }
         }
-        let (no_attempt, no_task) = (*attempts == 0, *tasks == 0);
-        if no_attempt {
-            self.workers.remove(&worker);
-        }
-        if no_task {
-            self.tenants.remove(&tenant);
+        if *tasks == 0 {
+            self.tenants.remove(&key);
         }
     }
 
@@ -62,12 +75,17 @@ impl Running {
     }
 
     pub(crate) fn of(&self, tenant: TenantId) -> (u64, Resources) {
-        self.tenants.get(&tenant).map(|of| (of.tasks, of.used)).unwrap_or_default()
+        self.tenants.get(&(tenant, None)).map(|of| (of.tasks, of.used)).unwrap_or_default()
     }
 
     /// The cpu, memory and slots of a tenant's running attempts, each times its run time so far in milliseconds.
-    pub(crate) fn elapsed(&self, tenant: TenantId, now_ms: u64) -> Option<impl Iterator<Item = u128>> {
-        let of = self.tenants.get(&tenant)?;
+    pub(crate) fn elapsed(
+        &self,
+        tenant: TenantId,
+        pool: Option<Pool>,
+        now_ms: u64,
+    ) -> Option<impl Iterator<Item = u128>> {
+        let of = self.tenants.get(&(tenant, pool))?;
         let elapsed =
             move |(amount, start): (u128, u128)| amount.saturating_mul(now_ms.into()).saturating_sub(start);
         Some(of.amounts.into_iter().zip(of.starts).map(elapsed))

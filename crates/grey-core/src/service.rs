@@ -13,6 +13,7 @@ use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId};
 use crate::level::SERVICE_LEVEL;
 use crate::limits;
+use crate::pool::Pool;
 use crate::spec::Resources;
 use crate::state::State;
 
@@ -38,6 +39,12 @@ impl TenantService {
     /// The sum of both.
     pub fn total(&self) -> u128 {
         self.settled.saturating_add(self.charged)
+    }
+
+    /// This service with its lead over `base` converted to a higher weight.
+    pub(crate) fn reweighed(self, base: u128, before_milli: u32, weight_milli: u32) -> TenantService {
+        let Some(lead) = self.settled.checked_sub(base) else { return self };
+        TenantService { settled: base + lead / u128::from(weight_milli) * u128::from(before_milli), ..self }
     }
 }
 
@@ -146,10 +153,22 @@ impl State {
     /// that exceeds their charge. Otherwise a tenant could run for hours at the charge of 1 s for each task.
     /// `apply` reads it too, so another formula needs a feature level.
     pub fn service_so_far(&self, tenant: TenantId) -> u128 {
-        let service = self.tenant_service(tenant);
-        let Some(elapsed) = self.running.elapsed(tenant, self.meta.time_ms) else { return service.total() };
+        self.with_running(tenant, None, self.tenant_service(tenant), self.totals.divisors())
+    }
+
+    /// A stored service of a tenant, with the time of its running attempts in the pool, or in the whole cluster.
+    pub(crate) fn with_running(
+        &self,
+        tenant: TenantId,
+        pool: Option<Pool>,
+        service: TenantService,
+        totals: [u64; 3],
+    ) -> u128 {
+        let Some(elapsed) = self.running.elapsed(tenant, pool, self.meta.time_ms) else {
+            return service.total();
+        };
         let weight_milli = self.tenants.get(&tenant).map_or(1, |row| row.weight_milli.max(1));
-        let shares = elapsed.zip(self.totals.divisors()).map(|(amount_ms, total)| {
+        let shares = elapsed.zip(totals).map(|(amount_ms, total)| {
             amount_ms.saturating_mul(1_000 * PARTS * 1_000) / (u128::from(total) * u128::from(weight_milli))
         });
         service.settled.saturating_add(shares.fold(service.charged, u128::max))

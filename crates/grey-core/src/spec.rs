@@ -164,6 +164,19 @@ impl TaskSpec {
         self.resources != Resources::default() || !self.devices.is_empty()
     }
 
+    /// Whether both tasks require the same of a worker, apart from their resources.
+    pub(crate) fn is_of_same_kind(&self, other: &TaskSpec) -> bool {
+        self.executor == other.executor
+            && self.devices == other.devices
+            && self.constraints == other.constraints
+            && self.options.suit_same_workers(&other.options)
+    }
+
+    /// Whether this task suits every worker that `other` suits, because it is of the same kind and no larger.
+    pub(crate) fn suits_workers_of(&self, other: &TaskSpec) -> bool {
+        self.resources.fits(&other.resources) && self.is_of_same_kind(other)
+    }
+
     /// The blobs of its standard input, its input files and its trees.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);

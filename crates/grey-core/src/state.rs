@@ -29,6 +29,7 @@ use crate::ids::{JobId, TaskId, TaskRange, TenantId, WorkerId};
 use crate::kept_spec::KeptSpec;
 use crate::level::NEWEST_FEATURE_LEVEL;
 use crate::overlay::Changes;
+use crate::pool::{PoolFloors, PoolServices};
 use crate::quota::QuotaRow;
 use crate::quota_room::HeldAmounts;
 use crate::resource_quota::{Limited, ResourceQuota};
@@ -113,6 +114,7 @@ pub struct State {
     pub(crate) breakers: Table<WorkerId, WorkerBreakers>,
     pub(crate) tenant_services: Table<TenantId, TenantService>,
     pub(crate) job_services: Table<JobId, JobService>,
+    pub(crate) pool_services: Table<TenantId, PoolServices>,
     /// The limits of tenants. Number 0 is the cluster's default.
     pub(crate) resource_quotas: Table<TenantId, ResourceQuota>,
     /// The stored content for which each tenant is charged.
@@ -138,6 +140,7 @@ pub struct State {
     /// The tasks on each worker whose attempts need resources or devices.
     pub(crate) occupants: BTreeMap<WorkerId, BTreeSet<TaskId>>,
     pub(crate) running: Running,
+    pub(crate) pool_floors: PoolFloors,
     pub(crate) held: HeldAmounts,
     /// Whether a quota limits stored content. Only then [`State::held`] has the output limits of attempts.
     pub(crate) limits_storage: bool,
@@ -172,6 +175,7 @@ const TABLE_QUOTA: u8 = 13;
 const TABLE_BREAKER: u8 = 14;
 const TABLE_TENANT_SERVICE: u8 = 15;
 const TABLE_JOB_SERVICE: u8 = 16;
+const TABLE_POOL_SERVICE: u8 = 17;
 const TABLE_RESOURCE_QUOTA: u8 = 40;
 const TABLE_STORED: u8 = 41;
 const TABLE_JOB_STORAGE: u8 = 42;
@@ -242,8 +246,8 @@ fn row_key<K: RowKey>(table: u8, key: &K) -> Vec<u8> {
 fn numbered_row(table: u8, number: u64) -> Vec<u8> {
     match (table, u32::try_from(number)) {
         (
-            TABLE_TENANT | TABLE_QUOTA | TABLE_TENANT_SERVICE | TABLE_RESOURCE_QUOTA | TABLE_STORED
-            | TABLE_VERIFIED_TASKS,
+            TABLE_TENANT | TABLE_QUOTA | TABLE_TENANT_SERVICE | TABLE_POOL_SERVICE | TABLE_RESOURCE_QUOTA
+            | TABLE_STORED | TABLE_VERIFIED_TASKS,
             Ok(number),
         ) => row_key(table, &TenantId(number)),
         (TABLE_WORKER | TABLE_BREAKER, Ok(number)) => row_key(table, &WorkerId(number)),
@@ -415,6 +419,7 @@ impl State {
         committer.table(TABLE_BREAKER, &mut self.breakers, changes.breakers);
         committer.table(TABLE_TENANT_SERVICE, &mut self.tenant_services, changes.tenant_services);
         committer.table(TABLE_JOB_SERVICE, &mut self.job_services, changes.job_services);
+        committer.table(TABLE_POOL_SERVICE, &mut self.pool_services, changes.pool_services);
         committer.table(TABLE_RESOURCE_QUOTA, &mut self.resource_quotas, changes.resource_quotas);
         committer.table(TABLE_STORED, &mut self.stored, changes.stored);
         committer.table(TABLE_JOB_STORAGE, &mut self.job_storage, changes.job_storage);
@@ -482,6 +487,10 @@ impl State {
         for (worker, _) in changes.workers.iter() {
             self.index_worker(worker, false);
             indexed.workers.push(worker);
+        }
+        for (tenant, now) in changes.pool_services.iter() {
+            self.pool_floors.set(tenant, self.pool_services.get(&tenant), false);
+            self.pool_floors.set(tenant, now, true);
         }
         for (worker, _) in changes.breakers.iter() {
             self.index_breakers(worker, false);
@@ -606,7 +615,7 @@ impl State {
     fn index_running(&mut self, worker: WorkerId, group: TaskId, started_ms: Option<u64>, present: bool) {
         let job = self.groups.get(&group).and_then(|group| self.jobs.get(&group.job));
         if let (Some(job), Some(spec)) = (job, self.specs.get(&group)) {
-            self.running.set(worker, job.info.tenant, &spec.resources, started_ms, present);
+            self.running.set(worker, job.info.tenant, spec, started_ms, present);
         }
     }
 
@@ -677,6 +686,7 @@ impl State {
         table(&mut rows, TABLE_BREAKER, &self.breakers);
         table(&mut rows, TABLE_TENANT_SERVICE, &self.tenant_services);
         table(&mut rows, TABLE_JOB_SERVICE, &self.job_services);
+        table(&mut rows, TABLE_POOL_SERVICE, &self.pool_services);
         table(&mut rows, TABLE_RESOURCE_QUOTA, &self.resource_quotas);
         table(&mut rows, TABLE_STORED, &self.stored);
         table(&mut rows, TABLE_JOB_STORAGE, &self.job_storage);
@@ -733,6 +743,7 @@ impl State {
             TABLE_QUOTA => insert(&mut self.quotas, key, value)?,
             TABLE_BREAKER => insert(&mut self.breakers, key, value)?,
             TABLE_TENANT_SERVICE => insert(&mut self.tenant_services, key, value)?,
+            TABLE_POOL_SERVICE => insert(&mut self.pool_services, key, value)?,
             TABLE_JOB_SERVICE => insert(&mut self.job_services, key, value)?,
             TABLE_RESOURCE_QUOTA => insert(&mut self.resource_quotas, key, value)?,
             TABLE_STORED => insert(&mut self.stored, key, value)?,

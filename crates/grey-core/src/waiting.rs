@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::constraint::{Constraints, Devices};
 use crate::ids::JobId;
 use crate::mounts::TaskMounts;
+use crate::pool::{Pool, PoolUse, pools_of};
 use crate::spec::{ExecutorKind, Resources, TaskSpec};
 use crate::state::ReadyKey;
 
@@ -70,6 +71,7 @@ const LISTED_KINDS: usize = 4;
 struct KindQueue {
     /// Requirements of all tasks of the kind. Unset for the tasks of a job with a limit, whose workers change.
     needs: Option<Needs>,
+    pools: Vec<PoolUse>,
     first: ReadyKey,
     /// The tasks after it, ascending.
     near: VecDeque<ReadyKey>,
@@ -91,6 +93,10 @@ pub(crate) struct Needs {
 impl KindQueue {
     fn keys(&self) -> impl Iterator<Item = &ReadyKey> {
         core::iter::once(&self.first).chain(&self.near).chain(&self.far)
+    }
+
+    fn head(&self) -> Reverse<Head<'_>> {
+        Reverse(Head { key: &self.first, queue: self, later: self.near.iter().chain(&self.far) })
     }
 
     fn insert(&mut self, key: ReadyKey) {
@@ -149,6 +155,8 @@ impl Eq for KindQueue {}
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Waiting {
     kinds: BTreeMap<TaskKind, KindQueue>,
+    /// The number of `kinds` that need a pool.
+    pool_kinds: usize,
 }
 
 impl Waiting {
@@ -176,7 +184,15 @@ impl Waiting {
                 if needs.is_some() {
                     *shared = Some(spec_of_kind);
                 }
-                entry.insert(KindQueue { needs, first: key, near: VecDeque::new(), far: BTreeSet::new() });
+                let pools = pools_of(spec);
+                self.pool_kinds += usize::from(!pools.is_empty());
+                entry.insert(KindQueue {
+                    needs,
+                    pools,
+                    first: key,
+                    near: VecDeque::new(),
+                    far: BTreeSet::new(),
+                });
             }
             Entry::Occupied(mut entry) => {
                 entry.get_mut().insert(key);
@@ -197,6 +213,7 @@ impl Waiting {
         if *key != queue.first {
             queue.remove_later(key);
         } else if !queue.remove_first() {
+            self.pool_kinds -= usize::from(!queue.pools.is_empty());
             self.kinds.remove(kind);
         }
     }
@@ -207,10 +224,32 @@ impl Waiting {
 
     /// All tasks in the order of their placement.
     pub fn iter(&self) -> InOrder<'_> {
-        let heads = self.kinds.values().map(|queue| {
-            Reverse(Head { key: &queue.first, queue, later: queue.near.iter().chain(&queue.far) })
-        });
-        InOrder { heads: heads.collect(), is_taken: false }
+        InOrder::of(self.kinds.values())
+    }
+
+    /// The `most` kinds that need a pool and whose tasks are first.
+    fn first_pool_kinds(&self, most: usize) -> Vec<&KindQueue> {
+        let kinds = self.kinds.values().filter(|queue| !queue.pools.is_empty());
+        let mut kinds: Vec<&KindQueue> = kinds.take(self.pool_kinds).collect();
+        if kinds.len() > most {
+            kinds.select_nth_unstable_by_key(most, |queue| queue.first);
+            kinds.truncate(most);
+        }
+        kinds
+    }
+
+    /// The pools of the first `most` kinds that need one. A pool can repeat.
+    pub(crate) fn pools(&self, most: usize) -> impl Iterator<Item = Pool> {
+        self.first_pool_kinds(most).into_iter().flat_map(|queue| &queue.pools).map(|used| used.pool)
+    }
+
+    /// The first `most` kinds that need a pool, each by itself with its pools, and all other tasks.
+    pub(crate) fn by_pool_kinds(&self, most: usize) -> (Vec<(&[PoolUse], InOrder<'_>)>, InOrder<'_>) {
+        let apart = self.first_pool_kinds(most);
+        let last = apart.iter().map(|queue| queue.first).max();
+        let others = self.kinds.values().filter(|queue| queue.pools.is_empty() || Some(queue.first) > last);
+        let apart = apart.into_iter().map(|queue| (queue.pools.as_slice(), InOrder::of([queue])));
+        (apart.collect(), InOrder::of(others))
     }
 }
 
@@ -260,6 +299,10 @@ pub struct InOrder<'a> {
 }
 
 impl<'a> InOrder<'a> {
+    fn of(kinds: impl IntoIterator<Item = &'a KindQueue>) -> InOrder<'a> {
+        InOrder { heads: kinds.into_iter().map(KindQueue::head).collect(), is_taken: false }
+    }
+
     /// Removes the first task if it was returned.
     fn advance(&mut self) {
         if !core::mem::take(&mut self.is_taken) {

@@ -99,6 +99,8 @@ impl Application<'_> {
             let cancelled = self.cancel_tasks(id, &job, job.info.tasks)?;
             self.event_cancelled(id, cancelled);
             self.end_job_if_done(id, result.ended_at_ms)?;
+        } else {
+            self.return_after_release(id);
         }
         Ok(groups)
     }

@@ -5,7 +5,7 @@ use super::task::held_count;
 use super::{Application, Stop};
 use crate::attempt::AttemptId;
 use crate::command::Revoked;
-use crate::effect::Answer;
+use crate::effect::{Answer, Effect, Event, EventKind};
 use crate::ids::WorkerId;
 use crate::level::RETURN_ENDED_LEVEL;
 use crate::limits;
@@ -52,6 +52,12 @@ impl Application<'_> {
             self.wait_again(attempt.task, live.group, held_count(live.phase), |live| {
                 live.phase = Phase::Ready;
             })?;
+            if let Phase::Running { .. } = live.phase {
+                // Only a worker that leaves returns a started attempt.
+                let (job, task) = (self.job_and_tenant(live.group)?.0, attempt.task);
+                let kind = EventKind::AttemptEnded { task, outcome: "lost", exit_code: None, retry: true };
+                self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+            }
             return Ok(true);
         }
         if live.phase == (Phase::Stopping { worker }) {

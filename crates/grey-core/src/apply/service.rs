@@ -4,8 +4,9 @@ use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId};
-use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL, UNUSED_SHARE_LEVEL};
+use crate::level::{LOST_TIME_LEVEL, SERVICE_LEVEL};
 use crate::limits;
+use crate::pool::{Pool, PoolServices, pools_of};
 use crate::rejection::Rejection;
 use crate::rows::LiveTask;
 use crate::service::{JobService, SetServiceHalfLife, TenantService, expected_us};
@@ -67,9 +68,16 @@ impl Application<'_> {
             return;
         }
         let halvings = u32::try_from(ended).unwrap_or(u32::MAX);
-        for (tenant, service) in &self.rows.base.tenant_services {
-            let settled = service.settled.checked_shr(halvings).unwrap_or(0);
-            self.rows.tenant_services.insert(*tenant, TenantService { settled, ..*service });
+        self.halvings = halvings;
+        let halve = |service: &mut u128| *service = service.checked_shr(halvings).unwrap_or(0);
+        for tenant in self.rows.base.tenants.keys() {
+            if let Some(service) = self.rows.tenant_services.get_mut(tenant) {
+                halve(&mut service.settled);
+            }
+            for of in self.rows.pool_services.get_mut(tenant).into_iter().flat_map(|row| &mut row.0) {
+                halve(&mut of.service.settled);
+                halve(&mut of.at_placement);
+            }
         }
     }
 
@@ -87,11 +95,34 @@ impl Application<'_> {
         let mut of_tenant = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
         of_tenant.charged = of_tenant.charged.saturating_add(charge);
         self.rows.tenant_services.insert(tenant, of_tenant);
+        if !self.rows.base.counts_pools() {
+            return;
+        }
+        for used in pools_of(spec) {
+            let one = used.service(expected_us, self.rows.base.totals.divisors(), self.weight_milli(tenant));
+            // The ends of the tenant's present attempts settle their service, so the floor must not count it as well.
+            let least =
+                self.pool_floor(used.pool).saturating_sub(self.rows.base.unsettled_in(tenant, used.pool));
+            if !self.rows.pool_services.contains(&tenant) {
+                self.rows.pool_services.insert(tenant, PoolServices::default());
+            }
+            if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
+                row.charge(used.pool, least, one, count);
+            }
+        }
+    }
+
+    /// The floor of a pool before this entry's placements. This entry may have halved it.
+    pub(super) fn pool_floor(&self, pool: Pool) -> u128 {
+        self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)
+    }
+
+    fn weight_milli(&self, tenant: TenantId) -> u32 {
+        self.rows.tenants.get(&tenant).map_or(1, |tenant| tenant.weight_milli)
     }
 
     fn service_of(&mut self, tenant: TenantId, spec: &TaskSpec, duration_us: u64) -> u128 {
-        let weight_milli = self.rows.tenants.get(&tenant).map_or(1, |tenant| tenant.weight_milli);
-        let totals = self.rows.base.totals.divisors();
+        let (totals, weight_milli) = (self.rows.base.totals.divisors(), self.weight_milli(tenant));
         self.charges.of(&spec.resources, duration_us, &totals, weight_milli)
     }
 
@@ -123,108 +154,17 @@ impl Application<'_> {
         let charged = charged.ok_or(Stop::Bug("a tenant was charged less service than its jobs"))?;
         let settled = of_tenant.settled.saturating_add(settled);
         self.rows.tenant_services.insert(tenant, TenantService { settled, charged });
-        Ok(())
-    }
-
-    /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
-    /// earns no credit.
-    pub(super) fn return_to_service(&mut self, tenant: TenantId, needs_devices: bool) {
-        let lowest = match self.rows.meta.feature_level {
-            ..SERVICE_LEVEL => None,
-            SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
-            _ if self.contends(tenant) => None,
-            CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
-            // Its attempts may use devices. Above the tenants that wait for them, it would get none again.
-            _ if self.holds_tasks(tenant) => self.lowest_of_contending(true, Some(tenant)),
-            _ => self.lowest_of_contending(needs_devices, None),
-        };
-        self.raise_service(tenant, lowest);
-    }
-
-    /// Lets the waiting tasks that a changed quota may release return without credit: those of `tenant`, or of all.
-    pub(super) fn return_after_quota(&mut self, tenant: Option<TenantId>) {
-        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL {
-            return;
-        }
-        let (state, lowest) = (self.rows.base, self.lowest_of_contending(true, None));
-        for waiting in state.ready.keys().filter(|waiting| tenant.is_none_or(|tenant| tenant == **waiting)) {
-            if !self.contends(*waiting) {
-                self.raise_service(*waiting, lowest);
+        for used in pools_of(spec) {
+            let settled = match ran {
+                Ran::Not => 0,
+                Ran::Ended(duration_us) | Ran::Stopped(duration_us) => {
+                    used.service(duration_us, self.rows.base.totals.divisors(), self.weight_milli(tenant))
+                }
+            };
+            if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
+                row.settle(used.pool, settled);
             }
         }
-    }
-
-    /// Converts a tenant's lead over its competitors to a higher weight. Otherwise the correction of a tiny weight would
-    /// leave it without a processor for many times as long as it has run.
-    pub(super) fn reweigh_service(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
-        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL || weight_milli <= before_milli {
-            return;
-        }
-        let Some(own) = self.rows.tenant_services.get(&tenant).copied() else { return };
-        let others = self.rows.base.tenants.keys().filter(|other| **other != tenant);
-        let highest = || others.map(|other| self.settled_service(*other)).max();
-        let Some(base) = self.lowest_of_contending(false, Some(tenant)).or_else(highest) else { return };
-        if let Some(lead) = own.settled.checked_sub(base) {
-            let settled = base + lead / u128::from(weight_milli) * u128::from(before_milli);
-            self.rows.tenant_services.insert(tenant, TenantService { settled, ..own });
-        }
-    }
-
-    fn raise_service(&mut self, tenant: TenantId, lowest: Option<u128>) {
-        let own = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
-        let lowest = lowest.map(|lowest| lowest.saturating_sub(self.unsettled_service(tenant)));
-        if let Some(lowest) = lowest.filter(|lowest| *lowest > own.settled) {
-            self.rows.tenant_services.insert(tenant, TenantService { settled: lowest, ..own });
-        }
-    }
-
-    /// This entry may have halved the service, so it is not that of `rows.base`.
-    fn settled_service(&self, tenant: TenantId) -> u128 {
-        self.rows.tenant_services.get(&tenant).map_or(0, |row| row.settled)
-    }
-
-    /// The service of a tenant's present attempts. Their ends settle it, so a return must not count it as well.
-    fn unsettled_service(&self, tenant: TenantId) -> u128 {
-        if self.rows.meta.feature_level < UNUSED_SHARE_LEVEL {
-            return 0;
-        }
-        let state = self.rows.base;
-        state.service_so_far(tenant).saturating_sub(state.tenant_service(tenant).settled)
-    }
-
-    fn holds_tasks(&self, tenant: TenantId) -> bool {
-        self.rows.tenants.get(&tenant).is_some_and(|row| row.held_tasks > 0)
-    }
-
-    /// Whether a tenant waits for room, or holds tasks below [`UNUSED_SHARE_LEVEL`]. An unknown one gets no service
-    /// either.
-    fn contends(&self, tenant: TenantId) -> bool {
-        self.rows.tenants.get(&tenant).is_none()
-            || (self.rows.meta.feature_level < UNUSED_SHARE_LEVEL && self.holds_tasks(tenant))
-            || self.rows.base.waits_for_room(tenant, true)
-    }
-
-    /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
-    fn lowest_of_active(&self, tenant: TenantId) -> Option<u128> {
-        let is_active = |row: &crate::rows::Tenant| row.queued_tasks > 0 || row.held_tasks > 0;
-        if self.rows.tenants.get(&tenant).is_none_or(is_active) {
-            return None;
-        }
-        let others = self.rows.base.tenants.iter().filter(|(other, row)| **other != tenant && is_active(row));
-        others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
-    }
-
-    /// The lowest settled service of tenants that wait for room, or else of those that hold tasks. The service of a
-    /// tenant that waits for anything else stands still, and a newcomer that started there would get the whole cluster.
-    fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
-        let state = self.rows.base;
-        let counts = |other: &&TenantId| Some(**other) != except;
-        let waiting = state.ready.keys().filter(counts).fold(None, |lowest: Option<u128>, other| {
-            let service = self.settled_service(*other);
-            let is_lower = lowest.is_none_or(|lowest| service < lowest);
-            if is_lower && state.waits_for_room(*other, with_devices) { Some(service) } else { lowest }
-        });
-        let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
-        waiting.or_else(|| holding.map(|(other, _)| self.settled_service(*other)).min())
+        Ok(())
     }
 }

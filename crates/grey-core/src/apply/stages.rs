@@ -154,6 +154,7 @@ impl Application<'_> {
         }
         if !waits {
             self.progress_mut(stage)?.waiting = false;
+            self.return_after_release(job);
         }
         Ok(!waits)
     }

@@ -18,6 +18,7 @@ impl Application<'_> {
         };
         let now_ms = proposed_ms.clamp(last_ms, last_ms.saturating_add(step_ms));
         self.rows.meta.time_ms = now_ms;
+        self.close_service_gaps(last_ms);
         self.fade_service(last_ms);
         let due: Vec<Deadline> = self
             .rows

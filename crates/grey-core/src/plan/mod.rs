@@ -5,6 +5,8 @@
 
 mod forecast;
 mod held_share;
+mod line;
+mod pool_order;
 mod reservation;
 mod revocation;
 mod room;

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::service_share::{Blocked, CONTROL_LOOP_US, Planner};
+use super::service_share::{Blocked, CONTROL_LOOP_US, Lender, Planner};
 use crate::attempt::AttemptId;
 use crate::capacity_index::FreeCapacity;
 use crate::ids::{TaskId, TenantId, WorkerId};
 use crate::limits;
+use crate::pool::shared_pool;
 use crate::rows::{Phase, Presence, Worker};
 use crate::service::expected_us;
 use crate::spec::TaskSpec;
@@ -76,8 +77,7 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
                 || planner.finds_room(one.spec, one.expected_us)
                 || (is_stalled
                     && blocked.iter().any(|other| (other.tenant, other.rank.0) != (one.tenant, one.rank.0)))
-                || (one.expected_us > CONTROL_LOOP_US
-                    && blocked.iter_mut().any(|first| first.goes_before(&one, &planner, &seat)));
+                || (one.expected_us > CONTROL_LOOP_US && one.gives_way(&mut blocked, &planner, &seat));
             if is_revoked {
                 left -= 1;
                 asked.entry(*worker).or_default().push(one.attempt);
@@ -129,24 +129,41 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
     assigned.split_off(first)
 }
 
-impl Blocked<'_> {
-    /// Whether these tasks go before a prefetched one and could take its place on the worker. If so, 1 of them counts
-    /// as placed.
-    fn goes_before(&mut self, one: &Prefetched<'_>, planner: &Planner<'_>, seat: &FreeCapacity) -> bool {
-        let is_first = if self.tenant == one.tenant {
-            self.rank < one.rank
-        } else {
-            self.service < planner.room.state.service_so_far(one.tenant).saturating_sub(one.charge)
+impl Prefetched<'_> {
+    /// Whether waiting tasks go before this attempt and could take its place on the worker. If so, 1 of them counts as
+    /// placed.
+    fn gives_way(&self, blocked: &mut [Blocked<'_>], planner: &Planner<'_>, seat: &FreeCapacity) -> bool {
+        let state = planner.room.state;
+        let own = state.service_so_far(self.tenant).saturating_sub(self.charge);
+        // The task would be placed again in the turn of the first tenant that lends it.
+        let lender =
+            planner.lenders.iter().find(|other| other.service < own && self.borrows_from(other, state));
+        let service = lender.map_or(own, |lender| lender.service);
+        let goes_before = |first: &&mut Blocked<'_>| {
+            let is_first = match first.tenant == self.tenant {
+                true => {
+                    first.rank < self.rank
+                        && (lender.is_none() || shared_pool(self.spec, first.spec).is_some())
+                }
+                false => first.service < service,
+            };
+            is_first
+                && first.count > 0
+                && planner.room.suitable_to_wait(first.spec, seat.worker).is_some()
+                && planner.prefetched_by(seat, first.spec, first.expected_us) > 0
         };
-        let has_place = || {
-            planner.room.suitable_to_wait(self.spec, seat.worker).is_some()
-                && planner.prefetched_by(seat, self.spec, self.expected_us) > 0
-        };
-        if self.count == 0 || !is_first || !has_place() {
-            return false;
-        }
-        self.count -= 1;
-        self.service = self.service.saturating_add(self.charge);
+        let Some(first) = blocked.iter_mut().find(goes_before) else { return false };
+        first.count -= 1;
+        first.service = first.service.saturating_add(first.charge);
         true
+    }
+
+    /// Whether the tenant of other tasks has more service in the first pool that they share with this one.
+    fn borrows_from(&self, other: &Lender<'_>, state: &State) -> bool {
+        let Some(used) = shared_pool(self.spec, other.spec) else { return false };
+        let weight_milli = state.tenants.get(&self.tenant).map_or(1, |row| row.weight_milli);
+        let charge = used.service(self.expected_us, state.totals.divisors(), weight_milli);
+        let [own, theirs] = [self.tenant, other.tenant].map(|id| state.pool_service_so_far(id, used.pool));
+        other.tenant != self.tenant && own.saturating_sub(charge) < theirs
     }
 }

@@ -166,12 +166,8 @@ impl<'a> Room<'a> {
     /// fit then: it was that before, it has less room now, and no other seat has changed.
     pub(super) fn fitting_again(&self, spec: &TaskSpec) -> Option<(FreeCapacity, u32)> {
         let (seat, last) = self.open.as_ref()?;
-        let is_alike = core::ptr::eq(*last, spec)
-            || (last.resources == spec.resources
-                && last.executor == spec.executor
-                && last.devices == spec.devices
-                && last.constraints == spec.constraints
-                && last.options.suit_same_workers(&spec.options));
+        let is_alike =
+            core::ptr::eq(*last, spec) || (last.resources == spec.resources && last.is_of_same_kind(spec));
         if !is_alike || !self.reserved.is_empty() || seat.slots_free == 0 || !self.fits_now(spec, seat) {
             return None;
         }
@@ -194,13 +190,7 @@ impl<'a> Room<'a> {
 
     /// Whether a task with the same requirements and no more resources was found to fit nowhere.
     pub(super) fn is_unfit(&self, spec: &TaskSpec) -> bool {
-        self.unfit.iter().any(|unfit| {
-            unfit.resources.fits(&spec.resources)
-                && unfit.devices == spec.devices
-                && unfit.constraints == spec.constraints
-                && unfit.options.suit_same_workers(&spec.options)
-                && unfit.executor == spec.executor
-        })
+        self.unfit.iter().any(|unfit| unfit.suits_workers_of(spec))
     }
 
     /// Notes that a task fits nowhere.

@@ -1,5 +1,6 @@
 //! Fair share by service over time. The tenant with the least service over its weight goes next (`service.rs`). Within
-//! a tenant the order is priority with age, then submission.
+//! a tenant the order is priority with age, then submission. Tenants that wait for the same pool lend each other their
+//! turns (`pool_order.rs`).
 //!
 //! A task goes to the worker with the tightest fit. If it fits nowhere, a full worker prefetches it and starts it as
 //! soon as an attempt ends there. A worker prefetches as many short tasks as it completes within [`CONTROL_LOOP_US`],
@@ -12,21 +13,21 @@ use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
+use super::line::{Line, Lines, QueueId};
+use super::pool_order::PoolOrder;
 use super::reservation::{Reservation, needs_devices_of_several};
 use super::room::{Room, Run, times_fitting};
 use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
 use crate::command::{Placement, Plan};
 use crate::ids::{TaskId, TaskRange, TenantId, WorkerId};
 use crate::limits;
-use crate::quota_room::QuotaRoom;
-use crate::rows::Tenant;
+use crate::pool::{names_pool, pools_of};
 use crate::service::{Charges, expected_us};
 use crate::spec::{Resources, TaskSpec};
-use crate::state::State;
-use crate::waiting::{InOrder, Waiting};
+use crate::state::{ReadyKey, State};
 
 /// The version in plans of this rule.
-pub const VERSION: u16 = 5;
+pub const VERSION: u16 = 6;
 
 /// Time from an attempt's end until its worker receives the next one, in microseconds. Shorter tasks are prefetched to
 /// fill this time.
@@ -39,8 +40,6 @@ const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
 const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 /// Attempts of a worker that are checked for long ones.
 const MAX_LONG_CHECKED: usize = 256;
-/// Kinds of a tenant's tasks that a plan skips because they cannot be placed. Real tenants have far fewer kinds.
-const KINDS_PASSED_OVER: usize = 16_384;
 /// Full workers that are checked for a task.
 const MAX_FULL_WORKERS_CHECKED: usize = 32;
 /// Attempts of a full worker that are checked to see whether a task fits once one of them has ended.
@@ -60,38 +59,8 @@ struct Turn {
     service: u128,
     /// Ties go to the tenant that holds the fewest tasks, then to the lowest id.
     held: u64,
-    /// The position of the tenant among those with waiting tasks, which are in the order of their ids.
+    /// The place of the tenant in [`Lines`].
     place: usize,
-}
-
-/// A tenant with waiting tasks.
-struct Place<'a> {
-    tenant: TenantId,
-    row: &'a Tenant,
-    waiting: &'a Waiting,
-    /// The position of its line, which begins with its first turn.
-    line: Option<usize>,
-}
-
-/// A tenant's waiting tasks, without those that the plan has placed.
-struct Line<'a> {
-    tenant: TenantId,
-    weight_milli: u32,
-    waiting: InOrder<'a>,
-    current: Option<Run<'a>>,
-    /// No task of `current` has a shorter timeout.
-    timeout_ms: u64,
-    passed_over: usize,
-    /// The room of the tenant's quota beside the placements of this plan.
-    quota: QuotaRoom<'a>,
-}
-
-impl Line<'_> {
-    /// Counts a kind that cannot be placed. `None` once there were too many.
-    fn pass_over(&mut self) -> Option<()> {
-        self.passed_over += 1;
-        (self.passed_over <= KINDS_PASSED_OVER).then_some(())
-    }
 }
 
 /// Waiting tasks for which the plan found no room. They are the first of their kind.
@@ -108,20 +77,48 @@ pub(super) struct Blocked<'a> {
     pub(super) count: u32,
 }
 
+/// A turn that its tenant may lend as soon as its task finds a place.
+pub(super) struct Lender<'a> {
+    pub(super) tenant: TenantId,
+    pub(super) service: u128,
+    pub(super) spec: &'a TaskSpec,
+}
+
 /// The result of a step of a plan for a tenant.
 struct Step {
     /// `None` if a worker was reserved instead.
     placement: Option<Placement>,
-    /// The service that the tenant is charged.
+    /// The service that the tenant of the tasks is charged.
     service: u128,
+    /// The place of that tenant. It is another one if the turn was lent.
+    place: usize,
 }
 
 /// The place of a task.
 enum Choice {
     /// This worker, for at most this many tasks.
     Place(FreeCapacity, u32),
-    /// No worker yet. One is reserved for the task.
-    Reserve,
+    /// No worker yet. This one is reserved for the task.
+    Reserve(WorkerId),
+}
+
+/// The next tasks of a queue, and the place that the plan has found for them.
+struct Offer<'a> {
+    key: &'a ReadyKey,
+    run: Run<'a>,
+    choice: Choice,
+    expected_us: u64,
+    /// The service that the tenant is charged for 1 task.
+    charge: u128,
+    within_quota: u32,
+}
+
+/// The reason why a queue has no [`Offer`].
+enum NoOffer {
+    /// Its next tasks were skipped. Others may fit.
+    Skipped,
+    /// The plan places no more tasks of the tenant.
+    Ended,
 }
 
 /// An unfinished plan.
@@ -133,12 +130,16 @@ pub(super) struct Planner<'a> {
     /// The last entry of `placed`.
     last_placed: Option<(WorkerId, Resources)>,
     charges: Charges,
+    /// Unset until a task of a pool finds a place.
+    pool_order: Option<PoolOrder>,
     /// The resources of each worker's long attempts, as far as the plan needed them.
     long_running: RefCell<BTreeMap<WorkerId, Resources>>,
     /// Whether each worker is stalled before this plan, as far as the plan needed it.
     stalled: RefCell<BTreeMap<WorkerId, bool>>,
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
+    /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
+    pub(super) lenders: Vec<Lender<'a>>,
 }
 
 pub(super) fn plan(state: &State, budget: u32) -> Plan {
@@ -154,9 +155,11 @@ impl<'a> Planner<'a> {
             placed: BTreeMap::new(),
             last_placed: None,
             charges: Charges::default(),
+            pool_order: None,
             long_running: RefCell::default(),
             stalled: RefCell::default(),
             blocked: Vec::new(),
+            lenders: Vec::new(),
         }
     }
 
@@ -168,167 +171,204 @@ impl<'a> Planner<'a> {
         if state.seats.is_empty() {
             return placements;
         }
-        let (mut turns, mut places) = (Vec::new(), Vec::new());
-        for (tenant, waiting) in &state.ready {
-            let Some(row) = state.tenants.get(tenant) else { continue };
-            let service = state.service_so_far(*tenant);
+        let mut lines = Lines::new(state);
+        let turns = lines.tenants().enumerate().map(|(place, (tenant, row, _))| {
+            let service = state.service_so_far(tenant);
             // The mistake of favouring the tenant with the most service.
             #[cfg(feature = "mutants")]
             let service = match state.mutant {
                 Some(crate::mutant::Mutant::FavourTheRich) => (u128::MAX / 2).saturating_sub(service),
                 _ => service,
             };
-            let (held, place) = (row.held_tasks, places.len());
-            turns.push(Reverse(Turn { service, held, place }));
-            places.push(Place { tenant: *tenant, row, waiting, line: None });
-        }
+            Reverse(Turn { service, held: row.held_tasks, place })
+        });
         // Building the heap takes 1 pass over all waiting tenants. It sorts only those whose turn comes.
-        let mut turns = BinaryHeap::from(turns);
-        let mut lines: Vec<Line<'a>> = Vec::new();
+        let mut turns: BinaryHeap<_> = turns.collect();
         while left > 0 && placements.len() < limits::PLAN_PLACEMENTS && self.room.with_slots > 0 {
             // The next tenant is one of the two below the first one in the heap.
             let next = turns.as_slice().iter().skip(1).take(2).map(|next| next.0.service).min();
             let Some(mut first) = turns.peek_mut() else { break };
             let turn = &mut first.0;
-            let Some(place) = places.get_mut(turn.place) else { break };
-            let Place { tenant, row, waiting, .. } = *place;
-            let line = *place.line.get_or_insert_with(|| {
-                lines.push(Line {
-                    tenant,
-                    weight_milli: row.weight_milli,
-                    waiting: waiting.iter(),
-                    current: None,
-                    timeout_ms: 0,
-                    passed_over: 0,
-                    quota: state.quota_room(tenant, row),
-                });
-                lines.len() - 1
-            });
-            let Some(line) = lines.get_mut(line) else { break };
+            let Some(line) = lines.line(turn.place) else { break };
+            if line.borrowed > 0 {
+                turn.service = turn.service.saturating_add(core::mem::take(&mut line.borrowed));
+                continue;
+            }
             // The tenant goes on until it has as much service as the next one.
             let ahead = next.map(|service| service.saturating_sub(turn.service));
-            let Some(step) = self.next_step(turn, line, left, ahead) else {
-                PeekMut::pop(first);
-                continue;
+            let step = match self.next_step(turn, &mut lines, left, ahead) {
+                Ok(step) => step,
+                Err(NoOffer::Skipped) => continue,
+                Err(NoOffer::Ended) => {
+                    PeekMut::pop(first);
+                    continue;
+                }
             };
-            turn.service = turn.service.saturating_add(step.service);
-            if let Some(placement) = step.placement {
-                turn.held = turn.held.saturating_add(u64::from(placement.tasks.count));
-                left -= placement.tasks.count;
-                placements.push(placement);
+            let count = step.placement.map_or(0, |placement| placement.tasks.count);
+            if step.place == turn.place {
+                turn.service = turn.service.saturating_add(step.service);
+                turn.held = turn.held.saturating_add(count.into());
+            } else if let Some(line) = lines.line(step.place) {
+                line.borrowed = line.borrowed.saturating_add(step.service);
             }
+            left -= count;
+            placements.extend(step.placement);
         }
         self.room.settle();
         placements
     }
 
-    /// Places the tenant's next task that fits, and further ones of its run, at most `most`. `None` if none fits.
+    /// Places the tenant's next task and further ones of its run, at most `most`, or the task of a rival in its pool.
     fn next_step(
         &mut self,
         turn: &Turn,
-        line: &mut Line<'a>,
+        lines: &mut Lines<'a>,
         most: u32,
         ahead: Option<u128>,
-    ) -> Option<Step> {
+    ) -> Result<Step, NoOffer> {
         let state = self.room.state;
-        loop {
-            if line.quota.is_full() {
-                return None;
-            }
-            let (run, is_next) = match line.current.take() {
-                Some(run) => (run, false),
-                None => {
-                    let (key, needs) = line.waiting.peek_with_needs()?;
-                    let spec: &'a TaskSpec = match needs {
-                        Some(needs) => {
-                            line.timeout_ms = needs.timeout_ms;
-                            &needs.spec
-                        }
-                        None => {
-                            let spec = state.spec(key.group)?;
-                            line.timeout_ms = spec.timeout_ms;
-                            spec
-                        }
-                    };
-                    match Run::next_of(state, key, spec)? {
-                        Some(run) => (run, true),
-                        None => {
-                            line.waiting.next();
-                            continue;
-                        }
-                    }
-                }
-            };
-            if state.waits_for_secrets_key(run.spec) || self.room.room_of_job(run.group) == Some(0) {
-                if is_next {
-                    line.waiting.skip_kind();
-                }
-                line.pass_over()?;
-                continue;
-            }
-            let within_quota = line.quota.times(run.spec);
-            if within_quota == 0 {
-                if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(run.spec) {
-                    line.quota.hold_back_for(run.spec);
-                }
-                if is_next {
-                    line.waiting.skip_kind();
-                }
-                line.pass_over()?;
-                continue;
-            }
-            let expected_us = self.expected_us(&run, line.timeout_ms);
-            let choice = self.choose(run.spec, expected_us);
-            let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
-            let Some(choice) = choice else {
-                if self.blocked.len() < BLOCKED_KEPT {
-                    let rank = state.groups.get(&run.group)?.rank();
-                    self.blocked.push(Blocked {
-                        tenant: line.tenant,
-                        service: turn.service,
-                        charge,
-                        rank: (rank, run.range.first),
-                        spec: run.spec,
-                        expected_us,
-                        count: run.range.count,
-                    });
-                }
-                #[cfg(feature = "mutants")]
-                if state.makes(crate::mutant::Mutant::StopAtTheUnfit) {
-                    line.passed_over += KINDS_PASSED_OVER / 4 * run.range.count as usize;
-                }
-                line.pass_over()?;
-                if is_next {
-                    line.waiting.skip_kind();
-                }
-                continue;
-            };
-            if is_next {
-                line.waiting.next();
-            }
-            let (range, epoch) = (run.range, run.epoch);
-            let Choice::Place(mut seat, fitting) = choice else {
-                // Later tasks of the tenant would take the quota, and the next plan would make no reservation.
-                line.quota.take(run.spec, 1);
-                line.current = run.after(1);
-                return Some(Step { placement: None, service: charge });
-            };
-            // This many tasks take the tenant past the next one.
-            let in_turn = match ahead {
-                Some(ahead) if ahead < charge => 1,
-                Some(ahead) => u32::try_from(ahead / charge + 1).unwrap_or(u32::MAX),
-                None => u32::MAX,
-            };
-            let count =
-                range.count.min(most).min(in_turn).min(seat.slots_free).min(fitting).min(within_quota);
-            let count = self.room.take_of_job(run.group, count);
-            self.take(&mut seat, run.spec, count)?;
-            line.quota.take(run.spec, count);
-            line.current = run.after(count);
-            let placement =
-                Placement { worker: seat.worker, tasks: TaskRange { first: range.first, count }, epoch };
-            return Some(Step { placement: Some(placement), service: charge.saturating_mul(count.into()) });
+        let line = lines.line(turn.place).ok_or(NoOffer::Ended)?;
+        let queue = line.first_queue();
+        let offer = self.offer(line, queue, turn.service)?;
+        // This many tasks take the tenant past the next one.
+        let in_turn = match ahead {
+            Some(ahead) if ahead < offer.charge => 1,
+            Some(ahead) => u32::try_from(ahead / offer.charge + 1).unwrap_or(u32::MAX),
+            None => u32::MAX,
+        };
+        let pools = pools_of(offer.run.spec);
+        if pools.is_empty() || !state.counts_pools() {
+            return self.accept(line, (turn.place, queue), offer, most.min(in_turn));
         }
+        let (Choice::Place(FreeCapacity { worker, .. }, _) | Choice::Reserve(worker)) = offer.choice;
+        let order = self.pool_order.get_or_insert_with(|| PoolOrder::new(state, lines));
+        let rival =
+            state.workers.get(&worker).and_then(|row| order.rival(state, lines, (turn.place, &pools), row));
+        let most = if order.is_contested(turn.place, &pools) { 1 } else { most.min(in_turn) };
+        let line = lines.line(turn.place).ok_or(NoOffer::Ended)?;
+        let Some((place, of_rival)) = rival else {
+            return self.accept(line, (turn.place, queue), offer, most);
+        };
+        if let Choice::Reserve(worker) = offer.choice {
+            self.room.reserved.remove(&worker);
+        }
+        line.queue(queue).current = Some((offer.key, offer.run));
+        let line = lines.line(place).ok_or(NoOffer::Ended)?;
+        let offer = self.offer(line, Some(of_rival), turn.service);
+        offer.and_then(|offer| self.accept(line, (place, Some(of_rival)), offer, 1)).map_err(|reason| {
+            if let NoOffer::Ended = reason {
+                line.pool_queues.clear();
+            }
+            NoOffer::Skipped
+        })
+    }
+
+    /// Finds a place for the next tasks of a queue, and takes them out of it. `service` is that of the turn.
+    fn offer(&mut self, line: &mut Line<'a>, id: QueueId, service: u128) -> Result<Offer<'a>, NoOffer> {
+        let state = self.room.state;
+        if !line.is_open() {
+            return Err(NoOffer::Ended);
+        }
+        let queue = line.queue(id);
+        let is_next = queue.current.is_none();
+        let (key, run) = match queue.current.take() {
+            Some(current) => current,
+            None => {
+                let (key, needs) = queue.waiting.peek_with_needs().ok_or(NoOffer::Ended)?;
+                let spec: &'a TaskSpec = match needs {
+                    Some(needs) => &needs.spec,
+                    None => state.spec(key.group).ok_or(NoOffer::Ended)?,
+                };
+                queue.timeout_ms = needs.map_or(spec.timeout_ms, |needs| needs.timeout_ms);
+                let Some(run) = Run::next_of(state, key, spec).ok_or(NoOffer::Ended)? else {
+                    queue.waiting.next();
+                    return Err(NoOffer::Skipped);
+                };
+                (key, run)
+            }
+        };
+        let timeout_ms = queue.timeout_ms;
+        let pass_over = |line: &mut Line<'a>| {
+            line.passed_over += 1;
+            if is_next {
+                line.queue(id).waiting.skip_kind();
+            }
+            Err(NoOffer::Skipped)
+        };
+        if state.waits_for_secrets_key(run.spec) || self.room.room_of_job(run.group) == Some(0) {
+            return pass_over(line);
+        }
+        let within_quota = line.quota.times(run.spec);
+        if within_quota == 0 {
+            if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(run.spec) {
+                line.quota.hold_back_for(run.spec);
+            }
+            return pass_over(line);
+        }
+        let expected_us = self.expected_us(&run, timeout_ms);
+        let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
+        let choice = self.choose(run.spec, expected_us);
+        if !matches!(choice, Some(Choice::Place(..)))
+            && self.lenders.len() < BLOCKED_KEPT
+            && state.counts_pools()
+            && names_pool(&run.spec.devices, &run.spec.constraints)
+        {
+            self.lenders.push(Lender { tenant: line.tenant, service, spec: run.spec });
+        }
+        let Some(choice) = choice else {
+            if self.blocked.len() < BLOCKED_KEPT {
+                self.blocked.push(Blocked {
+                    tenant: line.tenant,
+                    service,
+                    charge,
+                    rank: (key.rank, run.range.first),
+                    spec: run.spec,
+                    expected_us,
+                    count: run.range.count,
+                });
+            }
+            #[cfg(feature = "mutants")]
+            if state.makes(crate::mutant::Mutant::StopAtTheUnfit) {
+                line.passed_over += super::line::KINDS_PASSED_OVER / 4 * run.range.count as usize;
+            }
+            return pass_over(line);
+        };
+        if is_next {
+            line.queue(id).waiting.next();
+        }
+        Ok(Offer { key, run, choice, expected_us, charge, within_quota })
+    }
+
+    /// Places at most `most` tasks of an offer, and returns the others to their queue.
+    fn accept(
+        &mut self,
+        line: &mut Line<'a>,
+        (place, queue): (usize, QueueId),
+        offer: Offer<'a>,
+        most: u32,
+    ) -> Result<Step, NoOffer> {
+        let Offer { key, run, choice, expected_us, charge, within_quota } = offer;
+        let (placement, count) = match choice {
+            // The task takes its quota. Later tasks of the tenant would take it, and the next plan would make no
+            // reservation.
+            Choice::Reserve(_) => (None, 1),
+            Choice::Place(mut seat, fitting) => {
+                let count = run.range.count.min(most).min(seat.slots_free).min(fitting).min(within_quota);
+                let count = self.room.take_of_job(run.group, count);
+                self.take(&mut seat, run.spec, count).ok_or(NoOffer::Ended)?;
+                let tasks = TaskRange { first: run.range.first, count };
+                (Some(Placement { worker: seat.worker, tasks, epoch: run.epoch }), count)
+            }
+        };
+        line.quota.take(run.spec, count);
+        if let Some(order) = &mut self.pool_order {
+            for used in pools_of(run.spec) {
+                let one = used.service(expected_us, self.totals, line.weight_milli);
+                order.charge(place, used.pool, one.saturating_mul(count.into()));
+            }
+        }
+        line.queue(queue).current = run.after(count).map(|run| (key, run));
+        Ok(Step { placement, service: charge.saturating_mul(count.into()), place })
     }
 
     /// The expected run time of a run's tasks. None of them has a timeout below `timeout_ms`.
@@ -388,8 +428,8 @@ impl<'a> Planner<'a> {
         if prefetching.is_some() {
             return prefetching;
         }
-        if self.reserve(spec, &seats) {
-            return Some(Choice::Reserve);
+        if let Some(worker) = self.reserve(spec, &seats) {
+            return Some(Choice::Reserve(worker));
         }
         if !is_short {
             self.room.note_unfit(spec);
@@ -538,24 +578,27 @@ impl<'a> Planner<'a> {
 
     /// Reserves the worker on which a task is expected to start first. Only for tasks that need more room than 1
     /// ending attempt leaves. All others find room in their turn.
-    fn reserve(&mut self, spec: &TaskSpec, seats: &[FreeCapacity]) -> bool {
+    fn reserve(&mut self, spec: &TaskSpec, seats: &[FreeCapacity]) -> Option<WorkerId> {
         if self.room.reserved.len() >= RESERVATIONS {
-            return false;
+            return None;
         }
         let is_free = |seat: &&FreeCapacity| {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
                 && (!self.fits_after_one(seat, spec)
-                    || (self.room.times_devices_free(spec, seat.worker) == 0
-                        && needs_devices_of_several(self.room.state, seat.worker, spec)))
+                    || match self.room.times_devices_free(spec, seat.worker) {
+                        0 => needs_devices_of_several(self.room.state, seat.worker, spec),
+                        // A stalled worker does not prefetch the task, and others would take the devices meanwhile.
+                        _ => !spec.devices.is_empty(),
+                    })
         };
         let candidates = seats.iter().filter(is_free).take(RESERVED_AMONG);
         let reservations = candidates
             .filter_map(|seat| Some((seat.worker, Reservation::of(self.room.state, seat.worker, spec)?)));
         let first = reservations.min_by_key(|(worker, reservation)| (reservation.starts_ms, *worker));
-        let Some((worker, reservation)) = first else { return false };
+        let (worker, reservation) = first?;
         self.room.reserved.insert(worker, reservation);
-        true
+        Some(worker)
     }
 }

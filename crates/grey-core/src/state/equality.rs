@@ -22,6 +22,7 @@ impl PartialEq for State {
             && self.progress == other.progress
             && self.breakers == other.breakers
             && self.tenant_services == other.tenant_services
+            && self.pool_services == other.pool_services
             && self.job_services == other.job_services
             && self.resource_quotas == other.resource_quotas
             && self.stored == other.stored
@@ -38,6 +39,7 @@ impl PartialEq for State {
             && self.webhooks == other.webhooks
             && self.occupants == other.occupants
             && self.running == other.running
+            && self.pool_floors == other.pool_floors
             && self.held == other.held
             && self.ready == other.ready
             && self.deadlines == other.deadlines

@@ -121,6 +121,9 @@ impl StateLoader {
         for worker in state.breakers.keys().copied().collect::<Vec<_>>() {
             state.index_breakers(worker, true);
         }
+        for (tenant, row) in &state.pool_services {
+            state.pool_floors.set(*tenant, Some(row), true);
+        }
         state.check().map_err(LoadError::Invariant)?;
         Ok(state)
     }

@@ -13,6 +13,7 @@ use grey_proof::Digest;
 
 use crate::support::{applied, finished, founded, founded_at_newest, report, spec, submit};
 
+mod pools;
 mod starvation;
 
 /// The interval at which the leader selects attempts to revoke, in milliseconds.
@@ -37,6 +38,10 @@ struct Cluster {
     group_duration_ms: BTreeMap<TaskId, u64>,
     /// The devices of workers that are added from now on.
     devices: Vec<Devices>,
+    /// Their labels.
+    labels: Vec<(String, String)>,
+    /// The run time of the ended tasks of each group, in milliseconds.
+    group_used_ms: BTreeMap<TaskId, u64>,
     /// Processor time of each tenant, in milliseconds of a core.
     used: BTreeMap<TenantId, u64>,
     /// The first start of each task.
@@ -54,7 +59,10 @@ fn task(size: u64) -> TaskSpec {
 impl Cluster {
     /// A cluster of workers with this many cores each.
     fn new(workers: &[u64]) -> Cluster {
-        let (state, _) = founded_at_newest();
+        Cluster::of(founded_at_newest().0, workers)
+    }
+
+    fn of(state: State, workers: &[u64]) -> Cluster {
         let mut cluster = Cluster {
             state,
             now_ms: 0,
@@ -62,6 +70,8 @@ impl Cluster {
             duration_ms: BTreeMap::new(),
             group_duration_ms: BTreeMap::new(),
             devices: Vec::new(),
+            labels: Vec::new(),
+            group_used_ms: BTreeMap::new(),
             used: BTreeMap::new(),
             starts: BTreeMap::new(),
         };
@@ -87,7 +97,7 @@ impl Cluster {
             capacity,
             slots,
             sandbox: SandboxLevel::PidNamespace,
-            labels: Vec::new(),
+            labels: self.labels.clone(),
             devices: self.devices.clone(),
             certificate: Digest([node; 32]),
             holding: Vec::new(),
@@ -199,6 +209,8 @@ impl Cluster {
             let (tenant, needs) = self.spec_of(attempt.task);
             let duration_ms = self.duration_of(attempt.task);
             *self.used.entry(tenant).or_default() += duration_ms * needs.cpu_millicores / 1_000;
+            *self.group_used_ms.entry(self.state.group_of(attempt.task).unwrap().0).or_default() +=
+                duration_ms;
             let mut run = finished(TaskRange::single(attempt.task), attempt.epoch, Outcome::Exited(0));
             run.usage[0].duration_us = duration_ms * 1_000;
             runs.push(run);
@@ -385,6 +397,25 @@ fn worker_with_a_long_attempt_returns_short_tasks() {
 #[test]
 fn worker_without_free_slot_returns_short_tasks() {
     assert_eq!(held_beside_a_long_task(6), [6, 2]);
+}
+
+#[test]
+fn returned_attempt_has_an_event_only_if_it_had_started() {
+    let mut cluster = Cluster::new(&[1]);
+    let tenant = cluster.add_tenant(1, 10_000);
+    let first = cluster.submit(tenant, task(1), 2);
+    cluster.run(1_000);
+    let attempts = [first, TaskId(first.0 + 1)].map(|task| AttemptId { task, epoch: Epoch(1) }).into();
+    let command = Command::Revoked(Revoked { worker: WorkerId(1), incarnation: 1, attempts });
+    let applied = applied(&mut cluster.state, command);
+    assert_eq!(applied.answer, Ok(grey_core::Answer::Revoked { revoked: 2 }));
+    let lost =
+        grey_core::EventKind::AttemptEnded { task: first, outcome: "lost", exit_code: None, retry: true };
+    assert!(
+        matches!(&applied.effects[..], [Effect::Event(event)] if event.kind == lost),
+        "{:?}",
+        applied.effects
+    );
 }
 
 #[test]

@@ -2,13 +2,14 @@
 //! service, so plans in its order (`fair-and-nobody-starves`) give each tenant its share only if this holds.
 //!
 //! The checker measures attempts from their start to the end of their processes. It compares the change of service by
-//! each report whose attempts all ran and were accepted.
+//! each report whose attempts all ran and were accepted. Service can rise by more in an entry that releases tasks of the
+//! tenant, or that closes gaps in service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
     AttemptId, Effect, HistoryRecord, Outcome, Presence, ReportRecord, Resources, SERVICE_LEVEL, State,
-    TenantId,
+    TaskId, TenantId, limits,
 };
 use grey_proof::Digest;
 
@@ -34,11 +35,20 @@ struct Run {
 pub struct Service {
     index: u64,
     settled: BTreeMap<TenantId, u128>,
+    /// The number of the interval of [`limits::SERVICE_GAP_INTERVAL_MS`] before the entry.
+    interval: u64,
+    held_back: BTreeSet<(TenantId, TaskId)>,
     /// All processor time, memory and slots before the entry. A report can change the slots of its worker.
     totals: [u64; 3],
     runs: BTreeMap<(Digest, AttemptId), Run>,
     /// The time until which each worker was last paused. It notices ends only after that.
     frozen_until_us: BTreeMap<Digest, u64>,
+}
+
+/// The groups that wait for other tasks or jobs, with their tenants.
+fn held_back(state: &State) -> BTreeSet<(TenantId, TaskId)> {
+    let groups = state.groups().iter().filter(|(first, group)| state.waits_for_others(**first, group.job));
+    groups.filter_map(|(first, group)| Some((state.jobs().get(&group.job)?.info.tenant, *first))).collect()
 }
 
 fn totals(state: &State) -> [u64; 3] {
@@ -125,11 +135,15 @@ impl Checker for Service {
                 (self.index, self.totals) = (*index, totals(state));
                 self.settled =
                     state.tenants().keys().map(|id| (*id, state.tenant_service(*id).settled)).collect();
+                let interval = state.meta().time_ms / limits::SERVICE_GAP_INTERVAL_MS;
+                let closes_gaps = std::mem::replace(&mut self.interval, interval) != interval;
+                let was_held_back = std::mem::replace(&mut self.held_back, held_back(state));
                 let [Some(expected)] = expected.as_slice() else { return Ok(()) };
                 for (tenant, (least, most)) in expected.iter().filter(|_| follows) {
                     let of = |services: &BTreeMap<TenantId, u128>| services.get(tenant).copied().unwrap_or(0);
                     let charged = of(&self.settled).saturating_sub(of(&before));
-                    if !(*least..=*most).contains(&charged) {
+                    let returns = was_held_back.difference(&self.held_back).any(|(of, _)| of == tenant);
+                    if charged < *least || (charged > *most && !closes_gaps && !returns) {
                         return Err(format!(
                             "entry {index} charges tenant {tenant} {charged} for service of {least} to {most}"
                         ));

@@ -4,39 +4,39 @@ use grey_core::{Limited, SetResourceQuota, SetTenantQuota};
 
 use super::*;
 
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
 
-fn gpus(count: u32) -> Vec<Devices> {
+pub(super) fn gpus(count: u32) -> Vec<Devices> {
     vec![Devices { name: "gpu".to_owned(), count }]
 }
 
-fn long(spec: TaskSpec) -> TaskSpec {
+pub(super) fn long(spec: TaskSpec) -> TaskSpec {
     TaskSpec { timeout_ms: 2 * HOUR_MS, ..spec }
 }
 
-fn urgent(spec: TaskSpec) -> TaskSpec {
+pub(super) fn urgent(spec: TaskSpec) -> TaskSpec {
     TaskSpec { priority: 255, ..spec }
 }
 
 impl Cluster {
-    fn with_gpu(size: u64) -> Cluster {
+    pub(super) fn with_gpu(size: u64) -> Cluster {
         let mut cluster = Cluster { devices: gpus(1), ..Cluster::new(&[]) };
         cluster.add_worker(size);
         cluster
     }
 
-    fn submit_lasting(&mut self, tenant: TenantId, spec: TaskSpec, count: u32, duration_ms: u64) {
+    pub(super) fn submit_lasting(&mut self, tenant: TenantId, spec: TaskSpec, count: u32, duration_ms: u64) {
         let first = self.submit(tenant, spec, count);
         self.group_duration_ms.insert(first, duration_ms);
     }
 
-    fn limit(&mut self, tenant: TenantId, limited: Limited, most: Option<u64>) {
+    pub(super) fn limit(&mut self, tenant: TenantId, limited: Limited, most: Option<u64>) {
         let limits = BTreeMap::from([(limited, most)]);
         self.apply(Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits }));
     }
 
     /// The share of `first` in the processor time that both tenants get in the next 100 s, in thousandths.
-    fn next_share(&mut self, first: TenantId, second: TenantId) -> u64 {
+    pub(super) fn next_share(&mut self, first: TenantId, second: TenantId) -> u64 {
         let used = |cluster: &Cluster| [first, second].map(|id| cluster.used.get(&id).copied().unwrap_or(0));
         let before = used(self);
         self.run(self.now_ms + 100_000);
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn assert_starts_within(&mut self, task: TaskId, time_ms: u64) {
+    pub(super) fn assert_starts_within(&mut self, task: TaskId, time_ms: u64) {
         self.run(self.now_ms + time_ms);
         assert!(self.starts.contains_key(&task), "{task} has not started within {time_ms} ms");
     }

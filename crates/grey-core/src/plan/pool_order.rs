@@ -1,0 +1,155 @@
+//! The order of the tenants that wait for the same pool (`pool.rs`).
+//!
+//! Service in the whole cluster decides when a task of a pool is placed, and service in the pool decides whose. So a
+//! tenant lends its turn to a rival with less service in the pool.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::line::{Line, Lines, POOL_QUEUES};
+use crate::ids::{TaskId, TenantId};
+use crate::limits;
+use crate::pool::{Pool, PoolUse, names_pool, needs_pool};
+use crate::rows::Worker;
+use crate::spec::TaskSpec;
+use crate::state::{ReadyKey, State};
+
+/// Turns that a tenant declines in a plan. It gets no further offers then, so that a plan stays short.
+const MAX_DECLINED: u8 = 4;
+/// Workers that a plan checks for earlier tasks of borrowers. Further such tasks count as unplaceable.
+const WORKERS_CHECKED: usize = 4 * limits::WORKERS;
+
+/// The tenants that wait for each pool, by their places in [`Lines`].
+pub(super) struct PoolOrder {
+    /// Service in a pool, including this plan.
+    service: BTreeMap<(Pool, usize), u128>,
+    /// The same by service, without the tenants that take no more turns of this plan.
+    waiting: BTreeSet<(Pool, u128, usize)>,
+    declined: BTreeMap<(Pool, usize), u8>,
+    /// Whether a worker suits the tasks of a group, as far as the plan needed it.
+    placeable: BTreeMap<TaskId, bool>,
+    workers_checked: usize,
+}
+
+impl PoolOrder {
+    pub(super) fn new(state: &State, lines: &Lines<'_>) -> PoolOrder {
+        let of_tenants = lines.tenants().enumerate().flat_map(|(place, (tenant, _, waiting))| {
+            waiting
+                .pools(POOL_QUEUES)
+                .map(move |pool| ((pool, place), state.pool_service_so_far(tenant, pool)))
+        });
+        let service: BTreeMap<_, _> = of_tenants.collect();
+        let waiting = service.iter().map(|((pool, place), service)| (*pool, *service, *place)).collect();
+        PoolOrder {
+            service,
+            waiting,
+            declined: BTreeMap::new(),
+            placeable: BTreeMap::new(),
+            workers_checked: 0,
+        }
+    }
+
+    /// Adds service to a tenant in a pool.
+    pub(super) fn charge(&mut self, place: usize, pool: Pool, charge: u128) {
+        let Some(service) = self.service.get_mut(&(pool, place)) else { return };
+        let is_waiting = self.waiting.remove(&(pool, *service, place));
+        *service = service.saturating_add(charge);
+        if is_waiting {
+            self.waiting.insert((pool, *service, place));
+        }
+    }
+
+    /// Whether another tenant may wait for one of these pools.
+    pub(super) fn is_contested(&self, place: usize, pools: &[PoolUse]) -> bool {
+        pools.iter().any(|used| {
+            let mut waiting = self.waiting.range((used.pool, 0, 0)..=(used.pool, u128::MAX, usize::MAX));
+            waiting.any(|(.., other)| *other != place)
+        })
+    }
+
+    /// The place and the pool queue of the tenant that gets a worker before the tenant at `place`, whose task has `pools`.
+    /// The first pool that 2 tasks share decides between them.
+    pub(super) fn rival(
+        &mut self,
+        state: &State,
+        lines: &mut Lines<'_>,
+        (place, pools): (usize, &[PoolUse]),
+        worker: &Worker,
+    ) -> Option<(usize, usize)> {
+        for (number, PoolUse { pool, .. }) in pools.iter().enumerate() {
+            let tenant = lines.line(place)?.tenant;
+            let own = *self
+                .service
+                .entry((*pool, place))
+                .or_insert_with(|| state.pool_service_so_far(tenant, *pool));
+            let mut from = (*pool, 0, 0);
+            while let Some(next) = self.waiting.range(from..).next().copied()
+                && next < (*pool, own, 0)
+            {
+                let (_, service, other) = next;
+                let line = lines.line(other)?;
+                if let Some((key, queue)) = first_in_pool(state, line, *pool, pools.get(..number)?, worker)
+                    && !self.delays_earlier_task(state, line.tenant, key, *pool)
+                {
+                    return Some((other, queue));
+                }
+                from = (*pool, service, other + 1);
+                let declined = self.declined.entry((*pool, other)).or_default();
+                *declined += 1;
+                if *declined >= MAX_DECLINED {
+                    self.waiting.remove(&next);
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether a task must leave its tenant's share to an earlier one outside of the pool. Borrowed turns add to the
+    /// tenant's service, so they could delay its own turns for ever. A task with devices waits for these, and not for a
+    /// turn.
+    fn delays_earlier_task(&mut self, state: &State, tenant: TenantId, key: &ReadyKey, pool: Pool) -> bool {
+        let Some(own) = state.groups.get(&key.group) else { return false };
+        let earlier = state.allowed_kinds(tenant).take_while(|(other, _)| *other < key);
+        earlier.filter(|(_, spec)| spec.devices.is_empty()).any(|(other, spec)| {
+            let Some(group) = state.groups.get(&other.group) else { return false };
+            // The earlier job could use the workers of a label, but no devices.
+            let is_compared = group.job == own.job || !pool.has_devices;
+            let in_pool = if is_compared { state.held_in(tenant, pool) } else { 0 };
+            let is_behind = state.jobs.get(&group.job).is_some_and(|job| job.held() <= in_pool);
+            let is_more_urgent =
+                group.priority > own.priority && !names_pool(&spec.devices, &spec.constraints);
+            (is_behind || is_more_urgent)
+                && !needs_pool(spec, pool)
+                && self.is_placeable(state, other.group, spec)
+        })
+    }
+
+    fn is_placeable(&mut self, state: &State, group: TaskId, spec: &TaskSpec) -> bool {
+        *self.placeable.entry(group).or_insert_with(|| {
+            let mut workers =
+                state.workers.values().take(WORKERS_CHECKED.saturating_sub(self.workers_checked));
+            workers.any(|worker| {
+                self.workers_checked += 1;
+                worker.usable_slots() > 0 && worker.suits(spec)
+            })
+        })
+    }
+}
+
+/// A tenant's first task that needs `pool` and none of `decided`, and that suits the worker, with its pool queue.
+fn first_in_pool<'a>(
+    state: &State,
+    line: &mut Line<'a>,
+    pool: Pool,
+    decided: &[PoolUse],
+    worker: &Worker,
+) -> Option<(&'a ReadyKey, usize)> {
+    if !line.is_open() {
+        return None;
+    }
+    let queues = line.pool_queues.iter_mut().enumerate().filter_map(|(id, (pools, queue))| {
+        let needs = |pool: Pool| pools.iter().any(|used| used.pool == pool);
+        let key = queue.first().filter(|_| needs(pool) && !decided.iter().any(|used| needs(used.pool)))?;
+        worker.suits(state.spec(key.group)?).then_some((key, id))
+    });
+    queues.min()
+}
