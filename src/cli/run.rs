@@ -36,6 +36,8 @@ const PROGRESS_MS: u64 = 1_000;
 const REFUSED_FOR: Duration = Duration::from_secs(45);
 /// How long the remaining output of a cancelled task is printed. The task may take longer to stop.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a cancel may still take after a second signal. Both signals can come at once.
+const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `grey run`.
 #[derive(clap::Args)]
@@ -495,8 +497,17 @@ async fn wait(
                 let cancel = format!("/v1/tasks/{task}/cancel");
                 // The key makes a retry safe, such as when the leader changes.
                 let key = Some(fresh_key()?);
-                let _: grey_api::CancelResponse =
-                    client.post(&cancel, &serde_json::json!({}), key.as_deref()).await?;
+                let nothing = serde_json::json!({});
+                let mut request = pin!(client.post::<_, grey_api::CancelResponse>(&cancel, &nothing, key.as_deref()));
+                tokio::select! {
+                    answer = &mut request => drop(answer?),
+                    () = stops.recv() => {
+                        if !matches!(tokio::time::timeout(LAST_CANCEL_TIMEOUT, request).await, Ok(Ok(_))) {
+                            output.note(&format!("the cluster has not confirmed it; `grey task cancel {task}` tries again"));
+                        }
+                        return Ok(None);
+                    }
+                }
             }
         }
     }

@@ -95,6 +95,47 @@ fn sigterm_to_grey_run_cancels_its_task() {
 }
 
 #[test]
+fn second_signal_ends_grey_run_while_its_cluster_hangs() {
+    let home = Home::new();
+    home_with_cluster(&home);
+    let mut command = home.command(&["run", "--", "sleep", "600"]);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut said, mut stderr) = (String::new(), BufReader::new(child.stderr.take().unwrap()));
+    let mut read_until = |text: &str| {
+        while !said.contains(text) {
+            assert!(stderr.read_line(&mut said).unwrap() > 0, "{said}");
+        }
+    };
+    read_until("task t2");
+    let (command, cluster) = (i32::try_from(child.id()).unwrap(), home.process_id());
+    kill(cluster, "STOP");
+    kill(command, "INT");
+    read_until("cancelling t2");
+    kill(command, "INT");
+    let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        wait_until("the command ends", || child.try_wait().unwrap().is_some());
+    }));
+    kill(cluster, "CONT");
+    assert_eq!((ended.is_ok(), child.wait().unwrap().code()), (true, Some(130)));
+    read_until("detached");
+}
+
+/// By HTTP/1.0 a reader gets no live output, like one that comes between the end of the program and its report.
+#[test]
+fn followed_log_of_a_cancelled_task_waits_for_the_report_of_its_stop() {
+    let home = Home::new();
+    home_with_cluster(&home);
+    let script = "trap 'sleep 1; echo saved; exit 0' TERM; echo begun; sleep 600 & wait";
+    submit(&home, json!({ "tasks": [{ "command": ["sh", "-c", script], "stop_grace_ms": 20_000 }] }));
+    wait_until("it has begun", || home.grey(&["task", "logs", "t2"]).text == "begun\n");
+    let mut socket = UnixStream::connect(home.data().join("grey.sock")).unwrap();
+    home.post::<serde_json::Value>("/v1/tasks/t2/cancel", "application/json", "{}".to_owned(), None).unwrap();
+    socket.write_all(b"GET /v1/tasks/t2/logs?follow=true HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(socket).unwrap();
+    assert!(response.ends_with("\r\n\r\nbegun\nsaved\n"), "{response}");
+}
+
+#[test]
 fn wait_for_cancelled_job_lasts_until_its_task_has_stopped() {
     let home = Home::new();
     home_with_cluster(&home);

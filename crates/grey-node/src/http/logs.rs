@@ -1,7 +1,7 @@
 //! Output streams of attempts, stored or live.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::{Extension, Path, Query, State};
@@ -29,6 +29,8 @@ use crate::retention::Class;
 /// each poll, up to `MAX_POLL_INTERVAL`.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// How long a request without `follow` waits for the report of a cancelled attempt that has stopped.
+const STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of a stream is read at once, in bytes.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The header with the number of the attempt that wrote the stream.
@@ -71,6 +73,13 @@ pub(crate) async fn logs(
         {
             return Ok(of(attempt, typed(MEDIA_TYPE, pieces(&node, source, offset, None))));
         }
+        let begun = Instant::now();
+        while wanted.is_none()
+            && begun.elapsed() < STOP_REPORT_TIMEOUT
+            && views::facts(&node, id).await?.is_stopping()
+        {
+            tokio::time::sleep(MIN_POLL_INTERVAL).await;
+        }
         return kept(&node, id, wanted, stream, offset).await;
     }
     if wanted.is_some() {
@@ -89,7 +98,8 @@ pub(crate) async fn logs(
         session.check()?;
         let facts = views::facts(&node, id).await?;
         let status = views::task_status(&node, &facts, &mut LastReport::default())?;
-        let ended = status.ended();
+        // The output of a cancelled attempt is stored only with the report of its stop.
+        let ended = status.ended() && !facts.is_stopping();
         // A reader that continues gets each attempt, also if it is slower than the task's retries.
         while after > 0 && after.saturating_add(1) < status.attempt {
             match kept(&node, id, Some(after + 1), stream, offset).await {
@@ -124,7 +134,11 @@ pub(crate) async fn logs(
             // A newly assigned attempt starts soon.
             wait = MIN_POLL_INTERVAL;
         }
-        node.control.wait_ended(facts.job, Some(id), wait).await;
+        if facts.is_stopping() {
+            tokio::time::sleep(wait).await;
+        } else {
+            node.control.wait_ended(facts.job, Some(id), wait).await;
+        }
         wait = later(wait);
     }
 }

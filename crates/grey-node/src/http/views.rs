@@ -54,6 +54,11 @@ pub(crate) struct TaskFacts {
 }
 
 impl TaskFacts {
+    /// Whether the task is cancelled, and its worker has not reported the stop of its attempt yet.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stopping > 0
+    }
+
     /// The state of a task that has not ended.
     pub(super) fn live_state(&self) -> Option<&'static str> {
         self.live.as_ref().map(|live| live.state)
@@ -637,11 +642,10 @@ pub(crate) async fn ended_attempt(
     }
     if let Some(live) = facts.live.as_ref().filter(|live| epoch.is_none_or(|epoch| epoch >= live.attempt)) {
         let open = epoch.map_or_else(
-            || "none of its attempts has".to_owned(),
-            |epoch| format!("attempt {epoch} has not"),
+            || "none of its attempts has left a result".to_owned(),
+            |epoch| format!("attempt {epoch} has not ended"),
         );
-        let problem =
-            Problem::new(ErrorCode::NotEnded, format!("task {task} is {}: {open} ended", live.state));
+        let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} is {}: {open}", live.state));
         return Err(problem.hint(format!("`grey task wait {task}` waits for it")));
     }
     let Some(epoch) = epoch else {
