@@ -83,7 +83,7 @@ fn workers(status: &ClusterStatus) -> Finding {
         let shown = names.get(..NAMES_SHOWN).filter(|_| names.len() > NAMES_SHOWN);
         let listed =
             shown.map_or_else(|| names.join(", "), |shown| format!("{} and others", shown.join(", ")));
-        format!("; {} without tasks: {why} ({listed})", names.len())
+        format!("; {} without new tasks: {why} ({listed})", names.len())
     }));
     finding("workers", is_well && closed.keys().all(|(_, is_fault)| !is_fault), says)
 }

@@ -298,6 +298,27 @@ async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStat
     }
 }
 
+/// Notes that a server cannot leave yet, because the other voters that answer would be no majority.
+async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Output) {
+    let state =
+        |node: &NodeStatus| node.replication.as_ref().filter(|of| of.votes).map(|of| of.state == "lost");
+    if state(removed) != Some(false) {
+        return;
+    }
+    // The removal is accepted without this fact.
+    let Ok(list) = client.get::<NodeList>("/v1/nodes").await else { return };
+    let others = list.nodes.iter().filter(|node| node.id != removed.id && state(node).is_some());
+    let (lost, answering): (Vec<_>, Vec<_>) = others.partition(|node| state(node) == Some(true));
+    if !lost.is_empty() && lost.len() >= answering.len() {
+        let lost: Vec<String> = lost.iter().map(|node| harmless(&node.name)).collect();
+        output.note(&format!(
+            "{} leaves once {} is back or removed, because the others would be no majority",
+            harmless(&removed.name),
+            lost.join(" or ")
+        ));
+    }
+}
+
 /// Runs a subcommand of `grey node`.
 pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     let path = |node: &str| path_of("nodes", node, "a node's name or identity");
@@ -330,7 +351,11 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             NodeCommand::Block { node } => {
                 client.post(&format!("{}/block", path(node)?), &nothing, None).await?
             }
-            NodeCommand::Remove { node } => remove(&client, &path(node)?, output).await?,
+            NodeCommand::Remove { node } => {
+                let removed = remove(&client, &path(node)?, output).await?;
+                note_stalled_removal(&client, &removed, output).await;
+                removed
+            }
             NodeCommand::Promote { node } => {
                 client.post(&format!("{}/promote", path(node)?), &nothing, None).await?
             }

@@ -166,7 +166,9 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
     if let Some(file) = &arguments.file {
         let prepared = output.during_blocking("reading the inputs", || task_file::read(file))?;
         if prepared.request.tasks.is_empty() {
-            return Err(CliError::usage(format!("{} has no tasks", file.display())));
+            let error =
+                CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
+            return Err(error.hint("a schedule reads its items only once, when it is created"));
         }
         return Ok(prepared);
     }

@@ -204,7 +204,7 @@ async fn rekey(
         return Ok(Some(begun));
     }
     output.note(&format!("encrypting {} secret(s) with the next key", begun.secrets));
-    let mut interrupts = interrupts()?;
+    let (mut interrupts, mut has_warned) = (interrupts()?, false);
     loop {
         tokio::select! {
             () = tokio::time::sleep(REKEY_POLL_INTERVAL) => {}
@@ -214,10 +214,19 @@ async fn rekey(
             }
         }
         let status: ClusterStatus = client.get("/v1/cluster").await?;
+        let lost = status.servers.iter().find(|server| server.replication.state == "lost");
+        let lost = lost.map(|server| harmless(&server.name));
         // The last secret may have been removed meanwhile.
         let Some(key) = status.secrets else { return Ok(Some(begun)) };
         if key.remaining.is_none() && key.key != begun.key {
             return Ok(Some(key));
+        }
+        if let Some(lost) = lost.filter(|_| !has_warned && key.remaining == begun.remaining) {
+            has_warned = true;
+            output.note(&format!(
+                "a majority of the servers must have the key first, without leaving ones; if this lasts, bring {lost} \
+                 back or remove it"
+            ));
         }
     }
 }

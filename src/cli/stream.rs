@@ -48,6 +48,8 @@ pub fn as_utf8(mut reader: impl Read + Send + 'static) -> std::io::Result<Box<dy
         return Ok(Box::new(reader));
     }
     let is_utf16 = mark.starts_with(&[0xFF, 0xFE]) || mark.starts_with(&[0xFE, 0xFF]);
+    // `decode` explains UTF-16 without a mark.
+    let is_utf16 = is_utf16 || matches!(mark[..], [0, _, ..] | [_, 0, ..]);
     let mut whole = Cursor::new(mark).chain(reader);
     if !is_utf16 {
         return Ok(Box::new(whole));

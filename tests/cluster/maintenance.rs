@@ -314,7 +314,9 @@ fn server_is_blocked_only_while_a_majority_is_left() {
 #[test]
 fn last_server_that_answers_is_not_removed() {
     let (cluster, [leading, follower, lost]) = with_a_lost_server();
-    assert_eq!(cluster.grey(&["node", "remove", follower]).status, 0);
+    let removed = cluster.grey(&["node", "remove", follower]);
+    let waits = format!("{follower} leaves once {lost} is back or removed");
+    assert!(removed.status == 0 && removed.errors.contains(&waits), "{}", removed.errors);
     let refused = cluster.grey(&["node", "remove", leading]);
     assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
     assert_eq!(cluster.grey(&["node", "remove", lost]).status, 0);

@@ -80,7 +80,7 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
         cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
     });
     let doctor = cluster.grey(&["doctor"]);
-    let finding = "1 without tasks: disk full or leaving (w1)";
+    let finding = "1 without new tasks: disk full or leaving (w1)";
     assert!(doctor.status == 1 && doctor.text.contains(finding), "{}", doctor.text);
     cluster.start_worker("w2");
     let waited = cluster.grey(&["job", "wait", "j1"]);

@@ -378,10 +378,10 @@ fn exec_takes_non_blocking_pipes_and_names_unreadable_input() {
 #[test]
 fn worker_hands_out_the_cards_of_its_own_cuda_variable() {
     let home = Home::new();
-    for devices in ["gpu=2", "gpu=3"] {
+    for devices in ["gpu=2", "gpu=3", "gpu=3"] {
         let mut command = home.command(&["run", "--device", devices, "printenv", "CUDA_VISIBLE_DEVICES"]);
         command.env("GREY_WORKER_DEVICES", "gpu=3").env("CUDA_VISIBLE_DEVICES", "4, GPU-a1");
         assert_eq!(Ran::of(command.output().unwrap()).text, "4,GPU-a1\n", "{devices}");
     }
-    assert!(home.log().contains("offers more GPUs"), "{}", home.log());
+    assert_eq!(home.log().matches("offers more GPUs").count(), 1, "{}", home.log());
 }

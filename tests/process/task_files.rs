@@ -83,6 +83,8 @@ fn job_without_items_succeeds_where_its_file_allows_it() {
     assert!(ran.status == 0 && ran.errors.contains("no tasks"), "{}", ran.errors);
     assert!(std::fs::read_to_string(home.path("report.xml")).unwrap().contains("tests=\"0\""));
     assert_eq!(home.json(&["submit", "job.toml", "--json"])["tasks"], 0);
+    let ran = home.grey(&["schedule", "create", "empty", "--cron", "@daily", "job.toml"]);
+    assert!(ran.status == 2 && ran.errors.contains("reads its items only once"), "{}", ran.errors);
 }
 
 #[test]

@@ -111,8 +111,8 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::ContentInUse { by, .. } => {
             Problem::new(ErrorCode::Conflict, detail).hint(format!("wait for the end of {by}, or cancel it"))
         }
-        Rejection::ContentDeleted(_) => Problem::new(ErrorCode::NotRetained, detail)
-            .hint("run the job again, and use the output of the new one"),
+        Rejection::ContentDeleted(job) => Problem::new(ErrorCode::NotRetained, detail)
+            .hint(format!("`grey job rerun {job} --all` runs the whole job again; use the output of the new one")),
         Rejection::UnknownSecret { field, .. } => {
             let hint =
                 "`grey secret list` shows the tenant's secrets, and `grey secret set NAME` creates one";

@@ -7,6 +7,8 @@ pub enum TextError {
     NotUtf8 { line: usize },
     #[error("it is damaged UTF-16 text; save the file as UTF-8")]
     NotUtf16,
+    #[error("it has NUL bytes, like UTF-16 text without a byte order mark; save the file as UTF-8")]
+    UnmarkedUtf16,
 }
 
 /// Decodes a file, and drops its byte order mark.
@@ -18,6 +20,8 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, TextError> {
         [0xFF, 0xFE, rest @ ..] => return utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => return utf16(rest, u16::from_be_bytes),
         [0xEF, 0xBB, 0xBF, ..] => drop(bytes.drain(..3)),
+        // A guess would misread a list whose items end with NUL.
+        [0, _, ..] | [_, 0, ..] => return Err(TextError::UnmarkedUtf16),
         _ => {}
     }
     String::from_utf8(bytes).map_err(|error| {
@@ -57,5 +61,8 @@ mod tests {
         let latin = b"first\nsecond\ncaf\xe9\n".to_vec();
         assert_eq!(decode(latin), Err(TextError::NotUtf8 { line: 3 }));
         assert_eq!(decode(vec![0xFF, 0xFE, b'a']), Err(TextError::NotUtf16));
+        for unmarked in [b"a\0b\0", b"\0a\0b"] {
+            assert_eq!(decode(unmarked.to_vec()), Err(TextError::UnmarkedUtf16));
+        }
     }
 }

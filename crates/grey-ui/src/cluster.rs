@@ -78,7 +78,7 @@ fn figures(status: &ClusterStatus) -> Vec<Figure> {
         Figure {
             name: "Finished per minute",
             value: number(status.attempts_ended_in_last_minute),
-            detail: format!("{} submitted in total", number(status.tasks_submitted)),
+            detail: "attempts, with retries".to_owned(),
         },
         Figure { name: "Workers", value: number(present.count() as u64), detail: cores(capacity) },
     ];

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_request::text;
+use grey_request::{limits, text};
 use serde::Deserialize;
 
 use super::file_search::files;
@@ -105,12 +105,28 @@ impl Each {
             if blank > 0 {
                 notes.push(format!("{path}: skipped {blank} blank line(s)"));
             }
+            check(text.lines(), |number| format!("line {number} of {path}"))?;
             text.lines().filter(|line| !is_blank(line)).map(serde_json::to_vec).try_for_each(add)?;
         } else {
+            check(self.items.iter().flatten().map(String::as_str), |number| format!("item {number}"))?;
             self.items.iter().flatten().map(serde_json::to_vec).try_for_each(add)?;
         }
         Ok(Items::List { lines, count: counted(count)? })
     }
+}
+
+/// Refuses an item that cannot be the value of a variable.
+fn check<'a>(items: impl Iterator<Item = &'a str>, named: impl Fn(u64) -> String) -> Result<(), String> {
+    for (number, item) in (1..).zip(items).filter(|(_, item)| !item.trim().is_empty()) {
+        if item.contains('\0') {
+            return Err(format!("{} contains a NUL byte; separate items by line ends", named(number)));
+        }
+        if item.len() > limits::COMMAND_BYTES {
+            let (item, limit) = (named(number), limits::COMMAND_BYTES);
+            return Err(format!("{item} is longer than {limit} bytes; put such data into `files`"));
+        }
+    }
+    Ok(())
 }
 
 fn numbers(range: &str) -> Result<Items, String> {

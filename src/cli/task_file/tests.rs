@@ -550,6 +550,21 @@ fn lines_that_end_with_a_carriage_return_are_items() {
 }
 
 #[test]
+fn items_that_no_variable_can_hold_are_refused_with_their_line() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "version: 1\ntask:\n- { command: [x], each: { lines: names.txt } }\n";
+    for (names, problem) in [
+        ("one\n\ntwo\0three\n".to_owned(), "line 3 of names.txt contains a NUL byte"),
+        (format!("one\n{}\n", "x".repeat(200_000)), "line 2 of names.txt is longer than 131072 bytes"),
+        ("a\0\n\0b\0\n\0".to_owned(), "names.txt: it has NUL bytes, like UTF-16"),
+    ] {
+        std::fs::write(directory.path().join("names.txt"), names).unwrap();
+        let refused = prepared(directory.path(), "job.yaml", text).err().unwrap().message;
+        assert!(refused.contains(problem), "{refused}");
+    }
+}
+
+#[test]
 fn all_tasks_of_a_file_can_use_one_anchor() {
     let text =
         format!("version: 1\nx-base: &base {{ command: [x] }}\ntask:\n{}", "- <<: *base\n".repeat(10_000));

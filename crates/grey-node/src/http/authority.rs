@@ -115,8 +115,9 @@ async fn set(node: &Node, certified: CertifiedIssuer) -> Result<IssuingKeyStatus
              takes effect. Nothing was changed",
             voters.len()
         );
-        return Err(Problem::new(ErrorCode::Unavailable, detail)
-            .hint("check that the servers can reach one another, and run `grey cluster rekey` again"));
+        let hint = "a lost or leaving server gets no key: bring lost ones back or remove them, check that the servers \
+                    can reach one another, and run `grey cluster rekey` again";
+        return Err(Problem::new(ErrorCode::Unavailable, detail).hint(hint));
     }
     let own = node.signing.certified().issuers.first().cloned();
     let previous = issuing.certificate().or(own).as_ref().map(kept).transpose();

@@ -468,7 +468,8 @@ fn cards_of_worker(numbers: &[u32]) -> Option<String> {
     let own = std::env::var(CUDA_VARIABLE).ok()?;
     let own: Vec<&str> = own.split(',').map(str::trim).filter(|card| !card.is_empty()).collect();
     let cards: Vec<&str> = numbers.iter().filter_map(|number| own.get(*number as usize).copied()).collect();
-    if cards.len() < numbers.len() {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if cards.len() < numbers.len() && !HAS_WARNED.swap(true, Ordering::Relaxed) {
         tracing::warn!(
             cards = own.len(),
             "the worker offers more GPUs than its {CUDA_VARIABLE} has, so a task gets too few; lower `--device gpu`"
