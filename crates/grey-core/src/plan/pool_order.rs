@@ -28,6 +28,8 @@ pub(super) struct PoolOrder {
     /// Whether a worker suits the tasks of a group, as far as the plan needed it.
     placeable: BTreeMap<TaskId, bool>,
     workers_checked: usize,
+    /// The lowest service of the tenants that wait for room, once the plan has needed it.
+    lowest_for_room: Option<u128>,
 }
 
 impl PoolOrder {
@@ -45,6 +47,7 @@ impl PoolOrder {
             declined: BTreeMap::new(),
             placeable: BTreeMap::new(),
             workers_checked: 0,
+            lowest_for_room: None,
         }
     }
 
@@ -114,13 +117,26 @@ impl PoolOrder {
             // The earlier job could use the workers of a label, but no devices.
             let is_compared = group.job == own.job || !pool.has_devices;
             let in_pool = if is_compared { state.held_in(tenant, pool) } else { 0 };
-            let is_behind = state.jobs.get(&group.job).is_some_and(|job| job.held() <= in_pool);
+            let is_behind = state.jobs.get(&group.job).is_some_and(|job| job.held() <= in_pool)
+                && !self.is_next_for_room(state, tenant);
             let is_more_urgent =
                 group.priority > own.priority && !names_pool(&spec.devices, &spec.constraints);
             (is_behind || is_more_urgent)
                 && !needs_pool(spec, pool)
                 && self.is_placeable(state, other.group, spec)
         })
+    }
+
+    /// Whether no other tenant goes first with tasks without devices. Its own turn is not delayed then.
+    fn is_next_for_room(&mut self, state: &State, tenant: TenantId) -> bool {
+        let lowest = self.lowest_for_room.get_or_insert_with(|| {
+            state.ready.keys().fold(u128::MAX, |lowest, other| {
+                let service = state.service_so_far(*other);
+                let waits = || state.allowed_kinds(*other).any(|(_, spec)| spec.devices.is_empty());
+                if service < lowest && waits() { service } else { lowest }
+            })
+        });
+        state.service_so_far(tenant) <= *lowest
     }
 
     fn is_placeable(&mut self, state: &State, group: TaskId, spec: &TaskSpec) -> bool {

@@ -444,6 +444,16 @@ impl<'a> Planner<'a> {
             self.room.suitable_to_wait(first.spec, seat.worker).is_some()
                 && self.room.times_devices_free(first.spec, seat.worker) > 0
         };
+        // The end of an attempt with devices would start this task, and the devices would idle until another one ends.
+        let waits_for_devices = |first: &Blocked<'_>| {
+            !first.spec.devices.is_empty() && self.room.suitable_to_wait(first.spec, seat.worker).is_some()
+        };
+        if spec.devices.is_empty()
+            && expected_us > 1_000 * LONG_RUN_MS
+            && self.blocked.iter().take(GIVES_WAY_TO).any(waits_for_devices)
+        {
+            return None;
+        }
         let is_short = expected_us <= CONTROL_LOOP_US;
         let gives_way = is_short && self.blocked.iter().take(GIVES_WAY_TO).any(waits_here);
         let expected_us = if gives_way { CONTROL_LOOP_US + 1 } else { expected_us };

@@ -199,6 +199,21 @@ fn devices_whose_long_attempts_end_together_do_not_wait_for_processors() {
 }
 
 #[test]
+fn short_tasks_keep_their_device_busy_beside_long_ones_without_devices() {
+    for cpu_millicores in [250, 1_000] {
+        let mut cluster = Cluster::new(&[2]);
+        cluster.devices = gpus(1);
+        cluster.add_worker(2);
+        let (steady, short) = (cluster.add_tenant(1, 12_100), cluster.add_tenant(1, 1_000));
+        let first = cluster.submit(short, on_gpu(cpu_millicores), BACKLOG);
+        cluster.run(5_000);
+        cluster.submit(steady, task(1), BACKLOG);
+        cluster.run(30_000);
+        cluster.assert_next_seconds([(first, 100)]);
+    }
+}
+
+#[test]
 fn tenant_at_its_quota_keeps_no_credit_on_large_workers() {
     let mut cluster = Cluster::new(&[2, 2, 2, 2, 2, 2, 2, 4, 4]);
     let [plain, heavy, capped] = [1, 3, 1].map(|weight| cluster.add_tenant(weight, 2_000));
