@@ -500,7 +500,7 @@ async fn wait(
                 let nothing = serde_json::json!({});
                 let mut request = pin!(client.post::<_, grey_api::CancelResponse>(&cancel, &nothing, key.as_deref()));
                 tokio::select! {
-                    answer = &mut request => drop(answer?),
+                    answer = &mut request => answer.map(drop)?,
                     () = stops.recv() => {
                         if !matches!(tokio::time::timeout(LAST_CANCEL_TIMEOUT, request).await, Ok(Ok(_))) {
                             output.note(&format!("the cluster has not confirmed it; `grey task cancel {task}` tries again"));

@@ -153,6 +153,11 @@ pub(super) fn converted(path: &Path, text: &str) -> Converted {
         match name.as_str() {
             "--job-name" => converted.job.push(("name", json!(value))),
             "--cpus-per-task" => task.push(("cpu", json!(value))),
+            "--mem" if value.trim_end_matches(char::is_alphabetic).parse() == Ok(0u64) => {
+                converted.note(format!(
+                    "`{written}` is left out: it means all memory of a node, and `memory` has a size"
+                ));
+            }
             // A number without a unit has mebibytes.
             "--mem" if value.ends_with(|last: char| last.is_ascii_digit()) => {
                 task.push(("memory", json!(format!("{value}MiB"))));
@@ -224,6 +229,14 @@ mod tests {
         assert_eq!(task.timeout_ms, Some(26 * 3_600_000));
         assert_eq!(task.inputs.len(), 1);
         assert!(hint.contains("--partition=long") && hint.contains("srun"), "{hint}");
+    }
+
+    #[test]
+    fn all_memory_of_a_node_is_not_converted_to_none() {
+        for option in ["--mem=0", "--mem=0G"] {
+            let (hint, prepared) = converted("fit.sh", &format!("#!/bin/bash\n#SBATCH {option}\n./fit\n"));
+            assert!(prepared.request.tasks[0].memory_bytes.is_none() && hint.contains(option), "{hint}");
+        }
     }
 
     #[test]
