@@ -40,7 +40,7 @@ pub struct Inputs {
     /// Archives for the request.
     pub trees: Vec<TreeRequest>,
     sources: BTreeMap<String, (Source, u64)>,
-    /// Whether files are only opened, and all get the digest of an empty one.
+    /// Whether files are only opened, and get the digest of their path.
     is_without_content: bool,
     /// Objects that any of this command's tasks has as an input.
     objects: Rc<RefCell<ObjectInputs>>,
@@ -177,6 +177,10 @@ impl Inputs {
     pub fn read_stdin(&mut self, path: &Path) -> Result<(), CliError> {
         self.stdin = Some(match Location::of(path)? {
             Some(location) => self.add_object(&location)?,
+            None if path.is_dir() => {
+                let error = CliError::usage(format!("{} is a directory", path.display()));
+                return Err(error.hint("standard input is a single file; send a directory as an input"));
+            }
             None => {
                 let (size_bytes, digest) = self.add_source(path)?;
                 BlobRequest { digest, size_bytes }
@@ -298,10 +302,8 @@ impl Inputs {
     fn add_source(&mut self, path: &Path) -> Result<(u64, String), CliError> {
         must_be_no_pipe(path)?;
         let mut file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        if self.is_without_content {
-            return Ok((0, Digest::of(&[]).to_string()));
-        }
         let (length, digest) = match self.digests.borrow_mut().entry(path.to_owned()) {
+            _ if self.is_without_content => (0, Digest::of(path.as_os_str().as_encoded_bytes()).to_string()),
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(new) => new
                 .insert(digest_of(&mut file, |_| Ok(())).map_err(|error| unreadable(path, &error))?)
@@ -309,6 +311,17 @@ impl Inputs {
         };
         self.sources.insert(digest.clone(), (Source::Path(path.to_path_buf()), length));
         Ok((length, digest))
+    }
+
+    /// Whether 2 files of these inputs surely have different content. It reads those that were only opened.
+    pub fn differ(&self, left: &InputRequest, right: &InputRequest) -> bool {
+        let content = |file: &InputRequest| match self.sources.get(&file.digest) {
+            _ if !self.is_without_content => Some(file.digest.clone()),
+            Some((Source::Path(path), _)) => Some(digest_of(&mut File::open(path).ok()?, |_| Ok(())).ok()?.1),
+            _ => None,
+        };
+        left.digest != right.digest
+            && content(left).zip(content(right)).is_some_and(|(left, right)| left != right)
     }
 
     /// Adds an archive that a task sees unpacked. A directory becomes one.

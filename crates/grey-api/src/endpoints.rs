@@ -41,6 +41,9 @@ use crate::types_verification::{TaskVerification, VerdictCounts, VerifiedResult,
 use crate::types_webhooks::WebhookStatus;
 use crate::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
 
+/// The most bytes of a request's body: a submission's JSON is several times its encoded size.
+pub const MAX_REQUEST_BYTES: usize = 16 * 1024 * 1024;
+
 /// One endpoint.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoint {

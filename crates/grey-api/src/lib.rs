@@ -54,7 +54,7 @@ pub use address::{Address, AddressError, DEFAULT_PORT, addresses};
 pub use client::{Body, Client, ClientError};
 pub use code_login::{CodeLogin, login_scope};
 pub use connect::{Backlog, Wire, connect};
-pub use endpoints::{ENDPOINTS, Endpoint, Subject, openapi};
+pub use endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, openapi};
 pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames, ExecRequest, ExecTerminal};
 pub use form::{form_encoded, percent_encoded};
 pub use problem::{ErrorCode, Problem};

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{ConstraintsRequest, ErrorCode, InputRequest, JobRequest, Problem, TaskRequest};
 use grey_core::{
-    AfterJob, BlobReference, Constraints, Devices, ExecutorKind, GroupSubmission, IdempotencyKey, InputFile,
-    JobId, JobWebhook, Resources, Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork,
-    TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, limits, validate,
+    AfterJob, BlobReference, Command, Constraints, Devices, Entry, EntryError, ExecutorKind, GroupSubmission,
+    IdempotencyKey, InputFile, JobId, JobWebhook, Resources, Retries, SandboxLevel, Submit, TaskDefaults,
+    TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, amount, limits, validate,
 };
 
 use crate::parse::{named, refuse, value};
@@ -187,7 +187,16 @@ pub fn check_job(request: JobRequest) -> Result<(), Problem> {
     let positions: Vec<usize> = runs.iter().map(|run| run.position).collect();
     let submission = submission(TenantId(0), &Usual::free(&defaults), None, heading, runs, 0)?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
-    validate::submission(&submission).map(drop).map_err(|rejection| rejected(&placed(rejection, at)))
+    validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
+    // The tenant's defaults and the submitter's name only make the entry larger.
+    match (Entry { time_ms: 0, command: Command::Submit(submission) }).encode() {
+        Err(EntryError::TooLarge { size_bytes, limit_bytes }) => {
+            let [size, limit] = [size_bytes, limit_bytes].map(|bytes| amount::size(bytes as u64));
+            let detail = format!("the job takes {size} in the cluster's log, and the limit is {limit}");
+            Err(Problem::new(ErrorCode::TooLarge, detail).field("tasks").limit(limit_bytes as u64))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn reference(field: &str, digest: &str, size_bytes: u64) -> Result<BlobReference, Problem> {

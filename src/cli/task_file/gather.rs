@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::advice::written;
 use super::document::Format;
+use super::places::Places;
 use super::problems::shown;
 
 /// The tasks of one name: how many there are, and the files that each of them surely leaves.
@@ -40,13 +41,21 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
         }
     }
     let mut found = Vec::new();
-    for (position, task) in tasks.iter().enumerate() {
-        let mut total = 0;
+    for (position, task) in tasks.iter().enumerate().filter(|(_, task)| !task.inputs_from.is_empty()) {
+        let (mut total, places) = (0, Places::of(&task.inputs));
         for input in &task.inputs_from {
             let Some(source) = sources.get(input.task.as_str()) else { continue };
             let from = shown(&input.task);
             if let Some((file, count)) = source.named.iter().find(|(_, count)| **count > 1) {
                 found.push((position, same_name(format, &from, file, *count)));
+            }
+            if let Some(file) = places.file_instead_of(&input.path).filter(|_| source.files > 0) {
+                let file = shown(file);
+                let message = format!(
+                    "the input `{file}` is a file, and the files of `{from}` need a directory there; give one of them \
+                     another `to`"
+                );
+                found.push((position, message));
             }
             total += source.files;
             if total > limits::GATHERED_FILES as u64 {

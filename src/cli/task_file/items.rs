@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
+use grey_api::InputRequest;
 use grey_request::{limits, text};
 use serde::Deserialize;
 
 use super::file_search::files;
 use super::keys::MAX_ITEMS;
+use super::places::Places;
 use crate::cli::inputs::Inputs;
 use crate::cli::object_storage::is_object;
 use crate::cli::root::read_bounded;
@@ -67,13 +69,14 @@ impl Each {
         self.range.as_deref().map(numbers)
     }
 
-    /// Reads the items. Adds files among them to the inputs.
+    /// Reads the items. Adds files among them to the inputs. `given` has the files that every task gets.
     ///
     /// # Errors
     /// The problem with the value of `key`.
     pub fn read(
         self,
         directory: &Path,
+        given: &[InputRequest],
         inputs: &mut Inputs,
         notes: &mut Vec<String>,
     ) -> Result<Items, String> {
@@ -91,8 +94,10 @@ impl Each {
             notes.extend(self.range.as_deref().and_then(dropped_zeros));
             return numbers;
         } else if let Some(pattern) = &self.files {
+            let places = Places::of(given);
             for name in files(pattern, directory, notes)? {
                 let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
+                places.check_item(&file, inputs)?;
                 add(serde_json::to_vec(&file))?;
             }
         } else if let Some(path) = &self.lines {

@@ -7,6 +7,8 @@ mod advice;
 #[cfg(test)]
 mod agreement;
 mod amounts;
+#[cfg(test)]
+mod check_tests;
 mod conversion;
 mod document;
 mod empty;
@@ -15,6 +17,7 @@ mod gather;
 mod items;
 mod keys;
 mod line;
+mod places;
 mod problems;
 mod reader;
 mod schema;
@@ -26,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    BlobRequest, ConstraintsRequest, JobRequest, MountRequest, OutputsRequest, Problem, RetriesRequest,
-    TaskRequest, TreeRequest, closest_match,
+    BlobRequest, ConstraintsRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, MountRequest, OutputsRequest,
+    Problem, RetriesRequest, TaskRequest, TreeRequest, closest_match,
 };
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{Calendar, check_job, text};
@@ -46,10 +49,14 @@ use super::inputs::Inputs;
 use super::object_storage::{Location, SCHEME, is_object};
 use super::root::read_bounded;
 use super::standard_input::PipedFile;
-use super::typography;
+use super::{typography, units};
 
 /// The most bytes of a task file.
 pub const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// The remedy for a job that exceeds a size limit.
+const SMALLER_JOB: &str = "each task has its own copy of `defaults` and of the names of its input files; make \
+                           similar tasks one array with `each`, pack many files into an archive, or use several task files";
 
 /// A job as the reader returns it.
 #[derive(Deserialize)]
@@ -317,6 +324,8 @@ struct Builder<'a> {
     /// Archives that were read, because many tasks may name the same one.
     archives: BTreeMap<(bool, String), BlobRequest>,
     empty: EmptyTasks,
+    /// The size of the request's tasks as JSON.
+    tasks_bytes: usize,
 }
 
 /// The path of a key of a task.
@@ -328,7 +337,7 @@ impl<'a> Builder<'a> {
     fn new(format: Format, directory: &'a Path, problems: Problems<'a>, inputs: Inputs) -> Builder<'a> {
         let prepared = Prepared { request: JobRequest::default(), inputs, notes: Vec::new(), schedule: None };
         let (positions, archives, empty) = Default::default();
-        Builder { format, directory, problems, prepared, positions, archives, empty }
+        Builder { format, directory, problems, prepared, positions, archives, empty, tasks_bytes: 0 }
     }
 
     fn add(&mut self, job: Job) {
@@ -345,6 +354,12 @@ impl<'a> Builder<'a> {
         for (position, entry) in job.task.into_iter().enumerate() {
             self.check_names(position, &entry, &names);
             self.add_task(position, entry, &job.defaults);
+            // Each task has a copy of `defaults` and of its list of inputs, so a small file can fill the memory.
+            if self.tasks_bytes > MAX_REQUEST_BYTES {
+                let limit = units::shown_size(MAX_REQUEST_BYTES as u64);
+                let message = format!("the job exceeds {limit} as JSON at this task; {SMALLER_JOB}");
+                return self.problems.note(&at(position, &[]), message);
+            }
         }
         if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
             self.problems.note(&["task".into()], message);
@@ -449,7 +464,7 @@ impl<'a> Builder<'a> {
         if let Some(each) = each {
             let (key, allow_empty) = (each.key(), each.allow_empty);
             let Prepared { inputs, notes, .. } = &mut self.prepared;
-            match each.read(self.directory, inputs, notes) {
+            match each.read(self.directory, &task.inputs, inputs, notes) {
                 Ok(Items::Numbers { first, count }) => {
                     (task.first_item, task.count) = (Some(first), Some(count));
                 }
@@ -471,6 +486,7 @@ impl<'a> Builder<'a> {
                 Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
             }
         }
+        self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.request.tasks.push(task);
         self.positions.push(position);
     }
@@ -584,7 +600,10 @@ fn refused(problem: &Problem, place: impl Fn(usize) -> usize) -> (Vec<Step>, Str
         other => other,
     };
     let message = problem.detail.strip_prefix(&format!("`{field}` ")).unwrap_or(&problem.detail);
-    let message = message.replace(&format!("/{DIRECTORY_MARK}`"), "/`");
+    let mut message = message.replace(&format!("/{DIRECTORY_MARK}`"), "/`");
+    if problem.code == ErrorCode::TooLarge {
+        message.push_str(&format!("; {SMALLER_JOB}"));
+    }
     let keys: Vec<Step> = key.split('.').filter(|key| !key.is_empty()).map(Step::from).collect();
     (task.map_or_else(|| keys.clone(), |task| at(place(task), &keys)), message)
 }

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
+use grey_api::MAX_REQUEST_BYTES;
 use http_body_util::BodyExt;
 use hyper::body::{Frame, SizeHint};
-
-use super::REQUEST_BYTES;
 
 /// Time for which the rest of an unused body is read.
 const READ_ON: Duration = Duration::from_secs(2);
@@ -59,7 +58,7 @@ async fn read_on(mut body: Body) {
     let mut read = 0usize;
     while let Some(Ok(frame)) = body.frame().await {
         read = read.saturating_add(frame.data_ref().map_or(0, Bytes::len));
-        if read > REQUEST_BYTES {
+        if read > MAX_REQUEST_BYTES {
             return;
         }
     }

@@ -8,7 +8,7 @@ use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use grey_api::{Endpoint, ErrorCode, Problem, Right, Subject, closest_match};
+use grey_api::{Endpoint, ErrorCode, MAX_REQUEST_BYTES, Problem, Right, Subject, closest_match};
 use grey_core::{Requester, audit_text};
 use tracing::Instrument;
 
@@ -18,7 +18,7 @@ use super::open_stream::Session;
 use super::reply::{PROBLEM_MEDIA_TYPE, Refusal, with_level};
 use super::request_id::{REQUEST_ID, request_id};
 use super::shared_check::SharedCheck;
-use super::{REQUEST_BYTES, blobs, ended, jobs, logs, simulation, task_stream, views};
+use super::{blobs, ended, jobs, logs, simulation, task_stream, views};
 use crate::audit::on_behalf_of;
 use crate::auth;
 use crate::auth::{Entrance, Principal, Scope};
@@ -443,11 +443,11 @@ fn check_origin(entrance: &Entrance, headers: &HeaderMap, uri: &Uri) -> Result<(
     let length =
         headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let is_streamed = [blobs::PATH, super::task_stream::PATH].contains(&uri.path());
-    if !is_streamed && length.is_some_and(|length| length > REQUEST_BYTES as u64) {
+    if !is_streamed && length.is_some_and(|length| length > MAX_REQUEST_BYTES as u64) {
         // Refuse before the client sends the body in vain.
-        let detail = format!("the body is larger than {REQUEST_BYTES} bytes");
+        let detail = format!("the body is larger than {MAX_REQUEST_BYTES} bytes");
         return Err(Problem::new(ErrorCode::TooLarge, detail)
-            .limit(REQUEST_BYTES as u64)
+            .limit(MAX_REQUEST_BYTES as u64)
             .hint("send it in parts"));
     }
     Ok(())

@@ -81,9 +81,6 @@ pub(crate) use task_stream::batches;
 pub(crate) use verification::start_requested;
 pub(crate) use webhooks::deliver_webhooks;
 
-/// The most bytes of a request's body: a submission's JSON is several times its encoded size.
-pub(crate) const REQUEST_BYTES: usize = 16 * 1024 * 1024;
-
 /// All routes, for one listener.
 fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> Router {
     let api = Router::new()
@@ -173,7 +170,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/health/ready", get(cluster::ready))
         // `guard` refuses unknown endpoints before this handler would run.
         .fallback(|| async { Refusal(Problem::new(ErrorCode::NotFound, "there is no such endpoint")) })
-        .layer(DefaultBodyLimit::max(REQUEST_BYTES))
+        .layer(DefaultBodyLimit::max(grey_api::MAX_REQUEST_BYTES))
         .with_state(node.clone());
     let state = Arc::new(MiddlewareState { entrance, node, forwarder, confirmed: SharedCheck::default() });
     let guarded = axum::middleware::from_fn_with_state(state.clone(), guard);

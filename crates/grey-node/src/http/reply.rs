@@ -4,12 +4,12 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use grey_api::{ErrorCode, Problem};
+use grey_api::{ErrorCode, MAX_REQUEST_BYTES, Problem};
 use grey_health::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{REQUEST_BYTES, objects};
+use super::objects;
 
 /// The media type of refusals.
 pub(crate) const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
@@ -87,8 +87,8 @@ pub(crate) fn typed(media_type: &'static str, body: impl Into<Body>) -> Response
 pub(crate) fn whole(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Refusal> {
     body.map_err(|rejection| {
         let problem = if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
-            let detail = format!("the body is larger than {REQUEST_BYTES} bytes");
-            Problem::new(ErrorCode::TooLarge, detail).limit(REQUEST_BYTES as u64).hint("send it in parts")
+            let detail = format!("the body is larger than {MAX_REQUEST_BYTES} bytes");
+            Problem::new(ErrorCode::TooLarge, detail).limit(MAX_REQUEST_BYTES as u64).hint("send it in parts")
         } else {
             Problem::new(ErrorCode::InvalidRequest, rejection.body_text())
         };
