@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus};
+use grey_api::{Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus};
 use grey_proof::utc;
 
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::output::{Output, harmless, table};
 use super::run::connect;
-use super::servers::keeps_up;
+use super::servers::{keeps_up, stalled_removal};
 use super::session::{Target, runtime};
 use super::system::interrupts;
 use super::tenant::path_of;
@@ -298,24 +298,14 @@ async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStat
     }
 }
 
-/// Notes that a server cannot leave yet, because the other voters that answer would be no majority.
+/// Notes that a removed server cannot leave yet.
 async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Output) {
-    let state =
-        |node: &NodeStatus| node.replication.as_ref().filter(|of| of.votes).map(|of| of.state == "lost");
-    if state(removed) != Some(false) {
-        return;
-    }
+    let Some(number) = removed.server else { return };
     // The removal is accepted without this fact.
-    let Ok(list) = client.get::<NodeList>("/v1/nodes").await else { return };
-    let others = list.nodes.iter().filter(|node| node.id != removed.id && state(node).is_some());
-    let (lost, answering): (Vec<_>, Vec<_>) = others.partition(|node| state(node) == Some(true));
-    if !lost.is_empty() && lost.len() >= answering.len() {
-        let lost: Vec<String> = lost.iter().map(|node| harmless(&node.name)).collect();
-        output.note(&format!(
-            "{} leaves once {} is back or removed, because the others would be no majority",
-            harmless(&removed.name),
-            lost.join(" or ")
-        ));
+    let Ok(ClusterStatus { servers, .. }) = client.get("/v1/cluster").await else { return };
+    let removed = servers.iter().find(|server| server.server == number);
+    if let Some(words) = removed.and_then(|removed| stalled_removal(removed, &servers)) {
+        output.note(&words);
     }
 }
 

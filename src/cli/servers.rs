@@ -57,9 +57,27 @@ pub fn in_lines(status: &ClusterStatus) -> Vec<String> {
         let name = harmless(&server.name);
         format!("the trust policy refuses {name}, so its certificate expires within 1 h; see `grey node show {name}`")
     }));
+    let leaving = status.servers.iter().filter(|server| server.leaving);
+    lines.extend(leaving.map(|server| {
+        stalled_removal(server, &status.servers)
+            .unwrap_or_else(|| format!("{} is leaving", harmless(&server.name)))
+    }));
     lines.extend(spares(&status.servers));
     lines.extend(status.losses_tolerated.map(losses_in_words));
     lines
+}
+
+/// The words for a voter that cannot leave yet, because the other voters that answer would be no majority.
+pub fn stalled_removal(removed: &ServerStatus, servers: &[ServerStatus]) -> Option<String> {
+    let is_lost = |server: &&ServerStatus| server.replication.state == "lost";
+    let others = servers.iter().filter(|server| server.server != removed.server && server.replication.votes);
+    let (lost, answering): (Vec<_>, Vec<_>) = others.partition(is_lost);
+    let is_stalled = removed.replication.votes && !is_lost(&removed) && lost.len() >= answering.len().max(1);
+    is_stalled.then(|| {
+        let lost: Vec<String> = lost.iter().map(|server| harmless(&server.name)).collect();
+        let (name, lost) = (harmless(&removed.name), lost.join(" or "));
+        format!("{name} leaves once {lost} is back or removed, because the others would be no majority")
+    })
 }
 
 /// The spares, and whether one can replace a lost server.

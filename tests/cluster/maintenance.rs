@@ -317,6 +317,10 @@ fn last_server_that_answers_is_not_removed() {
     let removed = cluster.grey(&["node", "remove", follower]);
     let waits = format!("{follower} leaves once {lost} is back or removed");
     assert!(removed.status == 0 && removed.errors.contains(&waits), "{}", removed.errors);
+    for command in [&["doctor"][..], &["cluster", "status"]] {
+        let shown = cluster.grey(command).text;
+        assert!(shown.contains(&waits), "{shown}");
+    }
     let refused = cluster.grey(&["node", "remove", leading]);
     assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
     assert_eq!(cluster.grey(&["node", "remove", lost]).status, 0);

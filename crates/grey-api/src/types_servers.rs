@@ -39,6 +39,9 @@ pub struct ServerStatus {
     /// Whether the trust policy refuses it, so that it cannot renew its certificate.
     #[serde(default)]
     pub refused: bool,
+    /// Whether an operator has removed it, and it has not left yet.
+    #[serde(default)]
+    pub leaving: bool,
     /// Its replication state.
     #[serde(flatten)]
     pub replication: ReplicationStatus,

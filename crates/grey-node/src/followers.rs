@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use grey_api::{ReplicationStatus, ServerStatus, losses_in_words};
-use grey_core::Tier;
+use grey_core::{NodeStanding, Tier};
 use grey_replica::{Follower, FollowerState, Replica};
 
 use crate::clock::wall_ms;
@@ -35,6 +35,10 @@ pub(crate) fn servers(replica: &Replica, full: &BTreeSet<u64>) -> Vec<ServerStat
         server,
         name: name_of(replica, server),
         refused: replica.state().node_of_server(server).is_some_and(|row| row.tier == Tier::None),
+        leaving: replica
+            .state()
+            .node_of_server(server)
+            .is_some_and(|row| row.standing == NodeStanding::Leaving),
         replication,
     };
     let own = replica.id();
