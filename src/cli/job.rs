@@ -345,6 +345,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
                 let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
                 if let Some(results) = &results {
+                    let unfinished = unfinished(&client, segment(job)?).await;
                     // The default action of a signal would leave a part of a file.
                     let mut stops = StopSignals::watch_for_cleanup()?;
                     let saving = save_results(&client, segment(job)?, &filter, results, output, |page| {
@@ -353,6 +354,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     tokio::select! {
                         saved = saving => expired.tolerate(saved)?,
                         () = stops.recv() => return Ok(stops.exit_status),
+                    }
+                    if let Some(unfinished) = unfinished {
+                        output.note(&unfinished);
                     }
                 } else {
                     let listing = every_task(&client, segment(job)?, &filter, async |task| {
@@ -486,6 +490,15 @@ async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Res
         output.note(&format!("{others} more failed; `grey job result {job} --state failed` lists all"));
     }
     Ok(())
+}
+
+/// The note for results that are saved before their job has ended.
+async fn unfinished(client: &Client, job: &str) -> Option<String> {
+    // The request for the tasks gets the same error.
+    let status =
+        client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await.ok().filter(|status| !status.ended)?;
+    let why = if is_stopping(&status) { STOPPING } else { "tasks still wait or run" };
+    Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }
 
 /// Why no task of a job runs, if all that are left wait.

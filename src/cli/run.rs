@@ -554,6 +554,11 @@ async fn follow_until_end(
         }
     };
     if is_following && status.as_ref().is_some_and(|status| status.state == "cancelled") {
+        if !is_stopping() && grace > LAST_OUTPUT_TIMEOUT {
+            output.note(&format!(
+                "{task} is cancelled, and has its stop grace to end; Ctrl-C detaches from it"
+            ));
+        }
         tokio::select! {
             ended = tokio::time::timeout(grace + LAST_OUTPUT_TIMEOUT, following) => ended.unwrap_or(Ok(()))?,
             () = stops.recv() => return Ok(None),

@@ -153,6 +153,23 @@ fn wait_for_cancelled_job_lasts_until_its_task_has_stopped() {
 }
 
 #[test]
+fn run_and_saved_results_say_that_a_cancelled_task_still_stops() {
+    let home = Home::new();
+    let script = "trap '' TERM; echo begun; sleep 600";
+    let mut run = home.command(&["run", "--stop-grace", "5m", "--", "sh", "-c", script]);
+    let mut run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut begun = [0; 6];
+    run.stdout.as_mut().unwrap().read_exact(&mut begun).unwrap();
+    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    let mut notes = BufReader::new(run.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    assert!(notes.any(|note| note.contains("t1 is cancelled, and has its stop grace")));
+    let saved = home.grey(&["job", "result", "j1", "--results", home.path("results").to_str().unwrap()]);
+    assert!(saved.errors.contains("results of j1 are incomplete: cancelled tasks"), "{}", saved.errors);
+    kill(run.id().try_into().unwrap(), "TERM");
+    assert_eq!(finish(run).status, 130);
+}
+
+#[test]
 fn one_failure_among_many_tasks_is_found_and_named() {
     let home = Home::new();
     home_with_cluster(&home);
