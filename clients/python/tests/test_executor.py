@@ -394,6 +394,28 @@ def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, 
             client.cancel_job(job["id"])
 
 
+def test_second_ctrl_c_ends_a_program_whose_cluster_hangs(client, tmp_path):
+    process = program(
+        tmp_path,
+        """
+        with grey.Executor(name="hanging") as executor:
+            call = executor.map_futures(time.sleep, [600] * 2, chunksize=2)[0]
+            while not call.task:
+                time.sleep(0.01)
+            executor.client.cancel_job = lambda job: (print("hangs", flush=True), time.sleep(600))
+            raise KeyboardInterrupt
+        """,
+    )
+    try:
+        assert process.stdout.readline() == "hangs\n", process.stderr.read()
+        process.send_signal(signal.SIGINT)
+        assert "has not confirmed the cancel" in process.communicate(timeout=60)[1]
+    finally:
+        process.kill()
+        for job in client.jobs(name="hanging"):
+            client.cancel_job(job["id"])
+
+
 def test_end_of_a_program_cancels_calls_that_nobody_waits_for(client, tmp_path):
     process = program(
         tmp_path,

@@ -65,6 +65,8 @@ GATHER_SECONDS = 0.5
 GATHER_INTERVAL = 0.003
 # The executor logs why its oldest task waits if it has waited this long.
 LOG_WAIT_SECONDS = 10.0
+# How long a second Ctrl-C waits for the cluster to confirm the cancel.
+LAST_CANCEL_SECONDS = 3.0
 # The size of the first block of calls that `map` submits. Each further block is twice as large.
 FIRST_BLOCK = 2500
 SUBMIT_SECONDS = 0.02
@@ -309,8 +311,18 @@ class Executor(futures.Executor):
         """Wait for all calls, or cancel them after Ctrl-C."""
         if kind is None or issubclass(kind, Exception):
             self.shutdown()
-        else:
+            return
+        try:
             self.abort()
+        except KeyboardInterrupt:
+            # The cluster may hang, so the last try has a deadline, and the end of the program makes no other.
+            _executors.discard(self)
+            last_try = threading.Thread(target=_abort_quietly, args=(self,), daemon=True)
+            last_try.start()
+            last_try.join(LAST_CANCEL_SECONDS)
+            if last_try.is_alive():
+                LOGGER.warning("the cluster has not confirmed the cancel; `grey job list` shows the jobs that continue")
+            raise
 
     def __reduce__(self) -> NoReturn:
         """Refuse to travel with a function that uses the executor."""
@@ -801,12 +813,16 @@ def without_collection() -> Iterator[None]:
 _executors: weakref.WeakSet[Executor] = weakref.WeakSet()
 
 
+def _abort_quietly(executor: Executor) -> None:
+    with contextlib.suppress(GreyError):
+        executor.abort(wait=False)
+
+
 @atexit.register
 def _cancel_open_calls() -> None:
     """Cancel calls whose results nobody can read any more."""
     for executor in list(_executors):
-        with contextlib.suppress(GreyError):
-            executor.abort(wait=False)
+        _abort_quietly(executor)
 
 
 def is_cancelled(task: Task) -> bool:
