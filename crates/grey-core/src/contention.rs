@@ -8,13 +8,40 @@ use crate::state::{ReadyKey, State};
 /// Kinds of a tenant's waiting tasks that are checked. Most tenants have fewer.
 const KINDS_CHECKED: usize = 64;
 
-impl State {
-    /// Whether a tenant has a task that would start if a worker had room. Tasks with devices count only `with_devices`.
-    pub(crate) fn waits_for_room(&self, tenant: TenantId, with_devices: bool) -> bool {
-        let mut kinds = self.allowed_kinds(tenant);
-        kinds.any(|(_, spec)| (with_devices || spec.devices.is_empty()) && self.has_worker_for(spec))
+/// Kinds without a worker that a [`RoomCheck`] remembers.
+const UNSUITED_KEPT: usize = 32;
+
+/// Checks for one tenant after the other whether it waits for room.
+pub(crate) struct RoomCheck<'a> {
+    state: &'a State,
+    /// Tasks that no worker suits. Many tenants can wait with the same kind, and each search reads all workers.
+    unsuited: Vec<&'a TaskSpec>,
+}
+
+impl<'a> RoomCheck<'a> {
+    pub(crate) fn of(state: &'a State) -> RoomCheck<'a> {
+        RoomCheck { state, unsuited: Vec::new() }
     }
 
+    /// Whether a tenant has a task that would start if a worker had room. Tasks with devices count only `with_devices`.
+    pub(crate) fn waits(&mut self, tenant: TenantId, with_devices: bool) -> bool {
+        let state = self.state;
+        let mut kinds =
+            state.allowed_kinds(tenant).filter(|(_, spec)| with_devices || spec.devices.is_empty());
+        kinds.any(|(_, spec)| {
+            if self.unsuited.iter().any(|known| known.suits_workers_of(spec)) {
+                return false;
+            }
+            let has_worker = state.has_worker_for(spec);
+            if !has_worker && self.unsuited.len() < UNSUITED_KEPT {
+                self.unsuited.push(spec);
+            }
+            has_worker
+        })
+    }
+}
+
+impl State {
     /// The first task of each of a tenant's kinds that the quota and the limit of its job allow to start.
     pub(crate) fn allowed_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
         let mut quota = None;

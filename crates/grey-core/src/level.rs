@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = POOL_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = FREE_ROOM_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -181,6 +181,9 @@ pub(crate) const UNUSED_SHARE_LEVEL: u16 = 30;
 /// Introduces service in pools of devices and of labelled workers. A wait for a part of the cluster, for an earlier
 /// stage or for another job earns no credit.
 pub(crate) const POOL_LEVEL: u16 = 31;
+
+/// A tenant that does not wait for room earns no credit, also while no other tenant waits for it.
+pub(crate) const FREE_ROOM_LEVEL: u16 = 32;
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

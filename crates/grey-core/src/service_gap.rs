@@ -8,6 +8,7 @@ use core::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::ids::TenantId;
+use crate::level::FREE_ROOM_LEVEL;
 use crate::limits;
 use crate::pool::{names_pool, shared_pool};
 use crate::rows::Worker;
@@ -59,31 +60,60 @@ impl<'a> Firsts<'a> {
         }
         level
     }
+
+    /// The largest gap of another tenant that goes first with tasks without devices on a worker that suits a task.
+    fn gap_beside(&mut self, tenant: TenantId, spec: &TaskSpec, top: u128) -> u128 {
+        let lagging = self.for_room.iter().take_while(|first| first.service < top);
+        let first = lagging.take(PAIRS_CHECKED.saturating_sub(self.pairs).max(1)).find(|first| {
+            self.pairs += 1;
+            first.tenant != tenant && first.worker.suits(spec)
+        });
+        first.map_or(0, |first| top - first.service)
+    }
 }
 
 impl State {
     /// The service to add to each tenant that lags. Tenants that wait for the same workers get the same amount, so their
     /// order and their weights stay. It brings the first of them to the highest service that goes first on any worker.
-    pub(crate) fn service_gaps(&self) -> Vec<(TenantId, u128)> {
+    /// `otherwise` takes its place if all tenants wait for devices.
+    pub(crate) fn service_gaps(&self, otherwise: u128) -> Vec<(TenantId, u128)> {
         let tenants: Vec<(u128, TenantId)> =
             self.ready.keys().map(|id| (self.service_so_far(*id), *id)).collect();
         let for_room = self.firsts(&tenants, false);
         // Charges are left out, because a refund would leave the other tenants ahead.
-        let top = for_room.iter().map(|first| self.tenant_service(first.tenant).settled).max().unwrap_or(0);
+        let top =
+            for_room.iter().map(|first| self.tenant_service(first.tenant).settled).max().unwrap_or(otherwise);
         if tenants.iter().all(|(service, _)| *service >= top) {
             return Vec::new();
         }
         let mut firsts =
             Firsts { for_room, for_devices: self.firsts(&tenants, true), known: Vec::new(), pairs: 0 };
+        let protects_waiting = self.meta.feature_level >= FREE_ROOM_LEVEL;
+        let unsettled = |service: u128, tenant| service.saturating_sub(self.tenant_service(tenant).settled);
+        let needs_devices = |tenant| self.first_of_kinds(tenant).any(|(_, spec)| !spec.devices.is_empty());
+        let with_devices = tenants.iter().filter(|(_, tenant)| needs_devices(*tenant));
+        let credit =
+            |(service, tenant): &(u128, _)| unsettled(*service, *tenant).min(top.saturating_sub(*service));
+        let most_credit = with_devices.map(credit).max();
         let gaps = tenants.into_iter().filter_map(|(service, tenant)| {
-            // The tenant keeps the credit to replace its attempts, or its devices would idle after they end together.
-            let unsettled = service.saturating_sub(self.tenant_service(tenant).settled);
+            // The tenant keeps the credit to replace its attempts, or its devices would idle after they end together. One
+            // without attempts keeps more than its rivals, or it would never go before them.
+            let unsettled = match unsettled(service, tenant) {
+                0 if protects_waiting => most_credit.map_or(0, |most| most.saturating_add(1)),
+                unsettled => unsettled,
+            };
             let own =
                 |spec: &TaskSpec| service.saturating_add(if spec.devices.is_empty() { 0 } else { unsettled });
             // A tenant at a limit gets the amount, too. It would otherwise go first for ever.
             let levels = self.first_of_kinds(tenant).map(|(_, spec)| firsts.level(spec).unwrap_or(own(spec)));
-            let level = levels.max()?;
-            Some((tenant, top.checked_sub(level).filter(|gap| *gap > 0)?))
+            let mut gap = top.saturating_sub(levels.max()?);
+            // With its credit, the tenant would keep the processors of its workers from one that has no others.
+            if protects_waiting && self.first_of_kinds(tenant).all(|(_, spec)| !spec.devices.is_empty()) {
+                let beside =
+                    self.first_of_kinds(tenant).map(|(_, spec)| firsts.gap_beside(tenant, spec, top));
+                gap = gap.max(beside.max()?.min(top.saturating_add(1).saturating_sub(service)));
+            }
+            (gap > 0).then_some((tenant, gap))
         });
         gaps.collect()
     }

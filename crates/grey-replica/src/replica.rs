@@ -749,8 +749,7 @@ impl Replica {
             return Ok(false);
         }
         let mut acted = self.leave_joint()?;
-        let due = self.state.next_deadline_ms().is_some_and(|due_ms| due_ms <= self.clock_ms);
-        if due && self.tick_in_flight.is_none() {
+        if self.state.needs_tick(self.clock_ms) && self.tick_in_flight.is_none() {
             self.tick_in_flight = self.append_own(Command::Tick)?;
             acted |= self.tick_in_flight.is_some();
         }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Application;
+use crate::contention::RoomCheck;
 use crate::ids::{JobId, TenantId};
-use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, SERVICE_LEVEL, UNUSED_SHARE_LEVEL};
+use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, SERVICE_LEVEL, UNUSED_SHARE_LEVEL};
 use crate::limits;
 use crate::service::TenantService;
 
@@ -63,11 +64,33 @@ impl Application<'_> {
         if last == now || !self.rows.base.counts_pools() {
             return;
         }
-        for (tenant, gap) in self.rows.base.service_gaps() {
+        let mut lowest = 0;
+        if self.rows.meta.feature_level >= FREE_ROOM_LEVEL {
+            lowest = self.lowest_of_contending(false, None).unwrap_or(0);
+            self.drop_unused_credit(lowest);
+        }
+        for (tenant, gap) in self.rows.base.service_gaps(lowest) {
             let own = self.rows.base.tenant_service(tenant);
-            self.rows
-                .tenant_services
-                .insert(tenant, TenantService { settled: own.settled.saturating_add(gap), ..own });
+            let settled = own.settled.saturating_add(gap).max(self.settled_service(tenant));
+            self.rows.tenant_services.insert(tenant, TenantService { settled, ..own });
+        }
+    }
+
+    /// Raises the tenants with live tasks that lag because they do not wait for room. A lost worker or a retry makes them
+    /// wait without a return.
+    fn drop_unused_credit(&mut self, lowest: u128) {
+        let state = self.rows.base;
+        let mut check = RoomCheck::of(state);
+        for (tenant, row) in
+            state.tenants.iter().filter(|(_, row)| row.held_tasks > 0 || row.queued_tasks > 0)
+        {
+            // A prefetched attempt waits for room, too.
+            let is_prefetched =
+                || row.held_tasks > 0 && state.running.elapsed(*tenant, None, state.meta.time_ms).is_none();
+            if self.settled_service(*tenant) < lowest && !is_prefetched() && !check.waits(*tenant, true) {
+                // The tenant keeps the credit to replace its attempts, or it would fall below its quota.
+                self.raise_service(*tenant, Some(lowest.saturating_sub(self.unsettled_service(*tenant))));
+            }
         }
     }
 
@@ -128,7 +151,7 @@ impl Application<'_> {
     fn contends(&self, tenant: TenantId) -> bool {
         self.rows.tenants.get(&tenant).is_none()
             || (self.rows.meta.feature_level < UNUSED_SHARE_LEVEL && self.holds_tasks(tenant))
-            || self.rows.base.waits_for_room(tenant, true)
+            || RoomCheck::of(self.rows.base).waits(tenant, true)
     }
 
     /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
@@ -141,17 +164,30 @@ impl Application<'_> {
         others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
     }
 
-    /// The lowest settled service of tenants that wait for room, or else of those that hold tasks. The service of a
-    /// tenant that waits for anything else stands still, and a newcomer that started there would get the whole cluster.
+    /// The lowest settled service of tenants that wait for room. The service of a tenant that waits for anything else
+    /// stands still, and a newcomer that started there would get the whole cluster.
     fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
         let state = self.rows.base;
+        let mut check = RoomCheck::of(state);
         let counts = |other: &&TenantId| Some(**other) != except;
         let waiting = state.ready.keys().filter(counts).fold(None, |lowest: Option<u128>, other| {
             let service = self.settled_service(*other);
             let is_lower = lowest.is_none_or(|lowest| service < lowest);
-            if is_lower && state.waits_for_room(*other, with_devices) { Some(service) } else { lowest }
+            if is_lower && check.waits(*other, with_devices) { Some(service) } else { lowest }
         });
         let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
-        waiting.or_else(|| holding.map(|(other, _)| self.settled_service(*other)).min())
+        let holding = holding.map(|(other, _)| self.settled_service(*other));
+        waiting.or_else(|| match self.rows.meta.feature_level {
+            ..FREE_ROOM_LEVEL => holding.min(),
+            // Nobody waits, so nobody is owed anything.
+            _ => holding.max().max(self.highest_of_two()),
+        })
+    }
+
+    /// The highest settled service that 2 tenants have reached. One may only have started at that of the other, so a
+    /// newcomer below it would go first for service that nobody got.
+    fn highest_of_two(&self) -> Option<u128> {
+        let services = self.rows.base.tenants.keys().map(|tenant| Some(self.settled_service(*tenant)));
+        services.fold((None, None), |(first, second), next| (first.max(next), second.max(first.min(next)))).1
     }
 }

@@ -21,6 +21,16 @@ pub(crate) use revocation::to_revoke;
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
 
+impl State {
+    /// Whether the leader must append an entry at this time, so that cluster time advances: for a deadline, or for
+    /// waiting tasks. Their plan depends on how long the attempts have run.
+    pub fn needs_tick(&self, now_ms: u64) -> bool {
+        let is_quiet = now_ms >= self.meta.time_ms.saturating_add(service_share::STALLED_MS);
+        (is_quiet && !self.ready.is_empty() && !self.occupants.is_empty())
+            || self.next_deadline_ms().is_some_and(|due_ms| due_ms <= now_ms)
+    }
+}
+
 /// Places waiting tasks, at most `budget` of them. An empty plan means that no task can be placed.
 pub fn plan(state: &State, budget: u32) -> Plan {
     if state.feature_level() < SERVICE_LEVEL {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::line::{Line, Lines, POOL_QUEUES};
+use crate::contention::RoomCheck;
 use crate::ids::{TaskId, TenantId};
 use crate::limits;
 use crate::pool::{Pool, PoolUse, names_pool, needs_pool};
@@ -28,8 +29,8 @@ pub(super) struct PoolOrder {
     /// Whether a worker suits the tasks of a group, as far as the plan needed it.
     placeable: BTreeMap<TaskId, bool>,
     workers_checked: usize,
-    /// The lowest service of the tenants that wait for room, once the plan has needed it.
-    lowest_for_room: Option<u128>,
+    /// At most 2 of the tenants that wait for room, once the plan has needed them.
+    waiting_for_room: Option<Vec<TenantId>>,
 }
 
 impl PoolOrder {
@@ -47,7 +48,7 @@ impl PoolOrder {
             declined: BTreeMap::new(),
             placeable: BTreeMap::new(),
             workers_checked: 0,
-            lowest_for_room: None,
+            waiting_for_room: None,
         }
     }
 
@@ -118,7 +119,7 @@ impl PoolOrder {
             let is_compared = group.job == own.job || !pool.has_devices;
             let in_pool = if is_compared { state.held_in(tenant, pool) } else { 0 };
             let is_behind = state.jobs.get(&group.job).is_some_and(|job| job.held() <= in_pool)
-                && !self.is_next_for_room(state, tenant);
+                && self.has_rival_for_room(state, tenant);
             let is_more_urgent =
                 group.priority > own.priority && !names_pool(&spec.devices, &spec.constraints);
             (is_behind || is_more_urgent)
@@ -127,16 +128,13 @@ impl PoolOrder {
         })
     }
 
-    /// Whether no other tenant goes first with tasks without devices. Its own turn is not delayed then.
-    fn is_next_for_room(&mut self, state: &State, tenant: TenantId) -> bool {
-        let lowest = self.lowest_for_room.get_or_insert_with(|| {
-            state.ready.keys().fold(u128::MAX, |lowest, other| {
-                let service = state.service_so_far(*other);
-                let waits = || state.allowed_kinds(*other).any(|(_, spec)| spec.devices.is_empty());
-                if service < lowest && waits() { service } else { lowest }
-            })
+    /// Whether another tenant waits with tasks without devices. Otherwise no service delays the tenant's own turn.
+    fn has_rival_for_room(&mut self, state: &State, tenant: TenantId) -> bool {
+        let waiting = self.waiting_for_room.get_or_insert_with(|| {
+            let mut check = RoomCheck::of(state);
+            state.ready.keys().copied().filter(|other| check.waits(*other, false)).take(2).collect()
         });
-        state.service_so_far(tenant) <= *lowest
+        waiting.iter().any(|other| *other != tenant)
     }
 
     fn is_placeable(&mut self, state: &State, group: TaskId, spec: &TaskSpec) -> bool {

@@ -4,8 +4,10 @@
 //! Reservations are not stored. Each plan derives them from the state, in the same order of tenants and tasks as
 //! placements.
 
+use crate::capacity_index::FreeCapacity;
 use crate::constraint::Devices;
-use crate::ids::WorkerId;
+use crate::ids::{TaskId, WorkerId};
+use crate::rows::LiveTask;
 use crate::service::expected_us;
 use crate::spec::{Resources, TaskSpec};
 use crate::state::State;
@@ -43,6 +45,44 @@ pub(super) fn needs_devices_of_several(state: &State, worker: WorkerId, spec: &T
         .any(|ending| frees_enough(ending))
 }
 
+/// The free resources of which a task finds enough. Smaller tasks would take the others before an attempt adds to them.
+pub(super) fn sufficient(free: &Resources, needed: &Resources) -> Resources {
+    let enough = |free: u64, needed: u64| if free >= needed { free } else { 0 };
+    Resources {
+        cpu_millicores: enough(free.cpu_millicores, needed.cpu_millicores),
+        memory_bytes: enough(free.memory_bytes, needed.memory_bytes),
+        disk_bytes: enough(free.disk_bytes, needed.disk_bytes),
+    }
+}
+
+/// The time at which an attempt is expected to end, in cluster milliseconds. It may have passed.
+fn expected_end_ms(state: &State, live: &LiveTask) -> Option<u64> {
+    let job = state.groups.get(&live.group)?.job;
+    let since_ms = live.clock.map_or(state.meta.time_ms, |clock| clock.started_ms);
+    Some(since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000))
+}
+
+/// Whether a task of `group` fits into a worker's free room after the end of an attempt that is not very late. A very late
+/// one may run for hours, and the free room would idle beside it.
+pub(super) fn is_last_end_in_sight(
+    state: &State,
+    seat: &FreeCapacity,
+    spec: &TaskSpec,
+    group: TaskId,
+) -> bool {
+    let now_ms = state.meta.time_ms;
+    // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
+    let most_late_ms =
+        state.groups.get(&group).map_or(0, |group| now_ms.saturating_sub(group.queued_at_ms) / 2);
+    let occupants = state.occupants.get(&seat.worker).into_iter().flatten().take(OCCUPANTS);
+    occupants.filter_map(|task| state.live.get(task)).any(|live| {
+        let leaves_enough = |ending: &Resources| spec.resources.fits(&seat.free.saturating_add(ending));
+        state.specs.get(&live.group).is_some_and(|ending| leaves_enough(&ending.resources))
+            && expected_end_ms(state, live)
+                .is_some_and(|end_ms| now_ms.saturating_sub(end_ms) <= most_late_ms)
+    })
+}
+
 impl Reservation {
     /// Reserves a worker for a task that does not fit there yet. `None` if the worker holds more than [`OCCUPANTS`]
     /// attempts.
@@ -60,9 +100,7 @@ impl Reservation {
         for task in occupants {
             let live = state.live.get(task)?;
             let occupant = state.specs.get(&live.group)?;
-            let job = state.groups.get(&live.group)?.job;
-            let since_ms = live.clock.map_or(now_ms, |clock| clock.started_ms);
-            let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
+            let ends_ms = expected_end_ms(state, live)?;
             charged = charged.saturating_add(&occupant.resources);
             for kind in &mut devices {
                 kind.count = kind.count.saturating_add(devices_of(occupant, &kind.name));
@@ -92,16 +130,17 @@ impl Reservation {
         None
     }
 
-    /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one.
+    /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one. An
+    /// equal time is too late: each attempt that has just begun would admit the next one of its length, for ever.
     pub(super) fn admits(&self, spec: &TaskSpec, ends_ms: u64) -> bool {
-        ends_ms <= self.starts_ms
+        ends_ms < self.starts_ms
             || (spec.resources.fits(&self.spare)
                 && self.spare_devices.iter().all(|spare| devices_of(spec, &spare.name) <= spare.count))
     }
 
     /// Notes that a smaller task was placed here.
     pub(super) fn took(&mut self, spec: &TaskSpec, ends_ms: u64) {
-        if ends_ms > self.starts_ms {
+        if ends_ms >= self.starts_ms {
             self.spare = self.spare.saturating_sub(&spec.resources);
             for spare in &mut self.spare_devices {
                 spare.count = spare.count.saturating_sub(devices_of(spec, &spare.name));

@@ -32,7 +32,7 @@ struct Prefetched<'a> {
 /// Attempts to revoke, by worker, at most `budget` of them. An attempt is revoked in 4 cases:
 /// - its worker has prefetched too many,
 /// - another worker has room for it,
-/// - its worker is stalled, and tasks of another tenant or rank would overtake it on other workers,
+/// - its worker is stalled, and a task has a reservation, or tasks of another tenant or rank would overtake it elsewhere,
 /// - it blocks a task that goes first, by priority within its tenant or by service between tenants.
 pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<AttemptId>> {
     let mut asked: BTreeMap<WorkerId, Vec<AttemptId>> = BTreeMap::new();
@@ -43,6 +43,7 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
     let mut planner = Planner::new(state);
     planner.fill(limits::PLAN_TASKS);
     let mut blocked = core::mem::take(&mut planner.blocked);
+    let has_reservations = !planner.room.reserved.is_empty();
     let (mut left, mut looked_at) = (budget, 0);
     for (_, worker) in &state.seats.overfull {
         let Some(row) = state.workers.get(worker) else { continue };
@@ -73,10 +74,11 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
             // Half the estimate leaves a margin, so that a small change of the estimate moves no task.
             let keeps = !row.lacks_devices(one.spec)
                 && planner.fitting_beyond(&seat, one.spec, one.expected_us / 2) > 0;
+            let is_of_other_rank =
+                |other: &Blocked<'_>| (other.tenant, other.rank.0) != (one.tenant, one.rank.0);
             let is_revoked = !keeps
                 || planner.finds_room(one.spec, one.expected_us)
-                || (is_stalled
-                    && blocked.iter().any(|other| (other.tenant, other.rank.0) != (one.tenant, one.rank.0)))
+                || (is_stalled && (has_reservations || blocked.iter().any(is_of_other_rank)))
                 || (one.expected_us > CONTROL_LOOP_US && one.gives_way(&mut blocked, &planner, &seat));
             if is_revoked {
                 left -= 1;

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use super::line::{Line, Lines, QueueId};
 use super::pool_order::PoolOrder;
-use super::reservation::{Reservation, needs_devices_of_several};
+use super::reservation::{Reservation, is_last_end_in_sight, needs_devices_of_several, sufficient};
 use super::room::{Room, Run, times_fitting};
 use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
 use crate::command::{Placement, Plan};
@@ -37,7 +37,7 @@ pub(super) const CONTROL_LOOP_US: u64 = 50_000;
 const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
 /// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
 /// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
-const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
+pub(super) const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 /// Attempts of a worker that are checked for long ones.
 const MAX_LONG_CHECKED: usize = 256;
 /// Full workers that are checked for a task.
@@ -129,6 +129,8 @@ pub(super) struct Planner<'a> {
     placed: BTreeMap<WorkerId, Resources>,
     /// The last entry of `placed`.
     last_placed: Option<(WorkerId, Resources)>,
+    /// The room that was free on each worker before the plan made it overfull.
+    free_at_prefetch: BTreeMap<WorkerId, Resources>,
     charges: Charges,
     /// Unset until a task of a pool finds a place.
     pool_order: Option<PoolOrder>,
@@ -154,6 +156,7 @@ impl<'a> Planner<'a> {
             totals,
             placed: BTreeMap::new(),
             last_placed: None,
+            free_at_prefetch: BTreeMap::new(),
             charges: Charges::default(),
             pool_order: None,
             long_running: RefCell::default(),
@@ -307,7 +310,7 @@ impl<'a> Planner<'a> {
         }
         let expected_us = self.expected_us(&run, timeout_ms);
         let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
-        let choice = self.choose(run.spec, expected_us);
+        let choice = self.choose(run.spec, run.group, expected_us);
         if !matches!(choice, Some(Choice::Place(..)))
             && self.lenders.len() < BLOCKED_KEPT
             && state.counts_pools()
@@ -383,6 +386,9 @@ impl<'a> Planner<'a> {
     }
 
     fn take(&mut self, seat: &mut FreeCapacity, spec: &'a TaskSpec, count: u32) -> Option<()> {
+        if !spec.resources.fits(&seat.free) && seat.load() <= FULL {
+            self.free_at_prefetch.insert(seat.worker, seat.free);
+        }
         self.room.take(seat, spec, count)?;
         if spec.needs_room() {
             let placed = (seat.worker, spec.resources);
@@ -397,7 +403,7 @@ impl<'a> Planner<'a> {
         Some(())
     }
 
-    fn choose(&mut self, spec: &'a TaskSpec, expected_us: u64) -> Option<Choice> {
+    fn choose(&mut self, spec: &'a TaskSpec, group: TaskId, expected_us: u64) -> Option<Choice> {
         if let Some((seat, fitting)) = self.room.fitting_again(spec) {
             return Some(Choice::Place(seat, fitting));
         }
@@ -428,7 +434,7 @@ impl<'a> Planner<'a> {
         if prefetching.is_some() {
             return prefetching;
         }
-        if let Some(worker) = self.reserve(spec, &seats) {
+        if let Some(worker) = self.reserve(spec, group, &seats) {
             return Some(Choice::Reserve(worker));
         }
         if !is_short {
@@ -444,14 +450,11 @@ impl<'a> Planner<'a> {
             self.room.suitable_to_wait(first.spec, seat.worker).is_some()
                 && self.room.times_devices_free(first.spec, seat.worker) > 0
         };
-        // The end of an attempt with devices would start this task, and the devices would idle until another one ends.
-        let waits_for_devices = |first: &Blocked<'_>| {
-            !first.spec.devices.is_empty() && self.room.suitable_to_wait(first.spec, seat.worker).is_some()
-        };
-        if spec.devices.is_empty()
-            && expected_us > 1_000 * LONG_RUN_MS
-            && self.blocked.iter().take(GIVES_WAY_TO).any(waits_for_devices)
-        {
+        if spec.devices.is_empty() && self.keeps_processors(seat.worker, expected_us) {
+            return None;
+        }
+        // Revocation takes the largest tasks of a plan for the prefetched ones, and would think that this one runs.
+        if self.free_at_prefetch.get(&seat.worker).is_some_and(|free| spec.resources.fits(free)) {
             return None;
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
@@ -464,6 +467,19 @@ impl<'a> Planner<'a> {
         };
         (count > 0 && (self.placed.contains_key(&seat.worker) || !is_stalled()))
             .then_some(Choice::Place(*seat, count))
+    }
+
+    /// Whether a worker must not prefetch a task without devices, because an earlier one waits for its devices. The end of
+    /// an attempt with devices would start a long task, and the devices would idle until another one ends.
+    fn keeps_processors(&self, worker: WorkerId, expected_us: u64) -> bool {
+        let waits = |with_devices: bool| {
+            self.blocked.iter().take(GIVES_WAY_TO).any(|first| {
+                first.spec.devices.is_empty() != with_devices
+                    && self.room.suitable_to_wait(first.spec, worker).is_some()
+            })
+        };
+        // Short tasks would overtake the long ones that this rule holds back.
+        waits(true) && (expected_us > 1_000 * LONG_RUN_MS || waits(false))
     }
 
     /// Whether a worker has room for a task. If so, the room is taken.
@@ -555,7 +571,7 @@ impl<'a> Planner<'a> {
                 return times_fitting(&spec.resources, &room).min(times_fitting(&spec.resources, capacity));
             }
         }
-        u32::from(seat.load() <= FULL && self.fits_after_one(seat, spec))
+        u32::from(seat.load() <= FULL && self.fits_after_one(seat.worker, &seat.free, spec))
     }
 
     /// The resources of a worker's attempts that have run for [`LONG_RUN_MS`]. Short tasks cannot count on them, even if
@@ -574,21 +590,21 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Whether a task fits on a worker once one attempt has ended there.
-    fn fits_after_one(&self, seat: &FreeCapacity, spec: &TaskSpec) -> bool {
+    /// Whether a task fits on a worker beside the room `free` once one attempt has ended there.
+    fn fits_after_one(&self, worker: WorkerId, free: &Resources, spec: &TaskSpec) -> bool {
         let state = self.room.state;
-        let leaves_enough = |ending: &Resources| spec.resources.fits(&seat.free.saturating_add(ending));
-        let of_state = state.occupants.get(&seat.worker).into_iter().flatten().take(MAX_OCCUPANTS_CHECKED);
+        let leaves_enough = |ending: &Resources| spec.resources.fits(&free.saturating_add(ending));
+        let of_state = state.occupants.get(&worker).into_iter().flatten().take(MAX_OCCUPANTS_CHECKED);
         let of_state = of_state.filter_map(|task| {
             let live = state.live.get(task)?;
             state.specs.get(&live.group).map(|spec| &spec.resources)
         });
-        of_state.chain(self.placed.get(&seat.worker)).any(leaves_enough)
+        of_state.chain(self.placed.get(&worker)).any(leaves_enough)
     }
 
     /// Reserves the worker on which a task is expected to start first. Only for tasks that need more room than 1
-    /// ending attempt leaves. All others find room in their turn.
-    fn reserve(&mut self, spec: &TaskSpec, seats: &[FreeCapacity]) -> Option<WorkerId> {
+    /// attempt holds. All others find room in their turn.
+    fn reserve(&mut self, spec: &TaskSpec, group: TaskId, seats: &[FreeCapacity]) -> Option<WorkerId> {
         if self.room.reserved.len() >= RESERVATIONS {
             return None;
         }
@@ -596,7 +612,9 @@ impl<'a> Planner<'a> {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
-                && (!self.fits_after_one(seat, spec)
+                && (!self.fits_after_one(seat.worker, &seat.free, spec)
+                    || (!self.fits_after_one(seat.worker, &sufficient(&seat.free, &spec.resources), spec)
+                        && is_last_end_in_sight(self.room.state, seat, spec, group))
                     || match self.room.times_devices_free(spec, seat.worker) {
                         0 => needs_devices_of_several(self.room.state, seat.worker, spec),
                         // A stalled worker does not prefetch the task, and others would take the devices meanwhile.

@@ -13,6 +13,7 @@ use grey_proof::Digest;
 
 use crate::support::{applied, finished, founded, founded_at_newest, report, spec, submit};
 
+mod mixes;
 mod pools;
 mod starvation;
 
@@ -106,6 +107,11 @@ impl Cluster {
         let (id, waiting) = (WorkerId(node.into()), VecDeque::new());
         let (running, started) = (BTreeSet::new(), Vec::new());
         self.workers.push(Worker { id, capacity, waiting, running, started });
+    }
+
+    fn lose_worker(&mut self, at: usize) {
+        let worker = self.workers.remove(at).id;
+        self.apply(Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }));
     }
 
     fn add_tenant(&mut self, weight: u32, duration_ms: u64) -> TenantId {
@@ -220,6 +226,9 @@ impl Cluster {
     }
 
     fn revoke(&mut self) {
+        if self.state.needs_tick(self.now_ms) {
+            self.apply(Command::Tick);
+        }
         for (worker, attempts) in steal(&self.state, 1_024) {
             let row = self.workers.iter_mut().find(|row| row.id == worker).unwrap();
             let given_back: Vec<AttemptId> =
@@ -547,8 +556,7 @@ fn time_lost_with_a_worker_is_not_charged() {
     let at = cluster.workers.iter().position(|worker| {
         worker.running.first().is_some_and(|(_, attempt)| cluster.spec_of(attempt.task).0 == hit)
     });
-    let worker = cluster.workers.remove(at.unwrap()).id;
-    cluster.apply(Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }));
+    cluster.lose_worker(at.unwrap());
     cluster.duration_ms.insert(hit, 100);
     cluster.submit(hit, task(1), 20_000);
     cluster.run(200_000);

@@ -9,11 +9,11 @@ use super::*;
 
 const BACKLOG: u32 = 20_000;
 
-fn zone(name: &str) -> Vec<(String, String)> {
+pub(super) fn zone(name: &str) -> Vec<(String, String)> {
     vec![("zone".to_owned(), name.to_owned())]
 }
 
-fn in_zone(name: &str, mut spec: TaskSpec) -> TaskSpec {
+pub(super) fn in_zone(name: &str, mut spec: TaskSpec) -> TaskSpec {
     spec.constraints.labels = zone(name);
     spec
 }
@@ -278,8 +278,7 @@ fn later_stage_gets_no_credit_from_the_wait_of_an_earlier_one() {
 #[test]
 fn tenant_whose_worker_is_lost_gets_its_share_of_the_labelled_one() {
     let (mut cluster, _, [plain, confined]) = after_5_min_in_zone();
-    let worker = cluster.workers.remove(0).id;
-    cluster.apply(Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }));
+    cluster.lose_worker(0);
     cluster.assert_next_seconds([(plain, 50), (confined, 150)]);
 }
 
@@ -437,4 +436,93 @@ fn pools_count_from_their_feature_level_on_and_their_rows_are_stable() {
     let rows = cluster.state.all_rows();
     let loaded = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice())));
     assert!(loaded.unwrap() == cluster.state);
+}
+
+#[test]
+fn short_tasks_do_not_overtake_a_task_whose_tenant_also_waits_for_a_device() {
+    for duration_ms in [40, 150] {
+        let mut cluster = Cluster::with_gpu(2);
+        let (mixed, other) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, duration_ms));
+        cluster.submit_lasting(mixed, long(on_gpu(250)), 10, HOUR_MS);
+        cluster.submit(other, task(1), BACKLOG);
+        cluster.run(10_000);
+        let mut spec = task(1);
+        spec.resources.memory_bytes = 1 << 20;
+        let first = cluster.submit(mixed, spec, 1);
+        cluster.assert_starts_within(first, 1_000);
+    }
+}
+
+#[test]
+fn borrowed_turns_for_devices_do_not_starve_an_earlier_task_of_a_whole_worker() {
+    let mut cluster = Cluster::with_gpu(4);
+    cluster.devices.clear();
+    cluster.add_worker(8);
+    let (steady, other) = (cluster.add_tenant(6, 60_000), cluster.add_tenant(1, 1_000));
+    cluster.submit(steady, long(task(8)), BACKLOG);
+    cluster.submit(other, on_gpu(250), BACKLOG);
+    cluster.run(121_000);
+    let mixed = cluster.add_tenant(1, 1_000);
+    let first = cluster.submit(mixed, task(8), 1);
+    cluster.submit(mixed, on_gpu(4_000), BACKLOG);
+    cluster.assert_starts_within(first, 130_000);
+}
+
+#[test]
+fn task_for_labelled_workers_starts_beside_a_queue_for_their_devices_that_takes_all_processors() {
+    let mut cluster = Cluster::new(&[8]);
+    (cluster.devices, cluster.labels) = (gpus(1), zone("a"));
+    cluster.add_worker(2);
+    let [steady, with_gpu, confined] = [(); 3].map(|()| cluster.add_tenant(1, 12_000));
+    cluster.submit(steady, task(1), BACKLOG);
+    cluster.submit(with_gpu, on_gpu(2_000), BACKLOG);
+    cluster.run(35_000);
+    let first = cluster.submit(confined, in_zone("a", task(1)), 1);
+    cluster.assert_starts_within(first, 25_000);
+}
+
+#[test]
+fn tenant_without_attempts_gets_a_device_although_a_rival_on_another_worker_raises_the_floor() {
+    let mut cluster = Cluster::with_gpu(2);
+    cluster.labels = zone("a");
+    cluster.add_worker(8);
+    cluster.devices.clear();
+    cluster.add_worker(2);
+    let [steady, small, large] =
+        [(1, 1_100), (1, 40), (3, 12_000)].map(|(weight, ms)| cluster.add_tenant(weight, ms));
+    cluster.submit(large, in_zone("a", on_gpu(4_000)), BACKLOG);
+    cluster.submit(large, task(4), BACKLOG);
+    cluster.submit(steady, task(1), BACKLOG);
+    cluster.submit(small, on_gpu(2_000), BACKLOG);
+    cluster.run(36_000);
+    let newcomer = cluster.add_tenant(1, 1_000);
+    let first = cluster.submit(newcomer, on_gpu(4_000), 1);
+    cluster.assert_starts_within(first, 40_000);
+}
+
+#[test]
+fn wait_for_a_device_beside_a_long_attempt_earns_no_credit_for_processors() {
+    let mut cluster = Cluster::with_gpu(16);
+    let [holder, steady, waiter] =
+        [HOUR_MS, 1_000, 1_000].map(|duration_ms| cluster.add_tenant(1, duration_ms));
+    cluster.submit(holder, long(on_gpu(8_000)), 2);
+    cluster.submit(steady, task(1), BACKLOG);
+    cluster.submit(waiter, on_gpu(250), 1);
+    cluster.run(300_000);
+    cluster.submit(waiter, task(1), BACKLOG);
+    assert_near(cluster.next_share(waiter, steady), 500, 50);
+}
+
+#[test]
+fn free_processors_earn_no_credit_beside_a_queue_for_devices() {
+    let mut cluster = Cluster::with_gpu(16);
+    let [with_gpu, heavy, modest] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
+    cluster.submit(with_gpu, on_gpu(250), BACKLOG);
+    for (tenant, most) in [(heavy, 10), (modest, 1)] {
+        cluster.limit(tenant, Limited::ConcurrentTasks, Some(most));
+        cluster.submit(tenant, task(1), BACKLOG);
+    }
+    cluster.run(300_000);
+    cluster.limit(modest, Limited::ConcurrentTasks, None);
+    assert_near(cluster.next_share(modest, heavy), 500, 50);
 }

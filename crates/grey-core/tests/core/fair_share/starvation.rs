@@ -202,3 +202,154 @@ fn tenant_with_a_small_long_task_earns_no_credit_and_pays_once() {
     let [steady, modest] = [steady, modest].map(|tenant| cluster.state.service_so_far(tenant));
     assert_near(u64::try_from(modest * 1_000 / steady).unwrap(), 1_000, 20);
 }
+
+#[test]
+fn stream_of_equal_tasks_does_not_backfill_a_reserved_worker_for_ever() {
+    let mut cluster = Cluster::new(&[4]);
+    let (small, large) = (cluster.add_tenant(1, 150), cluster.add_tenant(1, 1_000));
+    // Each attempt ends when the start of another one is reported.
+    for begin_ms in [0, 50, 100] {
+        cluster.run(begin_ms);
+        cluster.submit(small, task(1), 1);
+    }
+    cluster.run(150);
+    cluster.submit(small, task(1), 20_000);
+    cluster.run(1_000);
+    let first = cluster.submit(large, task(4), 1);
+    cluster.assert_starts_within(first, 1_000);
+}
+
+#[test]
+fn large_task_keeps_its_reservation_beside_the_last_long_attempt() {
+    let mut cluster = Cluster::new(&[4]);
+    let (small, large) = (cluster.add_tenant(1, 60_000), cluster.add_tenant(1, 1_000));
+    for begin_ms in [0, 15_000, 30_000, 45_000] {
+        cluster.run(begin_ms);
+        cluster.submit(small, long(task(1)), 1);
+    }
+    cluster.submit(small, long(task(1)), 20_000);
+    cluster.run(100_000);
+    let first = cluster.submit(large, task(4), 1);
+    cluster.assert_starts_within(first, 61_000);
+}
+
+/// A cluster whose 2 tenants have been at their quotas of 1 and 5 tasks for 5 min. No tenant has waited for room.
+fn after_5_min_at_quotas(workers: &[u64]) -> (Cluster, [TenantId; 2]) {
+    let mut cluster = Cluster::new(workers);
+    let tenants = [1, 5].map(|most| {
+        let tenant = cluster.add_tenant(1, 700);
+        cluster.limit(tenant, Limited::ConcurrentTasks, Some(most));
+        cluster.submit(tenant, task(1), 20_000);
+        tenant
+    });
+    cluster.run(300_000);
+    (cluster, tenants)
+}
+
+#[test]
+fn tenants_that_are_all_at_their_quotas_earn_no_credit() {
+    for lifted in [&[0][..], &[0, 1], &[1, 0]] {
+        let (mut cluster, tenants) = after_5_min_at_quotas(&[8]);
+        assert_near(cluster.share(tenants[0]), 167, 5);
+        lifted.iter().for_each(|at| cluster.limit(tenants[*at], Limited::ConcurrentTasks, None));
+        assert_near(cluster.next_share(tenants[0], tenants[1]), 500, 30);
+    }
+}
+
+#[test]
+fn newcomer_gets_no_credit_from_the_tenant_with_the_lowest_quota() {
+    let (mut cluster, [_, steady]) = after_5_min_at_quotas(&[8]);
+    let newcomer = cluster.add_tenant(1, 700);
+    cluster.submit(newcomer, task(1), 20_000);
+    assert_near(cluster.next_share(newcomer, steady), 500, 30);
+}
+
+#[test]
+fn quota_that_no_longer_binds_after_the_loss_of_a_worker_has_earned_no_credit() {
+    let mut cluster = Cluster::new(&[2, 14]);
+    let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 700));
+    cluster.limit(capped, Limited::ConcurrentTasks, Some(2));
+    cluster.submit(steady, task(1), 20_000);
+    cluster.submit(capped, task(1), 20_000);
+    cluster.run(300_000);
+    cluster.lose_worker(1);
+    assert_near(cluster.next_share(steady, capped), 500, 150);
+}
+
+#[test]
+fn tenant_with_long_tasks_keeps_its_whole_quota_below_its_share() {
+    let mut cluster = Cluster::new(&[16]);
+    let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 20_000));
+    cluster.limit(capped, Limited::ConcurrentTasks, Some(6));
+    cluster.submit(steady, task(1), 20_000);
+    cluster.submit(capped, task(1), 20_000);
+    cluster.run(300_000);
+    assert_near(cluster.next_share(capped, steady), 375, 20);
+}
+
+#[test]
+fn newcomer_on_an_idle_cluster_gets_no_credit_from_service_that_another_tenant_started_at() {
+    let mut cluster = Cluster::new(&[2]);
+    let [heavy, light, newcomer] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
+    cluster.submit(heavy, task(1), 1_200);
+    cluster.run(590_000);
+    cluster.submit(light, task(1), 1);
+    cluster.run(700_000);
+    cluster.submit(newcomer, task(1), 20_000);
+    cluster.submit(light, task(1), 20_000);
+    assert_near(cluster.next_share(light, newcomer), 500, 30);
+}
+
+#[test]
+fn large_task_starts_among_long_tasks_of_unknown_duration() {
+    let mut cluster = Cluster::new(&[4]);
+    let (small, large) = (cluster.add_tenant(1, 60_000), cluster.add_tenant(1, 1_000));
+    for number in 0..100 {
+        cluster.run(number.min(3) * 15_000);
+        cluster.submit(small, long(task(1)), 1);
+    }
+    cluster.run(100_000);
+    let first = cluster.submit(large, task(4), 1);
+    cluster.assert_starts_within(first, 3 * 60_000);
+}
+
+#[test]
+fn worker_is_not_kept_idle_for_a_large_task_beside_1_attempt_that_runs_for_hours() {
+    let mut cluster = Cluster::new(&[4]);
+    let tenant = cluster.add_tenant(1, 1_000);
+    cluster.submit_lasting(tenant, long(task(1)), 1, HOUR_MS);
+    let [large, small] = [4, 1].map(|size| {
+        cluster.run(cluster.now_ms + 300);
+        cluster.submit(tenant, task(size), 1)
+    });
+    cluster.assert_starts_within(small, 11_000);
+    cluster.assert_starts_within(large, HOUR_MS);
+}
+
+#[test]
+fn short_task_is_not_stuck_behind_a_large_one_that_the_same_plan_has_prefetched() {
+    let mut cluster = Cluster::new(&[4]);
+    let [first, large, short] = [HOUR_MS, 1_000, 40].map(|duration_ms| cluster.add_tenant(1, duration_ms));
+    cluster.submit(short, task(2), 1_000);
+    cluster.submit(first, long(task(1)), 1);
+    cluster.run(200);
+    cluster.submit(large, task(4), 1);
+    cluster.run(60_000);
+    assert_eq!(cluster.used[&short], 80_000);
+}
+
+#[test]
+fn one_plan_prefetches_many_short_tasks_of_different_sizes() {
+    let mut cluster = Cluster::new(&[16]);
+    let tenants = [2, 1].map(|memory_bytes| {
+        let spec = TaskSpec { resources: Resources { memory_bytes, ..cores(1) }, ..task(1) };
+        let tenant = cluster.add_tenant(1, 2);
+        cluster.submit(tenant, spec, 20_000);
+        tenant
+    });
+    cluster.run(50);
+    assert!(tenants.iter().all(|tenant| cluster.used.contains_key(tenant)));
+    cluster.add_worker(16);
+    let placed: u32 = plan(&cluster.state, 16_384).placements.iter().map(|one| one.tasks.count).sum();
+    assert!(placed >= 300, "{placed}");
+}
