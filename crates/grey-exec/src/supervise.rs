@@ -266,9 +266,12 @@ impl Watched<'_> {
     }
 
     fn terminate(&self) {
-        // Before the main process has its own group, signal the process itself.
-        if rustix::process::kill_process_group(self.main, Signal::TERM).is_err() && self.status.is_none() {
-            let _ = rustix::process::kill_process(self.main, Signal::TERM);
+        // A stopped process handles SIGTERM only once it continues.
+        for signal in [Signal::TERM, Signal::CONT] {
+            // Before the main process has its own group, signal the process itself.
+            if rustix::process::kill_process_group(self.main, signal).is_err() && self.status.is_none() {
+                let _ = rustix::process::kill_process(self.main, signal);
+            }
         }
     }
 

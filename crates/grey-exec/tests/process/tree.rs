@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("task_gets_sigterm_at_timeout", task_gets_sigterm_at_timeout),
     ("files_of_stopped_task_are_kept", files_of_stopped_task_are_kept),
     ("task_option_sets_stop_grace", task_option_sets_stop_grace),
+    ("stopped_program_gets_the_stop_grace", stopped_program_gets_the_stop_grace),
     ("program_below_a_shell_gets_the_stop_grace", program_below_a_shell_gets_the_stop_grace),
     ("filter_in_the_background_may_finish", filter_in_the_background_may_finish),
     ("wait_for_a_daemon_is_no_timeout", wait_for_a_daemon_is_no_timeout),
@@ -127,6 +128,15 @@ fn task_option_sets_stop_grace() {
             assert_eq!(text(&executed.stdout), printed);
             assert!(ends_ms.contains(&took.as_millis()), "{level:?}: it stopped after {took:?}");
         }
+    }
+}
+
+fn stopped_program_gets_the_stop_grace() {
+    for level in LEVELS {
+        let (rig, mark) = (Rig::with(level, 4), mark());
+        let stopping = format!("trap 'echo saved; exit 0' TERM; (kill -STOP $$; sleep {mark}) & wait");
+        let (executed, _) = timed_out(&rig, script(&stopping), &mark);
+        assert_eq!(text(&executed.stdout), "saved\n", "{level:?}");
     }
 }
 
