@@ -149,12 +149,13 @@ fn standard_variables_export_over_http_and_keep_resource_attributes() {
     let collector = Collector::new();
     let telling = Telling::start(|command| {
         command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.endpoint());
-        command.env("OTEL_RESOURCE_ATTRIBUTES", "service.name=mine,deployment.environment=test");
+        command.env("OTEL_RESOURCE_ATTRIBUTES", "service.name=mine,deployment.environment=a%20test");
     });
     assert_eq!(telling.home.grey(&["run", "--", "true"]).status, 0);
     wait_until("the attempt is told", || !collector.named("attempt").is_empty());
     let attempt = collector.named("attempt").remove(0);
-    for (key, value) in [("service.name", "mine"), ("deployment.environment", "test"), ("grey.role", "local")]
+    for (key, value) in
+        [("service.name", "mine"), ("deployment.environment", "a test"), ("grey.role", "local")]
     {
         assert_eq!(attempt.teller(key).as_deref(), Some(value), "{:?}", attempt.resource);
     }

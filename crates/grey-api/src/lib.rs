@@ -56,7 +56,7 @@ pub use code_login::{CodeLogin, login_scope};
 pub use connect::{Backlog, Wire, connect};
 pub use endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, openapi};
 pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames, ExecRequest, ExecTerminal};
-pub use form::{form_encoded, percent_encoded};
+pub use form::{form_encoded, percent_decoded, percent_encoded};
 pub use problem::{ErrorCode, Problem};
 pub use retry::RetryOptions;
 pub use rights::{Right, Role, UnknownRole};

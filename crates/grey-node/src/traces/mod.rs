@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::http::{HeaderMap, Method, StatusCode};
+use grey_api::percent_decoded;
 use grey_core::{AttemptId, AttemptResult, JobId, Outcome, Usage};
 use grey_proof::Digest;
 use opentelemetry::trace::{
@@ -106,7 +107,12 @@ impl Traces {
         ];
         let own = own.into_iter().filter(|(key, _)| is_free(key));
         attributes.extend(own.map(|(key, value)| KeyValue::new(key, value)));
-        let mut resource = Resource::builder().with_attributes(attributes);
+        // The SDK leaves the escapes of `OTEL_RESOURCE_ATTRIBUTES` in the values. `OTEL_SERVICE_NAME` has none.
+        let is_named = std::env::var_os("OTEL_SERVICE_NAME").is_some_and(|name| !name.is_empty());
+        let escaped = given.iter().filter(|(key, _)| !is_named || key.as_str() != "service.name");
+        let decoded =
+            escaped.map(|(key, value)| KeyValue::new(key.clone(), percent_decoded(&value.as_str())));
+        let mut resource = Resource::builder().with_attributes(decoded).with_attributes(attributes);
         let name = given.get(&Key::from_static_str("service.name"));
         // Without a name, the SDK chooses `unknown_service`.
         if name.is_none_or(|name| name.as_str().starts_with("unknown_service")) {
