@@ -554,13 +554,19 @@ async fn follow_until_end(
         }
     };
     if is_following && status.as_ref().is_some_and(|status| status.state == "cancelled") {
-        if !is_stopping() && grace > LAST_OUTPUT_TIMEOUT {
-            output.note(&format!(
-                "{task} is cancelled, and has its stop grace to end; Ctrl-C detaches from it"
-            ));
-        }
+        let end_of_grace = async {
+            // A task that had not started, or that stops at once, needs no note.
+            tokio::time::sleep(LAST_OUTPUT_TIMEOUT).await;
+            if !is_stopping() && grace > LAST_OUTPUT_TIMEOUT {
+                output.note(&format!(
+                    "{task} is cancelled, and has its stop grace to end; Ctrl-C detaches from it"
+                ));
+            }
+            tokio::time::sleep(grace).await;
+        };
         tokio::select! {
-            ended = tokio::time::timeout(grace + LAST_OUTPUT_TIMEOUT, following) => ended.unwrap_or(Ok(()))?,
+            ended = following => ended?,
+            () = end_of_grace => {}
             () = stops.recv() => return Ok(None),
         }
     }

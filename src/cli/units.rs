@@ -234,6 +234,9 @@ pub fn shown_time(duration_us: u64) -> String {
         1_000_000..60_000_000 => {
             format!("{}.{:02} s", duration_us / 1_000_000, duration_us % 1_000_000 / 10_000)
         }
+        60_000_000..3_600_000_000 => {
+            format!("{} min {} s", duration_us / 60_000_000, duration_us / 1_000_000 % 60)
+        }
         _ => {
             let seconds = duration_us / 1_000_000;
             format!("{} h {} min {} s", seconds / 3_600, seconds / 60 % 60, seconds % 60)
@@ -323,6 +326,6 @@ mod tests {
         assert_eq!(shown_time(12_345), "12.3 ms");
         assert_eq!(shown_span(90 * 86_400_000), "90 d");
         assert_eq!((shown_span(90_000), shown_span(1_500)), ("90 s".to_owned(), "1500 ms".to_owned()));
-        assert_eq!(shown_time(90_000_000), "0 h 1 min 30 s");
+        assert_eq!([90_000_000, 3_690_000_000].map(shown_time), ["1 min 30 s", "1 h 1 min 30 s"]);
     }
 }

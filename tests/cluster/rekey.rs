@@ -174,6 +174,7 @@ fn rekey_without_majority_keeps_old_key_and_can_be_repeated() {
     // Then: the replacement is refused, and the old key stays in use.
     assert_ne!(refused.status, 0);
     assert!(refused.errors.contains("1 of 3 voter(s) have stored"), "{}", refused.errors);
+    assert!(refused.errors.contains("a lost or leaving server gets no key"), "{}", refused.errors);
     assert_eq!(issuing_key(&cluster)["serial"], 1);
     cluster.start_worker("w2");
     wait_until("a node enters", || cluster.workers() == 2);

@@ -164,6 +164,10 @@ fn stream_lines_may_have_keys_of_task_files_and_any_encoding() {
         .unwrap();
     let ran = home.grey(&["submit", "twice.ndjson"]);
     assert!(ran.status == 3 && ran.errors.contains("line 1: duplicate key `A`"), "{}", ran.errors);
+    let unmarked: Vec<u8> = lines.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(home.path("unmarked.ndjson"), unmarked).unwrap();
+    let ran = home.grey(&["submit", "unmarked.ndjson"]);
+    assert!(ran.status != 0 && ran.errors.contains("like UTF-16"), "{}", ran.errors);
 }
 
 #[test]

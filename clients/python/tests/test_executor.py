@@ -141,6 +141,10 @@ def test_call_that_kills_its_process_fails_alone(executor):
     assert errors[2].exit_code == 3
 
 
+def test_call_that_exits_with_0_says_so(executor):
+    assert "it exited during the call" in str(executor.submit(os._exit, 0).exception(60))
+
+
 def test_slow_calls_of_a_short_estimate_are_given_back(executor):
     def nap(seconds):
         time.sleep(seconds)

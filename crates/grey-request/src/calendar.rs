@@ -35,6 +35,25 @@ fn zone_of(name: &str) -> Result<TimeZone, Problem> {
     })
 }
 
+/// Names the first of 5 fields that is wrong by itself, with its values.
+fn wrong_field(parser: &CronParser, cron: &str) -> Option<String> {
+    const FIELDS: [(&str, &str); 5] = [
+        ("minute", "0-59"),
+        ("hour", "0-23"),
+        ("day of the month", "1-31"),
+        ("month", "1-12 or jan-dec"),
+        ("day of the week", "0-7 or sun-sat"),
+    ];
+    cron.split_whitespace().zip(FIELDS).enumerate().find_map(|(place, (text, (name, values)))| {
+        let alone: Vec<&str> =
+            (0..FIELDS.len()).map(|other| if other == place { text } else { "*" }).collect();
+        parser.parse(&alone.join(" ")).err()?;
+        let ranges =
+            if text.contains('-') { ", and a range must ascend: `22-23,0-2` for `22-2`" } else { "" };
+        Some(format!("the {name} `{}` is wrong; its values are {values}{ranges}", shown(text)))
+    })
+}
+
 impl Calendar {
     /// Reads a cron expression of 5 fields, and finds the time zone by its name.
     ///
@@ -46,7 +65,7 @@ impl Calendar {
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(cron).map_err(|error| {
             let reason = match cron.split_whitespace().count() {
-                5 => error.to_string(),
+                5 => wrong_field(&parser, cron).unwrap_or_else(|| error.to_string()),
                 _ if cron.starts_with('@') => "the names are @hourly, @daily, @weekly, @monthly, @yearly".to_owned(),
                 fields => format!("it has {fields} fields instead of 5"),
             };
@@ -121,6 +140,18 @@ mod tests {
 
     fn ms(text: &str) -> u64 {
         utc_ms(&format!("{text}:00.000Z")).unwrap()
+    }
+
+    #[test]
+    fn refusal_names_the_wrong_field() {
+        for (cron, said) in [
+            ("61 * * * *", "the minute `61` is wrong; its values are 0-59"),
+            ("0 22-2 * * *", "the hour `22-2` is wrong; its values are 0-23, and a range must ascend"),
+            ("0 0 * * fri-mon", "the day of the week `fri-mon` is wrong"),
+        ] {
+            let detail = Calendar::of(cron, "UTC").err().unwrap().detail;
+            assert!(detail.contains(said), "{detail}");
+        }
     }
 
     /// The due times after a time, in UTC.

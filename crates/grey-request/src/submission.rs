@@ -191,8 +191,10 @@ pub fn check_job(request: JobRequest) -> Result<(), Problem> {
     // The tenant's defaults and the submitter's name only make the entry larger.
     match (Entry { time_ms: 0, command: Command::Submit(submission) }).encode() {
         Err(EntryError::TooLarge { size_bytes, limit_bytes }) => {
-            let [size, limit] = [size_bytes, limit_bytes].map(|bytes| amount::size(bytes as u64));
-            let detail = format!("the job takes {size} in the cluster's log, and the limit is {limit}");
+            let [excess, limit] =
+                [size_bytes.saturating_sub(limit_bytes), limit_bytes].map(|bytes| amount::size(bytes as u64));
+            let detail =
+                format!("the job takes {excess} more than the limit of {limit} in the cluster's log");
             Err(Problem::new(ErrorCode::TooLarge, detail).field("tasks").limit(limit_bytes as u64))
         }
         _ => Ok(()),

@@ -62,9 +62,21 @@ fn defaults_count_for_the_size_of_each_task() {
     };
     assert_eq!(of(41), None);
     for (tasks, limit) in
-        [(42, "in the cluster's log, and the limit is 4"), (5_000, "task 168: the job exceeds 16")]
+        [(42, "more than the limit of 4 MiB in the cluster's log"), (5_000, "task 168: the job exceeds 16")]
     {
         let message = of(tasks).unwrap();
         assert!(message.contains(limit) && message.contains("own copy of `defaults`"), "{message}");
+    }
+}
+
+#[test]
+fn pattern_without_files_names_directories_and_braces() {
+    for (pattern, said) in
+        [("?", "skipped 1 directory(ies) that `?` matches, first d"), ("d/{a,b}", "braces")]
+    {
+        let message =
+            problems(&format!("version: 1\ntask: {{ command: [x], each: {{ files: '{pattern}' }} }}"))
+                .unwrap();
+        assert!(message.contains(said), "{message}");
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use glob::Pattern;
 
+use super::problems::shown;
 use crate::cli::system::{FileIdentity, identity};
 
 /// The most directories that a search reads. Links among directories can make very many paths to a few files.
@@ -23,6 +24,8 @@ struct Search {
     files: BTreeSet<String>,
     /// Links without a target.
     dangling: BTreeSet<PathBuf>,
+    /// Directories that match the whole pattern.
+    matching_directories: BTreeSet<PathBuf>,
     /// The directories that `**` has entered on the way to the present one.
     entered: Vec<FileIdentity>,
     directories: usize,
@@ -76,7 +79,7 @@ impl Search {
                 let refusal = || format!("the name of {} is not UTF-8 text; rename the file", path.display());
                 self.files.insert(name.to_str().ok_or_else(refusal)?.to_owned());
             }
-            Ok(_) => {}
+            Ok(facts) => self.matching_directories.extend(facts.is_dir().then(|| name.to_owned())),
             Err(_) => self.dangling.extend(path.is_symlink().then(|| name.to_owned())),
         }
         Ok(())
@@ -119,6 +122,18 @@ pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result
             search.dangling.len(),
             first.display()
         ));
+    }
+    // `**` enters the directories that it matches.
+    if let Some(first) = search.matching_directories.first().filter(|_| !pattern.contains("**")) {
+        notes.push(format!(
+            "skipped {} directory(ies) that `{}` matches, first {}; `files` takes only files",
+            search.matching_directories.len(),
+            shown(pattern),
+            first.display()
+        ));
+    }
+    if search.files.is_empty() && pattern.contains('{') {
+        notes.push("braces in `files` match only themselves; write a task for each pattern".to_owned());
     }
     Ok(search.files.into_iter().collect())
 }

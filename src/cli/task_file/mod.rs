@@ -464,6 +464,7 @@ impl<'a> Builder<'a> {
         if let Some(each) = each {
             let (key, allow_empty) = (each.key(), each.allow_empty);
             let Prepared { inputs, notes, .. } = &mut self.prepared;
+            let earlier_notes = notes.len();
             match each.read(self.directory, &task.inputs, inputs, notes) {
                 Ok(Items::Numbers { first, count }) => {
                     (task.first_item, task.count) = (Some(first), Some(count));
@@ -476,8 +477,11 @@ impl<'a> Builder<'a> {
                 }
                 Ok(Items::List { count: 0, .. }) => {
                     let allow = advice::written(self.format, "allow_empty", &true.into());
-                    let message =
-                        format!("it has no items, so there are no tasks; add {allow} if that is fine");
+                    // A refusal shows no notes, and these may have the cause.
+                    let causes: String = notes.drain(earlier_notes..).map(|note| note + "; ").collect();
+                    let message = format!(
+                        "it has no items, so there are no tasks; {causes}add {allow} if that is fine"
+                    );
                     self.problems.note(&at(position, &["each".into(), key.into()]), message);
                 }
                 Ok(Items::List { lines, count }) => {

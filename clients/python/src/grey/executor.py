@@ -317,10 +317,11 @@ class Executor(futures.Executor):
         except KeyboardInterrupt:
             # The cluster may hang, so the last try has a deadline, and the end of the program makes no other.
             _executors.discard(self)
-            last_try = threading.Thread(target=_abort_quietly, args=(self,), daemon=True)
+            confirmed = threading.Event()
+            last_try = threading.Thread(target=_abort_quietly, args=(self, confirmed), daemon=True)
             last_try.start()
             last_try.join(LAST_CANCEL_SECONDS)
-            if last_try.is_alive():
+            if not confirmed.is_set():
                 LOGGER.warning("the cluster has not confirmed the cancel; `grey job list` shows the jobs that continue")
             raise
 
@@ -780,6 +781,8 @@ class Executor(futures.Executor):
                 self._changed.notify_all()
             return
         reason = entry.get("reason") or outcome or entry["state"]
+        if f"no file matches the pattern `{RESULT}`" in reason:
+            reason = "it exited during the call, for example by `os._exit(0)`"
         if outcome in NO_PYTHON and task.function.surroundings:
             reason += f"; {self._builder.advice(task.function.options, task.function.surroundings.python)}"
         if errors := self._last_errors(entry):
@@ -813,16 +816,17 @@ def without_collection() -> Iterator[None]:
 _executors: weakref.WeakSet[Executor] = weakref.WeakSet()
 
 
-def _abort_quietly(executor: Executor) -> None:
+def _abort_quietly(executor: Executor, confirmed: threading.Event) -> None:
     with contextlib.suppress(GreyError):
         executor.abort(wait=False)
+        confirmed.set()
 
 
 @atexit.register
 def _cancel_open_calls() -> None:
     """Cancel calls whose results nobody can read any more."""
     for executor in list(_executors):
-        _abort_quietly(executor)
+        _abort_quietly(executor, threading.Event())
 
 
 def is_cancelled(task: Task) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias, TypedDict
 
+
 # How an attempt ended.
 AttemptOutcome: TypeAlias = str
 
@@ -1230,6 +1231,8 @@ class ServerStatus(_ServerStatus, total=False):
     since_ms: int | None
     # Whether it is a spare, which takes the place of a server that stays lost.
     spare: bool
+    # Whether an operator has removed it, and it has not left yet.
+    leaving: bool
     # Whether the trust policy refuses it, so that it cannot renew its certificate.
     refused: bool
 

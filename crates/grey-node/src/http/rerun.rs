@@ -25,7 +25,8 @@ use crate::retention::Class;
 /// Tasks that are read at once.
 const PAGE_TASKS: u32 = 1_000;
 /// The advice for a selection that is too large: each of its tasks has a copy of the spec.
-const FEWER_TASKS: &str = "name fewer tasks in `tasks`, or rerun the whole job";
+const FEWER_TASKS: &str =
+    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
 
 /// The tasks of a job that are run again.
 enum Which {
