@@ -433,9 +433,8 @@ fn cut(text: &str, columns: usize) -> String {
 /// message to the remaining columns.
 fn waits(delay: &SlowResponse, columns: usize) -> String {
     let (address, waited_s) = (&delay.address, delay.waited.as_secs());
-    let begin = format!("no answer yet from {address}");
-    let Some(said) = &delay.said else { return format!("{begin} ({waited_s} s)") };
-    let said = harmless(said);
+    let Some(said) = &delay.said else { return format!("no answer yet from {address} ({waited_s} s)") };
+    let (begin, said) = (format!("still waiting for {address}"), harmless(said));
     let tried_for_s = delay.tried_for.map_or(0, |tried_for| tried_for.as_secs());
     let left = |end: &str| columns.saturating_sub(format!("{begin}: {end}").chars().count());
     let (long, short) = (
@@ -506,7 +505,7 @@ mod tests {
             (delay(None, None), "no answer yet from https://grey1:7654 (3 s)"),
             (
                 delay(Some("no\nserver leads"), Some(60)),
-                "no answer yet from https://grey1:7654: no\u{fffd}server leads; trying again (3 s, until 60 s)",
+                "still waiting for https://grey1:7654: no\u{fffd}server leads; trying again (3 s, until 60 s)",
             ),
         ] {
             assert_eq!(waits(&delay, 0), expected);
@@ -534,14 +533,14 @@ mod tests {
         for (columns, line) in [
             (
                 0,
-                "no answer yet from https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
+                "still waiting for https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
             ),
             (
-                101,
-                "no answer yet from https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
+                100,
+                "still waiting for https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
             ),
-            (81, "no answer yet from https://grey1:7654: no server leads at the moment (3 of 60 s)"),
-            (70, "no answer yet from https://grey1:7654: no server leads a… (3 of 60 s)"),
+            (80, "still waiting for https://grey1:7654: no server leads at the moment (3 of 60 s)"),
+            (69, "still waiting for https://grey1:7654: no server leads a… (3 of 60 s)"),
         ] {
             assert_eq!(waits(&delay, columns), line, "{columns}");
         }

@@ -17,6 +17,7 @@ use super::run_advice::unsent_program;
 use super::session::{Target, runtime};
 use super::task_file::{self, Prepared};
 use super::tenant::path_of;
+use super::token::wall_ms;
 
 /// Subcommands of `grey schedule`.
 #[derive(clap::Subcommand)]
@@ -164,6 +165,10 @@ fn query(tenant: Option<&str>) -> Result<String, CliError> {
 /// The job of a schedule and its inputs, with the settings of a task file.
 fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, CliError> {
     if let Some(file) = &arguments.file {
+        if file.extension().is_none() && !file.exists() && file.as_os_str() != "-" {
+            let error = CliError::usage(format!("there is no task file {}", file.display()));
+            return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
+        }
         let prepared = output.during_blocking("reading the inputs", || task_file::read(file))?;
         if prepared.request.tasks.is_empty() {
             let error =
@@ -272,7 +277,8 @@ fn shown(schedule: &ScheduleStatus) -> String {
 /// Notes the next due time of a schedule.
 fn note_next(schedule: &ScheduleStatus, output: &Output) {
     if let Some(next) = schedule.next.first().filter(|_| !schedule.paused) {
-        output.note(&format!("next run: {} ({})", next.local, harmless(&schedule.zone)));
+        let late = if next.at_ms < wall_ms() { "now, for " } else { "" };
+        output.note(&format!("next run: {late}{} ({})", next.local, harmless(&schedule.zone)));
     }
 }
 

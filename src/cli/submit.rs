@@ -52,7 +52,7 @@ pub struct SubmitArguments {
     /// Idempotency key: repeating the command with the same key returns the same job
     #[arg(long, value_parser = units::key)]
     pub key: Option<String>,
-    /// Refuse the job if the tenant's quota has no room for all of its tasks now, instead of letting them wait
+    /// Refuse the job if the tenant's quota has no room now for all of its tasks, or for `parallel` of them
     #[arg(long)]
     within_quota: bool,
     /// Start the job only after this one has succeeded, such as j12; may be repeated. If it fails, the job is cancelled

@@ -101,7 +101,7 @@ fn status_without_majority_is_local_and_waiting_command_shows_reason() {
     let submits = command.spawn().unwrap();
     let seen = read_until(&mut person, "until 60 s)");
     let told = seen.rsplit("\r\u{1b}[K").next().unwrap();
-    assert!(told.starts_with("no answer yet from https://127.0.0.1:"), "{seen:?}");
+    assert!(told.starts_with("still waiting for https://127.0.0.1:"), "{seen:?}");
     assert!(told.contains("trying again ("), "{seen:?}");
     // Without a terminal, the reason is one line of its own.
     let mut command = cluster.command(&["job", "list"]);
@@ -109,7 +109,7 @@ fn status_without_majority_is_local_and_waiting_command_shows_reason() {
     let mut remarks = BufReader::new(lists.stderr.as_mut().unwrap()).lines();
     let remark =
         remarks.find(|line| !line.as_ref().unwrap().starts_with("grey: cluster at ")).unwrap().unwrap();
-    assert!(remark.starts_with("grey: no answer yet from https://127.0.0.1:"), "{remark}");
+    assert!(remark.starts_with("grey: still waiting for https://127.0.0.1:"), "{remark}");
     cluster.start_server("s2");
     let listed = finish(lists);
     assert_eq!((listed.status, listed.errors.as_str()), (0, ""));

@@ -147,7 +147,6 @@ fn deleted_output_file_is_no_input_of_a_later_job() {
     assert_eq!(site.as_bearer(&red, &["job", "delete", "j3"]).status, 0);
     let refused = site.as_bearer(&red, &["submit", "tasks.ndjson"]);
     assert!(refused.status != 0 && refused.errors.contains("j3 is deleted"), "{}", refused.errors);
-    assert!(refused.errors.contains("grey job rerun j3 --all"), "{}", refused.errors);
     site.end();
 }
 

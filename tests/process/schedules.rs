@@ -65,6 +65,8 @@ fn missed_runs_take_place_once_each_also_after_a_crash() {
         "true",
     ]);
     assert!(early.errors.contains("--since lies in the future"), "{}", early.errors);
+    let refused = home.grey(&["schedule", "create", "bare", "--cron", "@daily", "true"]);
+    assert!(refused.status == 2 && refused.errors.contains("as in `-- true`"), "{}", refused.errors);
 }
 
 /// Creates or replaces the schedule `s`, whose runs print their due times. Returns the notes.
@@ -106,7 +108,7 @@ fn manual_run_uses_no_due_time_and_a_paused_schedule_is_not_late() {
         home.grey(&["task", "status", "t1"]).text.contains("running")
     });
     let notes = set(&["--since", "5d"]);
-    assert!(notes.contains("next run") && !notes.contains("no effect"), "{notes}");
+    assert!(notes.contains("next run: now, for ") && !notes.contains("no effect"), "{notes}");
     wait_until("the quota delays a run", || shown(&home, "s").delayed_by.is_some());
     assert_eq!(home.grey(&["schedule", "pause", "s"]).status, 0);
     assert_eq!(shown(&home, "s").delayed_by, None);

@@ -251,7 +251,7 @@ pub struct JobRequest {
     /// Cancel the remaining tasks when more tasks than this have failed permanently; never when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<u32>,
-    /// Refuse the job if the tenant's quota has no room for all of its tasks now, instead of letting them wait.
+    /// Refuse the job if the tenant's quota has no room now for all of its tasks, or for `parallel` of them.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub within_quota: bool,
     /// Jobs that must succeed before this one starts, such as `j12`. If a task of them fails, this job is cancelled.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::command::Submit;
 use crate::flow::Source;
 use crate::ids::{TaskId, TenantId};
-use crate::level::DELETED_RANGE_LEVEL;
+use crate::level::{DELETED_RANGE_LEVEL, PARALLEL_QUOTA_LEVEL};
 use crate::rejection::Rejection;
 use crate::resource_quota::{Limited, ResourceQuota};
 use crate::rows::Tenant;
@@ -182,8 +182,8 @@ impl State {
     }
 
     /// Refuses a submission with a task that exceeds the tenant's quota by itself, because it would wait for ever. One
-    /// that must not wait is also refused if the quota has no room for all of its tasks now. Tasks of the tenant that
-    /// run or wait go before them.
+    /// that must not wait is also refused if the quota has no room for all of its tasks now, or for `parallel` of
+    /// its largest. Tasks of the tenant that run or wait go before them.
     ///
     /// # Errors
     /// [`Rejection::AboveQuota`] or [`Rejection::QuotaInUse`].
@@ -210,7 +210,14 @@ impl State {
                 .groups
                 .iter()
                 .map(|group| usage.limited.needed_by(&group.spec).saturating_mul(group.count.into()));
-            let needed = needed.fold(0, u64::saturating_add);
+            let mut needed = needed.fold(0, u64::saturating_add);
+            // Outputs stay in the storage after their task.
+            let counts =
+                *usage.limited != Limited::Storage && self.meta.feature_level >= PARALLEL_QUOTA_LEVEL;
+            if let Some(parallel) = body.flow.parallel.filter(|_| counts) {
+                let largest = body.groups.iter().map(|group| usage.limited.needed_by(&group.spec)).max();
+                needed = needed.min(largest.unwrap_or(0).saturating_mul(parallel.into()));
+            }
             if needed > usage.room() {
                 let (quota, used, limit) = (usage.limited.name(), usage.used, usage.limit);
                 return Err(Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms: None });

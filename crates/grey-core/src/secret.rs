@@ -140,7 +140,7 @@ impl TaskSpec {
                 return refuse("secrets", "set a GREY_ variable, which Grey sets itself".to_owned(), 0);
             }
             if self.environment.binary_search_by(|(variable, _)| variable.cmp(name)).is_ok() {
-                return refuse("secrets", format!("name `{name}`, which `env` sets as well"), 0);
+                return refuse("secrets", format!("must not name `{name}`, which `env` sets as well"), 0);
             }
         }
         Ok(())

@@ -61,7 +61,7 @@ fn at_the_door(refusal: &LimitRefusal) -> Problem {
         RefusalCode::Queue => (
             ErrorCode::QueueFull,
             format!(
-                "{usage} tasks of the tenant wait, and the submission has more than fit; the limit is {limit}"
+                "{usage} task(s) of the tenant wait, and the submission has more than fit; the limit is {limit}"
             ),
             "wait until tasks of the tenant have ended",
         ),

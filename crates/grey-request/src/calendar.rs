@@ -48,8 +48,11 @@ fn wrong_field(parser: &CronParser, cron: &str) -> Option<String> {
         let alone: Vec<&str> =
             (0..FIELDS.len()).map(|other| if other == place { text } else { "*" }).collect();
         parser.parse(&alone.join(" ")).err()?;
-        let ranges =
-            if text.contains('-') { ", and a range must ascend: `22-23,0-2` for `22-2`" } else { "" };
+        let ranges = match (text.contains('-'), text.contains('/')) {
+            (true, _) => ", and a range must ascend: `22-23,0-2` for `22-2`",
+            (_, true) => ", and a step needs `*` or a range before it: `5-59/15` for `5/15`",
+            _ => "",
+        };
         Some(format!("the {name} `{}` is wrong; its values are {values}{ranges}", shown(text)))
     })
 }
@@ -147,6 +150,7 @@ mod tests {
         for (cron, said) in [
             ("61 * * * *", "the minute `61` is wrong; its values are 0-59"),
             ("0 22-2 * * *", "the hour `22-2` is wrong; its values are 0-23, and a range must ascend"),
+            ("5/15 * * * *", "a step needs `*` or a range"),
             ("0 0 * * fri-mon", "the day of the week `fri-mon` is wrong"),
         ] {
             let detail = Calendar::of(cron, "UTC").err().unwrap().detail;

@@ -92,13 +92,14 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 });
                 format!("{room}`grey job delete` removes the content of an ended job at once")
             } else if needed > limit {
-                "all of its tasks never fit at once; split the job, or submit it without `within_quota`, and its \
+                "all of its tasks never fit at once; set `parallel`, or submit it without `within_quota`, and its \
                  tasks take turns"
                     .to_owned()
             } else {
                 "submit it again once tasks of the tenant have ended; without `within_quota` it waits"
                     .to_owned()
             };
+            let detail = if *quota == Limited::Cpu.name() { format!("{detail} (millicores)") } else { detail };
             let problem = Problem::new(ErrorCode::QuotaInUse, detail).limit(*limit).usage(*used).hint(hint);
             match retry_after_ms {
                 // Clients wait for this time before they retry.
@@ -199,6 +200,12 @@ mod tests {
     }
 
     #[test]
+    fn deleted_content_needs_a_rerun_of_the_whole_job() {
+        let hint = rejected(&Rejection::ContentDeleted(grey_core::JobId(3))).hint.unwrap();
+        assert!(hint.contains("grey job rerun j3 --all"), "{hint}");
+    }
+
+    #[test]
     fn conflict_of_keys_names_both_causes() {
         let rejection = Rejection::IdempotencyConflict { job: grey_core::JobId(6) };
         assert!(rejected(&rejection).detail.ends_with("j6 with another body or name"));
@@ -213,6 +220,9 @@ mod tests {
         };
         assert!(hint(4).contains("again once tasks of the tenant have ended"));
         assert!(hint(5).contains("never fit at once"));
+        let (quota, retry_after_ms) = (Limited::Cpu.name(), None);
+        let rejection = Rejection::QuotaInUse { quota, needed: 5_000, used: 0, limit: 2_000, retry_after_ms };
+        assert!(rejected(&rejection).detail.ends_with("(millicores)"));
     }
 
     #[test]

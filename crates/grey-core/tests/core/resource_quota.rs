@@ -303,6 +303,18 @@ fn submission_within_quota_is_refused_instead_of_waiting() {
 }
 
 #[test]
+fn submission_within_quota_needs_room_only_for_its_parallel_tasks() {
+    for (parallel, is_accepted) in [(2, true), (3, false)] {
+        let mut state = cluster();
+        set(&mut state, Some(TENANT), Limited::ConcurrentTasks, Some(2));
+        let mut body = Submit { within_quota: true, ..submit(vec![(spec("a"), 5)]) };
+        body.flow.parallel = Some(parallel);
+        let answer = applied(&mut state, Command::Submit(body)).answer;
+        assert_eq!(answer.is_ok(), is_accepted, "{answer:?}");
+    }
+}
+
+#[test]
 fn cluster_default_applies_to_tenants_without_their_own_limit() {
     let mut state = cluster();
     set(&mut state, None, Limited::ConcurrentTasks, Some(2));
