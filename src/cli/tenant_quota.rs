@@ -94,7 +94,7 @@ pub struct LimitArguments {
     /// Sustained submission rate, in tasks per second; `none` for the cluster's default. It also sets the burst
     #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
     rate: Option<Limit>,
-    /// Maximum burst, in tasks; it is set only together with --rate [default: the tasks of one second]
+    /// Maximum burst, in tasks; it is set only together with --rate, and `--rate none` clears it [default: the tasks of one second]
     #[arg(long, requires = "rate", value_name = "TASKS")]
     burst: Option<u64>,
 }

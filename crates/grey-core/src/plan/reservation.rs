@@ -4,10 +4,9 @@
 //! Reservations are not stored. Each plan derives them from the state, in the same order of tenants and tasks as
 //! placements.
 
-use crate::capacity_index::FreeCapacity;
 use crate::constraint::Devices;
-use crate::ids::{TaskId, WorkerId};
-use crate::rows::LiveTask;
+use crate::ids::{JobId, TaskId, WorkerId};
+use crate::rows::Worker;
 use crate::service::expected_us;
 use crate::spec::{Resources, TaskSpec};
 use crate::state::State;
@@ -20,6 +19,10 @@ const OCCUPANTS: usize = 1_024;
 pub(super) struct Reservation {
     /// The time at which enough attempts are expected to have ended, in cluster milliseconds.
     pub(super) starts_ms: u64,
+    /// The same if late attempts end at once. Tasks without a measured duration must end by then.
+    earliest_ms: u64,
+    /// The job of each late attempt that the task waits for. Its mean duration is no measure.
+    late: Vec<JobId>,
     /// The room that remains beside the large task at that time.
     spare: Resources,
     /// The devices that remain beside it, of the kinds that it needs.
@@ -55,92 +58,107 @@ pub(super) fn sufficient(free: &Resources, needed: &Resources) -> Resources {
     }
 }
 
-/// The time at which an attempt is expected to end, in cluster milliseconds. It may have passed.
-fn expected_end_ms(state: &State, live: &LiveTask) -> Option<u64> {
-    let job = state.groups.get(&live.group)?.job;
-    let since_ms = live.clock.map_or(state.meta.time_ms, |clock| clock.started_ms);
-    Some(since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000))
+/// The expected end of a task that is placed now.
+#[derive(Clone, Copy, Default)]
+pub(super) struct End {
+    /// In cluster milliseconds.
+    pub(super) time_ms: u64,
+    /// Its job, if attempts of it have ended, so that the time is no guess.
+    pub(super) measured_by: Option<JobId>,
 }
 
-/// Whether a task of `group` fits into a worker's free room after the end of an attempt that is not very late. A very late
-/// one may run for hours, and the free room would idle beside it.
-pub(super) fn is_last_end_in_sight(
-    state: &State,
-    seat: &FreeCapacity,
-    spec: &TaskSpec,
-    group: TaskId,
-) -> bool {
-    let now_ms = state.meta.time_ms;
-    // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
-    let most_late_ms =
-        state.groups.get(&group).map_or(0, |group| now_ms.saturating_sub(group.queued_at_ms) / 2);
-    let occupants = state.occupants.get(&seat.worker).into_iter().flatten().take(OCCUPANTS);
-    occupants.filter_map(|task| state.live.get(task)).any(|live| {
-        let leaves_enough = |ending: &Resources| spec.resources.fits(&seat.free.saturating_add(ending));
-        state.specs.get(&live.group).is_some_and(|ending| leaves_enough(&ending.resources))
-            && expected_end_ms(state, live)
-                .is_some_and(|end_ms| now_ms.saturating_sub(end_ms) <= most_late_ms)
-    })
+/// An attempt on a worker that may be reserved.
+struct Ending<'a> {
+    /// Its expected end, or else the present time, in cluster milliseconds.
+    ends_ms: u64,
+    /// The time since its expected end, if it is late.
+    late_ms: Option<u64>,
+    task: TaskId,
+    job: JobId,
+    spec: &'a TaskSpec,
 }
 
 impl Reservation {
-    /// Reserves a worker for a task that does not fit there yet. `None` if the worker holds more than [`OCCUPANTS`]
-    /// attempts.
-    pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec) -> Option<Reservation> {
+    /// Reserves a worker for a task of `group` that does not fit there yet. `None` if the worker holds more than
+    /// [`OCCUPANTS`] attempts, or if the task needs the room of 1 late attempt: it may run for hours beside an idle worker.
+    pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec, group: TaskId) -> Option<Reservation> {
         let row = state.workers.get(&worker)?;
         let occupants = state.occupants.get(&worker)?;
         if occupants.len() > OCCUPANTS {
             return None;
         }
         let now_ms = state.meta.time_ms;
-        // Both include the large task.
-        let mut charged = spec.resources;
-        let mut devices = spec.devices.clone();
-        let mut ends = Vec::with_capacity(occupants.len());
-        for task in occupants {
+        // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
+        let tolerated_ms = now_ms.saturating_sub(state.groups.get(&group)?.queued_at_ms) / 2;
+        let ending = |task: &TaskId| {
             let live = state.live.get(task)?;
-            let occupant = state.specs.get(&live.group)?;
-            let ends_ms = expected_end_ms(state, live)?;
-            charged = charged.saturating_add(&occupant.resources);
-            for kind in &mut devices {
-                kind.count = kind.count.saturating_add(devices_of(occupant, &kind.name));
-            }
-            ends.push((ends_ms.max(now_ms), *task, occupant));
+            let job = state.groups.get(&live.group)?.job;
+            let since_ms = live.clock.map_or(now_ms, |clock| clock.started_ms);
+            let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
+            let late_ms = Some(now_ms.saturating_sub(ends_ms)).filter(|late_ms| *late_ms > tolerated_ms);
+            let spec = state.specs.get(&live.group)?;
+            Some(Ending { ends_ms: ends_ms.max(now_ms), late_ms, task: *task, job, spec })
+        };
+        let mut ends: Vec<Ending<'_>> = occupants.iter().map(ending).collect::<Option<_>>()?;
+        let mut reservation = Reservation::after(row, spec, &mut ends)?;
+        if !reservation.late.is_empty() {
+            // A late attempt is expected to overrun by as much again.
+            ends.iter_mut()
+                .for_each(|one| one.ends_ms = one.ends_ms.saturating_add(one.late_ms.unwrap_or(0)));
+            let Reservation { starts_ms, late, .. } = Reservation::after(row, spec, &mut ends)?;
+            (reservation.starts_ms, reservation.late) = (starts_ms, late);
         }
-        ends.sort_unstable_by_key(|(ends_ms, task, _)| (*ends_ms, *task));
+        (reservation.late.len() != 1 || !spec.devices.is_empty()).then_some(reservation)
+    }
+
+    /// The reservation for a task that starts once enough of a worker's attempts have ended.
+    fn after(row: &Worker, spec: &TaskSpec, ends: &mut [Ending<'_>]) -> Option<Reservation> {
+        ends.sort_unstable_by_key(|one| (one.ends_ms, one.task));
+        // Both include the large task.
+        let mut charged =
+            ends.iter().fold(spec.resources, |sum, one| sum.saturating_add(&one.spec.resources));
+        let mut devices = spec.devices.clone();
+        for kind in &mut devices {
+            kind.count =
+                ends.iter().fold(kind.count, |sum, one| sum.saturating_add(devices_of(one.spec, &kind.name)));
+        }
         let beside = |used: &Devices| {
             let all = row.devices.iter().find(|kind| kind.name == used.name)?.count;
             Some(Devices { name: used.name.clone(), count: all.checked_sub(used.count)? })
         };
-        for (starts_ms, _, occupant) in ends {
-            charged = charged.saturating_sub(&occupant.resources);
+        let mut late = Vec::new();
+        for one in ends {
+            late.extend(one.late_ms.map(|_| one.job));
+            charged = charged.saturating_sub(&one.spec.resources);
             for kind in &mut devices {
-                kind.count = kind.count.saturating_sub(devices_of(occupant, &kind.name));
+                kind.count = kind.count.saturating_sub(devices_of(one.spec, &kind.name));
             }
             if charged.fits(&row.capacity)
                 && let Some(spare_devices) = devices.iter().map(beside).collect()
             {
-                return Some(Reservation {
-                    starts_ms,
-                    spare: row.capacity.saturating_sub(&charged),
-                    spare_devices,
-                });
+                let (starts_ms, spare) = (one.ends_ms, row.capacity.saturating_sub(&charged));
+                return Some(Reservation { starts_ms, earliest_ms: starts_ms, late, spare, spare_devices });
             }
         }
         None
     }
 
-    /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one. An
-    /// equal time is too late: each attempt that has just begun would admit the next one of its length, for ever.
-    pub(super) fn admits(&self, spec: &TaskSpec, ends_ms: u64) -> bool {
-        ends_ms < self.starts_ms
+    /// An equal time is too late: each attempt that has just begun would admit the next one of its length, for ever.
+    fn is_in_time(&self, end: End) -> bool {
+        let is_measured = end.measured_by.is_some_and(|job| !self.late.contains(&job));
+        end.time_ms < if is_measured { self.starts_ms } else { self.earliest_ms }
+    }
+
+    /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one.
+    pub(super) fn admits(&self, spec: &TaskSpec, end: End) -> bool {
+        self.is_in_time(end)
             || (spec.resources.fits(&self.spare)
                 && self.spare_devices.iter().all(|spare| devices_of(spec, &spare.name) <= spare.count))
     }
 
     /// Notes that a smaller task was placed here.
-    pub(super) fn took(&mut self, spec: &TaskSpec, ends_ms: u64) {
-        if ends_ms >= self.starts_ms {
+    pub(super) fn took(&mut self, spec: &TaskSpec, end: End) {
+        if !self.is_in_time(end) {
             self.spare = self.spare.saturating_sub(&spec.resources);
             for spare in &mut self.spare_devices {
                 spare.count = spare.count.saturating_sub(devices_of(spec, &spare.name));

@@ -21,6 +21,7 @@ const MAX_ATTEMPTS_CHECKED: usize = 16_384;
 struct Prefetched<'a> {
     attempt: AttemptId,
     assigned_index: u64,
+    group: TaskId,
     spec: &'a TaskSpec,
     expected_us: u64,
     tenant: TenantId,
@@ -77,7 +78,7 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
             let is_of_other_rank =
                 |other: &Blocked<'_>| (other.tenant, other.rank.0) != (one.tenant, one.rank.0);
             let is_revoked = !keeps
-                || planner.finds_room(one.spec, one.expected_us)
+                || planner.finds_room(one.spec, one.group, one.expected_us)
                 || (is_stalled && (has_reservations || blocked.iter().any(is_of_other_rank)))
                 || (one.expected_us > CONTROL_LOOP_US && one.gives_way(&mut blocked, &planner, &seat));
             if is_revoked {
@@ -110,6 +111,7 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
         matches!(live.phase, Phase::Assigned { .. }).then_some(Prefetched {
             attempt: AttemptId { task: *task, epoch: live.epoch },
             assigned_index: live.assigned_index,
+            group: live.group,
             spec: state.specs.get(&live.group)?,
             expected_us: expected_us(&service),
             tenant: job.info.tenant,

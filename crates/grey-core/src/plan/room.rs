@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::reservation::Reservation;
+use super::reservation::{End, Reservation};
 use crate::apply::multiplied;
 use crate::capacity_index::{ByRoom, CapacityIndex, FreeCapacity};
 use crate::constraint::Constraints;
@@ -59,8 +59,8 @@ pub(super) struct Room<'a> {
     rooms: BTreeMap<JobId, u32>,
     /// Workers that are reserved for a large task.
     pub(super) reserved: BTreeMap<WorkerId, Reservation>,
-    /// The expected end of the task that is being placed, in cluster milliseconds.
-    pub(super) ends_ms: u64,
+    /// The expected end of the task that is being placed.
+    pub(super) end: End,
 }
 
 /// Neighbouring waiting tasks of a group.
@@ -122,7 +122,7 @@ impl<'a> Room<'a> {
             checked_for_quota: 0,
             rooms: BTreeMap::new(),
             reserved: BTreeMap::new(),
-            ends_ms: 0,
+            end: End::default(),
         }
     }
 
@@ -317,7 +317,7 @@ impl<'a> Room<'a> {
         spec.resources.fits(&seat.free)
             && self.times_devices_free(spec, seat.worker) > 0
             && (self.reserved.is_empty()
-                || self.reserved.get(&seat.worker).is_none_or(|kept| kept.admits(spec, self.ends_ms)))
+                || self.reserved.get(&seat.worker).is_none_or(|kept| kept.admits(spec, self.end)))
     }
 
     pub(super) fn tightest_of(&mut self, spec: &TaskSpec, workers: &[WorkerId]) -> Option<FreeCapacity> {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 
 use super::line::{Line, Lines, QueueId};
 use super::pool_order::PoolOrder;
-use super::reservation::{Reservation, is_last_end_in_sight, needs_devices_of_several, sufficient};
+use super::reservation::{End, Reservation, needs_devices_of_several, sufficient};
 use super::room::{Room, Run, times_fitting};
 use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
 use crate::command::{Placement, Plan};
@@ -385,6 +385,14 @@ impl<'a> Planner<'a> {
         of_job_us.min(timeout_ms.saturating_mul(1_000))
     }
 
+    fn end_of(&self, group: TaskId, expected_us: u64) -> End {
+        let state = self.room.state;
+        // Only reservations read it.
+        let job = (!self.room.reserved.is_empty()).then(|| Some(state.groups.get(&group)?.job)).flatten();
+        let measured_by = job.filter(|job| state.job_service(*job).ended > 0);
+        End { time_ms: state.meta.time_ms.saturating_add(expected_us.div_ceil(1_000)), measured_by }
+    }
+
     fn take(&mut self, seat: &mut FreeCapacity, spec: &'a TaskSpec, count: u32) -> Option<()> {
         if !spec.resources.fits(&seat.free) && seat.load() <= FULL {
             self.free_at_prefetch.insert(seat.worker, seat.free);
@@ -398,7 +406,7 @@ impl<'a> Planner<'a> {
             }
         }
         if let Some(kept) = self.room.reserved.get_mut(&seat.worker) {
-            kept.took(spec, self.room.ends_ms);
+            kept.took(spec, self.room.end);
         }
         Some(())
     }
@@ -413,7 +421,7 @@ impl<'a> Planner<'a> {
             return None;
         }
         self.room.copy_index_if_cheaper();
-        self.room.ends_ms = self.room.state.meta.time_ms.saturating_add(expected_us.div_ceil(1_000));
+        self.room.end = self.end_of(group, expected_us);
         let rare = self.room.rare_kind(spec);
         if let Some((seat, fitting)) = self.room.fitting(spec, rare.as_deref()) {
             let fitting = if self.room.reserved.contains_key(&seat.worker) { 1 } else { fitting };
@@ -483,8 +491,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a worker has room for a task. If so, the room is taken.
-    pub(super) fn finds_room(&mut self, spec: &'a TaskSpec, expected_us: u64) -> bool {
-        self.room.ends_ms = self.room.state.meta.time_ms.saturating_add(expected_us.div_ceil(1_000));
+    pub(super) fn finds_room(&mut self, spec: &'a TaskSpec, group: TaskId, expected_us: u64) -> bool {
+        self.room.end = self.end_of(group, expected_us);
         let rare = self.room.rare_kind(spec);
         let found = self.room.fitting(spec, rare.as_deref());
         let is_taken = found.is_some_and(|(mut seat, _)| self.take(&mut seat, spec, 1).is_some());
@@ -613,17 +621,17 @@ impl<'a> Planner<'a> {
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
                 && (!self.fits_after_one(seat.worker, &seat.free, spec)
-                    || (!self.fits_after_one(seat.worker, &sufficient(&seat.free, &spec.resources), spec)
-                        && is_last_end_in_sight(self.room.state, seat, spec, group))
+                    || (spec.devices.is_empty()
+                        && !self.fits_after_one(seat.worker, &sufficient(&seat.free, &spec.resources), spec))
                     || match self.room.times_devices_free(spec, seat.worker) {
                         0 => needs_devices_of_several(self.room.state, seat.worker, spec),
                         // A stalled worker does not prefetch the task, and others would take the devices meanwhile.
                         _ => !spec.devices.is_empty(),
                     })
         };
-        let candidates = seats.iter().filter(is_free).take(RESERVED_AMONG);
-        let reservations = candidates
-            .filter_map(|seat| Some((seat.worker, Reservation::of(self.room.state, seat.worker, spec)?)));
+        let state = self.room.state;
+        let of = |seat: &FreeCapacity| Some((seat.worker, Reservation::of(state, seat.worker, spec, group)?));
+        let reservations = seats.iter().filter(is_free).filter_map(of).take(RESERVED_AMONG);
         let first = reservations.min_by_key(|(worker, reservation)| (reservation.starts_ms, *worker));
         let (worker, reservation) = first?;
         self.room.reserved.insert(worker, reservation);

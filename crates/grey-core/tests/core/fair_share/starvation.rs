@@ -353,3 +353,20 @@ fn one_plan_prefetches_many_short_tasks_of_different_sizes() {
     let placed: u32 = plan(&cluster.state, 16_384).placements.iter().map(|one| one.tasks.count).sum();
     assert!(placed >= 300, "{placed}");
 }
+
+#[test]
+fn short_tasks_keep_a_worker_busy_while_a_large_one_waits_for_long_attempts() {
+    for count in [1, 2] {
+        let mut cluster = Cluster::new(&[8]);
+        let [holder, steady, large] =
+            [600_000, 1_000, 1_000].map(|duration_ms| cluster.add_tenant(1, duration_ms));
+        cluster.submit(holder, long(task(1)), count);
+        cluster.submit(steady, task(1), 20_000);
+        cluster.run(20_000);
+        let first = cluster.submit(large, task(8), 1);
+        let before = cluster.used[&steady];
+        cluster.run(120_000);
+        assert_near(cluster.used[&steady] - before, (8 - u64::from(count)) * 100_000, 10_000);
+        cluster.assert_starts_within(first, 482_000);
+    }
+}
