@@ -26,6 +26,8 @@ pub struct Crowd<'a> {
     waiting: u64,
     /// Names of acknowledged jobs: `TENANT-NUMBER`.
     acknowledged: Mutex<BTreeSet<String>>,
+    /// The tasks that each tenant had completed when the last one arrived. Later tenants get no credit for these.
+    head_starts: BTreeMap<String, u64>,
 }
 
 /// Different tasks that use little processor time, and half a processor of the workers.
@@ -48,7 +50,7 @@ impl<'a> Crowd<'a> {
         let changed = cluster.grey(&["tenant", "quota", heavy, "--weight", HEAVY_WEIGHT]);
         assert_eq!(changed.status, 0, "{}", changed.errors);
         let (begun, acknowledged) = (Instant::now(), Mutex::default());
-        let crowd = Crowd { cluster, tenants, waiting, acknowledged };
+        let mut crowd = Crowd { cluster, tenants, waiting, acknowledged, head_starts: BTreeMap::new() };
         for number in 0..tenants {
             let created = cluster.grey(&["tenant", "create", &tenant(number)]);
             assert_eq!(created.status, 0, "{}", created.errors);
@@ -56,6 +58,7 @@ impl<'a> Crowd<'a> {
         let jobs = waiting.div_ceil(BATCH).max(tenants);
         (0..jobs).for_each(|number| crowd.submit(load, number));
         println!("crowd: {tenants} tenants submitted {} tasks within {:.1?}", jobs * BATCH, begun.elapsed());
+        crowd.head_starts = crowd.completed();
         Some(crowd)
     }
 
@@ -111,8 +114,10 @@ impl<'a> Crowd<'a> {
 
     /// Cancels the tasks that still wait. Checks that every tenant got its share, and that no task is lost.
     pub fn disperse(self) {
-        // Tenants that submitted first got more at the beginning, and less afterwards.
-        let completed: Vec<u64> = self.completed().into_values().collect();
+        let since_arrival = |(tenant, tasks): (String, u64)| {
+            tasks.saturating_sub(self.head_starts.get(&tenant).copied().unwrap_or(0))
+        };
+        let completed: Vec<u64> = self.completed().into_iter().map(since_arrival).collect();
         let (least, most) = (completed.iter().min().unwrap(), completed.iter().max().unwrap());
         println!(
             "crowd: each tenant completed {least} to {most} tasks, {} in total",
