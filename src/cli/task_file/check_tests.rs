@@ -2,7 +2,7 @@
 
 use super::{check, read};
 
-/// The problems of a task file beside some files. A check and a submission must find the same.
+/// The problems of a task file, or else its warnings, beside some files. A check and a submission find the same.
 fn problems(text: &str) -> Option<String> {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("d")).unwrap();
@@ -10,7 +10,10 @@ fn problems(text: &str) -> Option<String> {
         std::fs::write(directory.path().join(name), content).unwrap();
     }
     let path = directory.path().join("job.yaml");
-    let [checked, submitted] = [check, read].map(|read| read(&path).err().map(|error| error.message));
+    let [checked, submitted] = [check, read].map(|read| match read(&path) {
+        Ok(prepared) => prepared.notes.into_iter().find(|note| note.contains("will fail")),
+        Err(error) => Some(error.message),
+    });
     assert_eq!(checked, submitted);
     checked
 }

@@ -94,12 +94,14 @@ impl Each {
             notes.extend(self.range.as_deref().and_then(dropped_zeros));
             return numbers;
         } else if let Some(pattern) = &self.files {
-            let places = Places::of(given);
+            let (places, mut clash) = (Places::of(given), None);
             for name in files(pattern, directory, notes)? {
                 let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
-                places.check_item(&file, inputs)?;
+                clash = clash.or_else(|| places.clash(&file, inputs));
                 add(serde_json::to_vec(&file))?;
             }
+            // The tasks of the other items succeed.
+            notes.extend(clash);
         } else if let Some(path) = &self.lines {
             let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
             let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;

@@ -22,10 +22,10 @@ impl<'a> Places<'a> {
         above.chain([directory]).find_map(|path| Some(*self.0.get_key_value(path)?.0))
     }
 
-    /// Checks that the file of an item fits beside these files. A directory of `inputs` may have the same file.
-    pub fn check_item(&self, item: &InputRequest, inputs: &Inputs) -> Result<(), String> {
+    /// The warning if the file of an item does not fit beside these files. A directory of `inputs` may have the same file.
+    pub fn clash(&self, item: &InputRequest, inputs: &Inputs) -> Option<String> {
         if self.0.is_empty() {
-            return Ok(());
+            return None;
         }
         let below = || {
             let directory = format!("{}/", item.path);
@@ -36,11 +36,9 @@ impl<'a> Places<'a> {
             Some((path, given)) => inputs.differ(given, item).then_some(*path),
             None => self.file_instead_of(&item.path).or_else(below),
         };
-        other.map_or(Ok(()), |other| {
-            let (item, other) = (shown(&item.path), shown(other));
-            Err(format!(
-                "the file `{item}` has no place beside the input `{other}`; give that input another `to`"
-            ))
-        })
+        let (item, other) = (shown(&item.path), shown(other?));
+        Some(format!(
+            "the task of `{item}` will fail: it has no place beside the input `{other}`; give that another `to`"
+        ))
     }
 }
