@@ -81,6 +81,7 @@ struct Ending<'a> {
 impl Reservation {
     /// Reserves a worker for a task of `group` that does not fit there yet. `None` if the worker holds more than
     /// [`OCCUPANTS`] attempts, or if the task needs the room of 1 late attempt: it may run for hours beside an idle worker.
+    /// Tasks with devices or a raised priority are worth that.
     pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec, group: TaskId) -> Option<Reservation> {
         let row = state.workers.get(&worker)?;
         let occupants = state.occupants.get(&worker)?;
@@ -89,7 +90,8 @@ impl Reservation {
         }
         let now_ms = state.meta.time_ms;
         // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
-        let tolerated_ms = now_ms.saturating_sub(state.groups.get(&group)?.queued_at_ms) / 2;
+        let group = state.groups.get(&group)?;
+        let tolerated_ms = now_ms.saturating_sub(group.queued_at_ms) / 2;
         let ending = |task: &TaskId| {
             let live = state.live.get(task)?;
             let job = state.groups.get(&live.group)?.job;
@@ -108,7 +110,9 @@ impl Reservation {
             let Reservation { starts_ms, late, .. } = Reservation::after(row, spec, &mut ends)?;
             (reservation.starts_ms, reservation.late) = (starts_ms, late);
         }
-        (reservation.late.len() != 1 || !spec.devices.is_empty()).then_some(reservation)
+        let usual = state.tenants.get(&state.jobs.get(&group.job)?.info.tenant)?.defaults.priority;
+        (reservation.late.len() != 1 || !spec.devices.is_empty() || group.priority > usual)
+            .then_some(reservation)
     }
 
     /// The reservation for a task that starts once enough of a worker's attempts have ended.

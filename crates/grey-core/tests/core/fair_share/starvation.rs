@@ -370,3 +370,15 @@ fn short_tasks_keep_a_worker_busy_while_a_large_one_waits_for_long_attempts() {
         cluster.assert_starts_within(first, 482_000);
     }
 }
+
+#[test]
+fn long_task_does_not_overtake_an_urgent_large_one_beside_1_late_attempt() {
+    let mut cluster = Cluster::new(&[2]);
+    let tenant = cluster.add_tenant(1, 20_000);
+    cluster.submit(tenant, task(1), 1);
+    cluster.run(1_000);
+    let first = cluster.submit(tenant, urgent(task(2)), 1);
+    cluster.run(2_000);
+    cluster.submit_lasting(tenant, long(task(1)), 1, HOUR_MS);
+    cluster.assert_starts_within(first, 18_100);
+}
