@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias, TypedDict
 
-
 # How an attempt ended.
 AttemptOutcome: TypeAlias = str
 
