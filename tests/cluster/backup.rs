@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::machine::SmallDisk;
 use crate::support::metrics::{free_port, scrape};
 use crate::support::{Ran, wait_until};
-use crate::test_cluster::TestCluster;
+use crate::test_cluster::{ON_SMALL_DISK, TestCluster};
 use crate::{check_large, leader, run_large};
 
 /// A server with automatic backups.
@@ -253,6 +253,29 @@ fn full_backup_disk_stops_only_backups() {
     let oldest = backups(&disk.seen_at(), &prefix).remove(0);
     cluster.spawn("s1", disk.enter(&server(&cluster, "s1", &cluster.path("disk"), "1s", 1)));
     wait_until("the oldest is gone", || !oldest.exists());
+}
+
+#[test]
+fn follower_without_room_for_a_blob_writes_no_incomplete_backup() {
+    let cluster = TestCluster::of_three_behind_a_switch();
+    let Some(disk) = cluster.disk() else { return };
+    let (to, prefix) = (cluster.path("backups"), prefix(&cluster));
+    restart(&cluster, ON_SMALL_DISK, server(&cluster, ON_SMALL_DISK, &to, "1s", 2));
+    wait_until("all servers have the same state", || cluster.states_agree(3));
+    // Given: a waiting job whose input does not fit on the server that writes backups.
+    disk.fill_except(3 << 20);
+    wait_until("the list names the disk", || cluster.grey(&["node", "list"]).text.contains("disk full"));
+    std::fs::write(cluster.path("big"), vec![7; 8 << 20]).unwrap();
+    let task = "version: 1\ntask: { command: [x], inputs: [big], constraints: { labels: { absent: x } } }";
+    std::fs::write(cluster.path("job.yaml"), task).unwrap();
+    wait_until("the job is accepted", || cluster.grey(&["submit", "job.yaml", "--key", "big"]).status == 0);
+    wait_until("all servers have the same state", || cluster.states_agree(3));
+    std::fs::create_dir(&to).unwrap();
+    wait_until("the backup fails", || cluster.said(ON_SMALL_DISK).contains("cannot fetch blob"));
+    assert_eq!(backups(&to, &prefix), [] as [PathBuf; 0]);
+    disk.free();
+    wait_until("it writes a backup", || !backups(&to, &prefix).is_empty());
+    assert!(!cluster.said(ON_SMALL_DISK).contains("lacks blobs"));
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn write(
     required.extend(&live.blobs);
     let mut missing = 0;
     for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
-        if runtime.block_on(snapshots.blobs.ensure(&digest)).is_err() {
+        if !is_fetched(snapshots, &digest, runtime)? {
             missing += usize::from(required.contains(&digest));
             continue;
         }
@@ -73,6 +73,17 @@ fn write(
         tracing::warn!(missing, "the backup lacks blobs: no reachable server has an intact copy");
     }
     writer.end().map(drop).map_err(text)
+}
+
+/// Whether this server has a blob, or has got it from another one. A lack of room fails the backup: the blob exists, and
+/// the next server in turn can write a complete one.
+fn is_fetched(snapshots: &ClusterSnapshots, digest: &Digest, runtime: &Handle) -> Result<bool, String> {
+    match runtime.block_on(snapshots.blobs.ensure(digest)) {
+        Err(error) if error.is_full() => {
+            Err(format!("this server cannot fetch blob {digest} for the backup: {error}"))
+        }
+        fetched => Ok(fetched.is_ok()),
+    }
 }
 
 /// The needs of the jobs that live in the backup. The present state lacks those that have ended since.
@@ -105,7 +116,7 @@ fn named(
         lists.extend((kept.role == Role::List).then_some(kept.blob.digest));
     }
     for list in lists {
-        if runtime.block_on(snapshots.blobs.ensure(&list)).is_ok() {
+        if is_fetched(snapshots, &list, runtime)? {
             let is_required = required.contains(&list);
             let walked = items::files(&snapshots.blobs.local.path_of(&list), |digest| {
                 required.extend(is_required.then_some(digest));
