@@ -10,6 +10,7 @@ mod isolation;
 mod level;
 mod login;
 mod network;
+mod pool_floor;
 mod presence;
 mod quota;
 mod recover;
@@ -71,6 +72,7 @@ pub(crate) struct Application<'a> {
     assigned: HeldAmounts,
     charges: Charges,
     released: service_return::Released,
+    placed_pools: pool_floor::PlacedPools<'a>,
     /// The number of times that this entry has halved all service.
     halvings: u32,
     /// The time that the leader wrote into the entry.
@@ -137,6 +139,7 @@ impl<'a> Application<'a> {
             assigned,
             charges,
             released: Default::default(),
+            placed_pools: Default::default(),
             halvings: 0,
             entry_time_ms: 0,
             term,

@@ -185,6 +185,9 @@ pub(crate) const POOL_LEVEL: u16 = 31;
 /// A tenant that does not wait for room earns no credit, also while no other tenant waits for it.
 pub(crate) const FREE_ROOM_LEVEL: u16 = 32;
 
+/// A task that backfills a pool leaves its credit to the tenant of the larger task.
+pub(crate) const BACKFILL_CREDIT_LEVEL: u16 = 32;
+
 /// A submission that must not wait for its quota needs room only for the tasks that its job runs at once.
 pub(crate) const PARALLEL_QUOTA_LEVEL: u16 = 32;
 

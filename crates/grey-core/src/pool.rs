@@ -5,7 +5,8 @@
 //! tenants that wait for the same pool.
 //!
 //! A pool has a *floor*: the highest settled service with which a tenant was placed there. Every tenant counts with at
-//! least the floor, so neither a pause nor a turn that it could not take earns credit.
+//! least the floor, so neither a pause nor a turn that it could not take earns credit. A backfill raises the floor less
+//! (`apply/pool_floor.rs`).
 
 use std::collections::BTreeSet;
 
@@ -111,7 +112,7 @@ pub(crate) struct PoolService {
     pub(crate) service: TenantService,
     /// The attempts that `service.charged` is for. Each end refunds an equal part.
     pub(crate) held: u64,
-    /// The settled service at the last placement.
+    /// The floor that the last placement set. It is the settled service, or less after a backfill.
     pub(crate) at_placement: u128,
 }
 
@@ -128,23 +129,22 @@ impl PoolServices {
         self.0.iter_mut().find(|of| of.pool == pool)
     }
 
-    /// Charges attempts, after raising the settled service to `least`. At the limit a new pool replaces the oldest one
-    /// without attempts, or is left out.
-    pub(crate) fn charge(&mut self, pool: Pool, least: u128, charge: u128, count: u32) {
+    /// Charges attempts that are placed with `settled` service and set `floor`. At the limit a new pool replaces the oldest
+    /// one without attempts, or is left out.
+    pub(crate) fn charge(&mut self, pool: Pool, (settled, floor): (u128, u128), charge: u128, count: u32) {
         let known = self.0.iter().position(|of| of.pool == pool).map(|place| self.0.remove(place));
         if self.0.len() >= limits::TENANT_POOLS {
             let Some(oldest) = self.0.iter().position(|of| of.held == 0) else { return };
             self.0.remove(oldest);
         }
         let (before, held) = known.map(|of| (of.service, of.held)).unwrap_or_default();
-        let settled = before.settled.max(least);
         let charged = before.charged.saturating_add(charge.saturating_mul(count.into()));
         let held = held.saturating_add(count.into());
         self.0.push(PoolService {
             pool,
             service: TenantService { settled, charged },
             held,
-            at_placement: settled,
+            at_placement: floor,
         });
     }
 
@@ -235,10 +235,10 @@ mod tests {
     #[test]
     fn full_row_forgets_the_oldest_pool_without_attempts() {
         let mut row = PoolServices::default();
-        (0..=limits::TENANT_POOLS).for_each(|number| row.charge(numbered(number), 5, 7, 1));
+        (0..=limits::TENANT_POOLS).for_each(|number| row.charge(numbered(number), (5, 5), 7, 1));
         assert_eq!((row.get(numbered(limits::TENANT_POOLS)), row.0.len()), (None, limits::TENANT_POOLS));
         (1..3).for_each(|number| row.settle(numbered(number), 10));
-        row.charge(numbered(100), 5, 7, 1);
+        row.charge(numbered(100), (5, 5), 7, 1);
         let kept = [0, 1, 2, 100].map(|number| row.get(numbered(number)).is_some());
         assert_eq!((kept, row.0.len()), ([true, false, true, true], limits::TENANT_POOLS));
     }
@@ -246,8 +246,8 @@ mod tests {
     #[test]
     fn end_of_the_last_attempt_leaves_no_charge_also_after_uncharged_ones() {
         let (mut row, pool) = (PoolServices::default(), numbered(0));
-        row.charge(pool, 5, 7, 1);
-        row.charge(pool, 2, 4, 1);
+        row.charge(pool, (5, 5), 7, 1);
+        row.charge(pool, (5, 5), 4, 1);
         (0..3).for_each(|_| row.settle(pool, 10));
         let service = TenantService { settled: 35, charged: 0 };
         assert_eq!(row.0, [PoolService { pool, service, held: 0, at_placement: 5 }]);

@@ -238,6 +238,12 @@ impl Waiting {
         kinds
     }
 
+    /// Whether any task needs a pool.
+    pub(crate) fn needs_pool(&self, pool: Pool) -> bool {
+        let kinds = self.kinds.values().filter(|queue| !queue.pools.is_empty()).take(self.pool_kinds);
+        kinds.flat_map(|queue| &queue.pools).any(|used| used.pool == pool)
+    }
+
     /// The pools of the first `most` kinds that need one. A pool can repeat.
     pub(crate) fn pools(&self, most: usize) -> impl Iterator<Item = Pool> {
         self.first_pool_kinds(most).into_iter().flat_map(|queue| &queue.pools).map(|used| used.pool)

@@ -3,10 +3,10 @@
 use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
-use crate::ids::{JobId, TenantId};
+use crate::ids::{JobId, TenantId, WorkerId};
 use crate::level::{LOST_TIME_LEVEL, SERVICE_LEVEL};
 use crate::limits;
-use crate::pool::{Pool, PoolServices, pools_of};
+use crate::pool::{PoolServices, pools_of};
 use crate::rejection::Rejection;
 use crate::rows::LiveTask;
 use crate::service::{JobService, SetServiceHalfLife, TenantService, expected_us};
@@ -82,7 +82,13 @@ impl Application<'_> {
     }
 
     /// Charges a tenant for tasks that are being placed.
-    pub(super) fn charge_service(&mut self, job: JobId, tenant: TenantId, spec: &TaskSpec, count: u32) {
+    pub(super) fn charge_service(
+        &mut self,
+        (job, tenant): (JobId, TenantId),
+        spec: &TaskSpec,
+        count: u32,
+        worker: WorkerId,
+    ) {
         if !self.counts_service() {
             return;
         }
@@ -106,18 +112,16 @@ impl Application<'_> {
             if !self.rows.pool_services.contains(&tenant) {
                 self.rows.pool_services.insert(tenant, PoolServices::default());
             }
+            let own = self.rows.pool_services.get(&tenant).and_then(|row| row.get(used.pool));
+            let settled = own.map_or(0, |of| of.service.settled).max(least);
+            let floor = self.floor_after_backfill((tenant, settled), (&used, expected_us), worker);
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
-                row.charge(used.pool, least, one, count);
+                row.charge(used.pool, (settled, floor.unwrap_or(settled)), one, count);
             }
         }
     }
 
-    /// The floor of a pool before this entry's placements. This entry may have halved it.
-    pub(super) fn pool_floor(&self, pool: Pool) -> u128 {
-        self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)
-    }
-
-    fn weight_milli(&self, tenant: TenantId) -> u32 {
+    pub(super) fn weight_milli(&self, tenant: TenantId) -> u32 {
         self.rows.tenants.get(&tenant).map_or(1, |tenant| tenant.weight_milli)
     }
 

@@ -118,7 +118,7 @@ impl Application<'_> {
         let worker = self.worker_mut(placement.worker)?;
         worker.charge(&spec, count).ok_or(Stop::Bug("a worker's charge overflowed"))?;
         self.executor_given(placement.worker, spec.executor, tasks);
-        self.charge_service(job, tenant_id, &spec, count);
+        self.charge_service((job, tenant_id), &spec, count, placement.worker);
         self.assigned.set(tenant_id, &spec, count, self.rows.base.limits_storage, true);
         if spec.options.avoided_nodes.is_some() {
             self.keep_apart(job, placement.worker, true)?;

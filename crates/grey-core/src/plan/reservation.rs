@@ -19,7 +19,7 @@ const OCCUPANTS: usize = 1_024;
 pub(super) struct Reservation {
     /// The time at which enough attempts are expected to have ended, in cluster milliseconds.
     pub(super) starts_ms: u64,
-    /// The same if late attempts end at once. Tasks without a measured duration must end by then.
+    /// The same if late attempts end at once. Tasks without a measured duration must be expected to end by then.
     earliest_ms: u64,
     /// The job of each late attempt that the task waits for. Its mean duration is no measure.
     late: Vec<JobId>,
@@ -65,6 +65,8 @@ pub(super) struct End {
     pub(super) time_ms: u64,
     /// Its job, if attempts of it have ended, so that the time is no guess.
     pub(super) measured_by: Option<JobId>,
+    /// The time at which its timeout ends it at the latest.
+    pub(super) latest_ms: Option<u64>,
 }
 
 /// An attempt on a worker that may be reserved.
@@ -151,6 +153,7 @@ impl Reservation {
     fn is_in_time(&self, end: End) -> bool {
         let is_measured = end.measured_by.is_some_and(|job| !self.late.contains(&job));
         end.time_ms < if is_measured { self.starts_ms } else { self.earliest_ms }
+            || end.latest_ms.is_some_and(|latest_ms| latest_ms < self.starts_ms)
     }
 
     /// Whether a smaller task may still be placed here. It must end in time, or leave enough room for the large one.

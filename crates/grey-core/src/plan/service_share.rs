@@ -389,8 +389,12 @@ impl<'a> Planner<'a> {
         let state = self.room.state;
         // Only reservations read it.
         let job = (!self.room.reserved.is_empty()).then(|| Some(state.groups.get(&group)?.job)).flatten();
-        let measured_by = job.filter(|job| state.job_service(*job).ended > 0);
-        End { time_ms: state.meta.time_ms.saturating_add(expected_us.div_ceil(1_000)), measured_by }
+        let after = |duration_ms: u64| state.meta.time_ms.saturating_add(duration_ms);
+        End {
+            time_ms: after(expected_us.div_ceil(1_000)),
+            measured_by: job.filter(|job| state.job_service(*job).ended > 0),
+            latest_ms: job.and_then(|_| state.spec(group)).map(|spec| after(spec.timeout_ms)),
+        }
     }
 
     fn take(&mut self, seat: &mut FreeCapacity, spec: &'a TaskSpec, count: u32) -> Option<()> {

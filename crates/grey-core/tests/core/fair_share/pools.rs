@@ -526,3 +526,40 @@ fn free_processors_earn_no_credit_beside_a_queue_for_devices() {
     cluster.limit(modest, Limited::ConcurrentTasks, None);
     assert_near(cluster.next_share(modest, heavy), 500, 50);
 }
+
+#[test]
+fn tenant_with_large_tasks_gets_its_weight_of_a_pool_that_others_backfill() {
+    let of_devices = |count| TaskSpec { devices: gpus(count), ..task(1) };
+    let cases = [(2, [of_devices(2), of_devices(1)]), (4, [of_devices(4), of_devices(1)])];
+    for (size, [large, small]) in cases.into_iter().chain([(2, [2, 1].map(|size| in_zone("a", task(size))))])
+    {
+        let mut cluster = Cluster::new(&[2]);
+        (cluster.devices, cluster.labels) = (gpus(size), zone("a"));
+        cluster.add_worker(if large.devices.is_empty() { size.into() } else { 16 });
+        let tenants = [(3, 1_000, &large), (1, 9_100, &small), (1, 700, &small)];
+        let groups = tenants.map(|(weight, duration_ms, spec)| {
+            let tenant = cluster.add_tenant(weight, duration_ms);
+            cluster.submit(tenant, spec.clone(), BACKLOG)
+        });
+        cluster.run(600_000);
+        let [of_large, of_long, of_short] = groups.map(|group| cluster.group_used_ms[&group]);
+        let of_large = of_large * u64::from(size);
+        assert_near(100 * of_large / (of_large + of_long + of_short), 60, 3);
+    }
+}
+
+#[test]
+fn newcomer_with_a_short_timeout_shares_the_backfill_beside_an_endless_attempt() {
+    let mut cluster = Cluster { devices: gpus(2), ..Cluster::new(&[]) };
+    cluster.add_worker(16);
+    let [endless, large, short] =
+        [HOUR_MS, 1_000, 1_000].map(|duration_ms| cluster.add_tenant(1, duration_ms));
+    cluster.submit(endless, long(on_gpu(250)), 1);
+    let of_short = cluster.submit(short, on_gpu(250), BACKLOG);
+    cluster.run(10_000);
+    cluster.submit(large, TaskSpec { devices: gpus(2), ..task(1) }, 1);
+    cluster.run(600_000);
+    let newcomer = cluster.add_tenant(1, 1_000);
+    let of_newcomer = cluster.submit(newcomer, on_gpu(250), BACKLOG);
+    cluster.assert_next_seconds([(of_short, 50), (of_newcomer, 50)]);
+}
