@@ -52,6 +52,12 @@ impl State {
         })
     }
 
+    /// Whether the quota and the limit of its job allow a waiting task to start.
+    pub(crate) fn is_allowed(&self, tenant: TenantId, key: &ReadyKey, spec: &TaskSpec) -> bool {
+        self.tenants.get(&tenant).is_some_and(|row| self.quota_room(tenant, row).times(spec) > 0)
+            && self.needs_only_worker(key, spec)
+    }
+
     /// The limit of its tenant's quota that a waiting task leaves to an earlier one, and that earlier task.
     pub fn quota_held_back(&self, task: TaskId) -> Option<(LimitUsage<'_>, TaskId)> {
         let (first, group) = self.group_of(task)?;

@@ -5,8 +5,8 @@
 //! tenants that wait for the same pool.
 //!
 //! A pool has a *floor*: the highest settled service with which a tenant was placed there. Every tenant counts with at
-//! least the floor, so neither a pause nor a turn that it could not take earns credit. A backfill raises the floor less
-//! (`apply/pool_floor.rs`).
+//! least the floor, so neither a pause nor a turn that it could not take earns credit. The exception is a backfill, which
+//! raises the floor less (`apply/pool_floor.rs`).
 
 use std::collections::BTreeSet;
 

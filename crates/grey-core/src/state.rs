@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use crate::breaker::WorkerBreakers;
 use crate::capacity_index::{CapacityIndex, FreeCapacity, Totals};
+use crate::command::IdempotencyKey;
 use crate::flow::{Flow, StageProgress};
 use crate::identity::IdentityKey;
 use crate::identity_table::IdentityTable;
@@ -310,6 +311,12 @@ impl State {
     /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.
     pub fn knows_key(&self, tenant: TenantId, key: &str) -> bool {
         self.keys.contains_key(&(tenant, key.to_owned()))
+    }
+
+    /// The job and the tasks of an earlier submission with the same idempotency key and body.
+    pub fn job_of_key(&self, tenant: TenantId, key: &IdempotencyKey) -> Option<(JobId, TaskRange)> {
+        let record = self.keys.get(&(tenant, key.key.clone()))?;
+        (record.body == key.body).then_some((record.job, record.tasks))
     }
 
     /// The tasks that the submission with a tenant's idempotency key created.

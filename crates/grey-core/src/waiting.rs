@@ -238,10 +238,9 @@ impl Waiting {
         kinds
     }
 
-    /// Whether any task needs a pool.
-    pub(crate) fn needs_pool(&self, pool: Pool) -> bool {
-        let kinds = self.kinds.values().filter(|queue| !queue.pools.is_empty()).take(self.pool_kinds);
-        kinds.flat_map(|queue| &queue.pools).any(|used| used.pool == pool)
+    /// The first task and the pools of each of the first `most` kinds that need a pool.
+    pub(crate) fn firsts_in_pools(&self, most: usize) -> impl Iterator<Item = (ReadyKey, &[PoolUse])> {
+        self.first_pool_kinds(most).into_iter().map(|queue| (queue.first, queue.pools.as_slice()))
     }
 
     /// The pools of the first `most` kinds that need one. A pool can repeat.

@@ -8,48 +8,76 @@ use std::collections::BTreeMap;
 use super::Application;
 use crate::ids::{TenantId, WorkerId};
 use crate::level::BACKFILL_CREDIT_LEVEL;
-use crate::pool::{Pool, PoolUse, pools_of};
+use crate::pool::{Pool, PoolUse};
 use crate::service::expected_us;
 use crate::spec::{Resources, TaskSpec};
-use crate::state::State;
+use crate::state::{ReadyKey, State};
 
-/// Tenants with the least service in a pool that are checked for a larger task.
-const TENANTS_CHECKED: usize = 32;
-/// Attempts of a worker that count for the lead of a tenant that backfills.
+/// Kinds of a tenant's waiting tasks that can earn credit.
+const KINDS_CHECKED: usize = 32;
+/// Larger tasks with the least service in a pool that are checked for a placement.
+const WAITERS_CHECKED: usize = 32;
+/// Attempts of a worker that are checked for the longest one.
 const OCCUPANTS_CHECKED: usize = 256;
 /// The longest wait that earns credit, in expected durations of the longest attempt. Durations vary around their mean.
 const WAIT_IN_DURATIONS: u64 = 2;
 
-/// The first task of a tenant in a pool.
+/// The first task of a kind that waits for a pool.
 struct Waiter<'a> {
     tenant: TenantId,
+    /// The service of the tenant in the pool.
     service: u128,
+    key: ReadyKey,
     spec: &'a TaskSpec,
     amount: Resources,
 }
 
-/// The pools in which an entry has placed tasks.
+/// The pools, as far as an entry's placements have needed them.
 #[derive(Default)]
 pub(super) struct PlacedPools<'a> {
-    /// Their first waiters, ascending by service.
-    waiters: BTreeMap<Pool, Vec<Waiter<'a>>>,
-    /// The longest expected duration of the placed tasks on each worker.
+    /// The waiters of all pools, ascending by service.
+    waiters: Option<BTreeMap<Pool, Vec<Waiter<'a>>>>,
+    /// The longest expected duration of a worker's attempts in a pool, including those of this entry.
     longest_us: BTreeMap<(Pool, WorkerId), u64>,
 }
 
-fn amount_in(spec: &TaskSpec, pool: Pool) -> Option<Resources> {
-    pools_of(spec).into_iter().find(|used| used.pool == pool).map(|used| used.amount)
+/// Tasks that are being placed, in 1 of their pools.
+pub(super) struct Placed<'a> {
+    pub(super) tenant: TenantId,
+    /// The settled service of the tenant in the pool.
+    pub(super) settled: u128,
+    pub(super) spec: &'a TaskSpec,
+    pub(super) used: PoolUse,
+    pub(super) expected_us: u64,
+    pub(super) worker: WorkerId,
 }
 
-fn first_waiters(state: &State, pool: Pool) -> Vec<Waiter<'_>> {
-    let in_pool = state.ready.iter().filter(|(_, waiting)| waiting.needs_pool(pool));
-    let mut tenants: Vec<_> = in_pool.map(|(id, _)| (state.pool_service_so_far(*id, pool), *id)).collect();
-    tenants.sort_unstable();
-    let waiter = |(service, tenant)| {
-        let of = |(_, spec)| Some(Waiter { tenant, service, spec, amount: amount_in(spec, pool)? });
-        state.allowed_kinds(tenant).find_map(of)
-    };
-    tenants.into_iter().take(TENANTS_CHECKED).filter_map(waiter).collect()
+fn waiters(state: &State) -> BTreeMap<Pool, Vec<Waiter<'_>>> {
+    let mut all = BTreeMap::<Pool, Vec<Waiter<'_>>>::new();
+    for (&tenant, waiting) in &state.ready {
+        for (key, pools) in waiting.firsts_in_pools(KINDS_CHECKED) {
+            let Some(spec) = state.spec(key.group) else { continue };
+            for &PoolUse { pool, amount } in pools {
+                let service = state.pool_service_so_far(tenant, pool);
+                all.entry(pool).or_default().push(Waiter { tenant, service, key, spec, amount });
+            }
+        }
+    }
+    all.values_mut().for_each(|of_pool| of_pool.sort_unstable_by_key(|one| (one.service, one.key)));
+    all
+}
+
+/// The longest expected duration of a worker's attempts that can keep a task of the pool waiting.
+fn longest_attempt_us(state: &State, placed: &Placed<'_>) -> u64 {
+    let is_needed = |name: &str| placed.spec.devices.iter().any(|kind| kind.name == name);
+    let occupants = state.occupants.get(&placed.worker).into_iter().flatten().take(OCCUPANTS_CHECKED);
+    let durations = occupants.filter_map(|task| {
+        let group = state.live.get(task)?.group;
+        let counts = !placed.used.pool.has_devices
+            || state.specs.get(&group)?.devices.iter().any(|kind| is_needed(&kind.name));
+        counts.then_some(expected_us(&state.job_service(state.groups.get(&group)?.job)))
+    });
+    durations.max().unwrap_or(0)
 }
 
 impl Application<'_> {
@@ -58,47 +86,33 @@ impl Application<'_> {
         self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)
     }
 
-    /// The floor after a placement with `settled` service, if the task overtakes a larger one of a tenant with less.
+    /// The floor after a placement that overtakes a larger task of a tenant with less service. `None` after any other.
     ///
     /// The floor follows at the distance that 1 wait can cause. Otherwise a tenant that always backfills more than its
     /// share would get ahead without a bound, and a newcomer could starve it.
-    pub(super) fn floor_after_backfill(
-        &mut self,
-        (tenant, settled): (TenantId, u128),
-        (used, expected_us): (&PoolUse, u64),
-        worker: WorkerId,
-    ) -> Option<u128> {
-        let (state, pool) = (self.rows.base, used.pool);
+    pub(super) fn floor_after_backfill(&mut self, placed: &Placed<'_>) -> Option<u128> {
+        let (state, pool, halvings) = (self.rows.base, placed.used.pool, self.halvings);
         if self.rows.meta.feature_level < BACKFILL_CREDIT_LEVEL || state.ready.len() < 2 {
             return None;
         }
-        let row = state.workers.get(&worker)?;
-        let placed_us = self.placed_pools.longest_us.entry((pool, worker)).or_default();
-        *placed_us = expected_us.max(*placed_us);
-        let placed_us = *placed_us;
-        let waiters = self.placed_pools.waiters.entry(pool).or_insert_with(|| first_waiters(state, pool));
-        let overtaken = waiters.iter().find(|other| {
-            other.tenant != tenant && !other.amount.fits(&used.amount) && row.suits(other.spec)
+        let longest_us = self.placed_pools.longest_us.entry((pool, placed.worker));
+        let longest_us = longest_us.or_insert_with(|| longest_attempt_us(state, placed));
+        *longest_us = placed.expected_us.max(*longest_us);
+        let wait_us = longest_us.saturating_mul(WAIT_IN_DURATIONS);
+        let service = |other: &Waiter<'_>| other.service.checked_shr(halvings).unwrap_or(0);
+        let is_larger = |other: &&Waiter<'_>| {
+            other.tenant != placed.tenant
+                && !(other.amount.fits(&placed.used.amount)
+                    && other.spec.resources.fits(&placed.spec.resources))
+        };
+        let worker = state.workers.get(&placed.worker)?;
+        let waiters = self.placed_pools.waiters.get_or_insert_with(|| waiters(state)).get(&pool)?;
+        let lagging = waiters.iter().take_while(|other| service(other) < placed.settled);
+        let overtaken = lagging.filter(is_larger).take(WAITERS_CHECKED).find(|other| {
+            worker.suits(other.spec) && state.is_allowed(other.tenant, &other.key, other.spec)
         })?;
-        let service = overtaken.service.checked_shr(self.halvings).unwrap_or(0);
-        if service >= settled {
-            return None;
-        }
-        let awaited = PoolUse { pool, amount: overtaken.amount };
-        let wait_us =
-            longest_attempt_us(state, worker, pool).max(placed_us).saturating_mul(WAIT_IN_DURATIONS);
-        let lead = awaited.service(wait_us, state.totals.divisors(), self.weight_milli(tenant));
-        Some(service.max(settled.saturating_sub(lead)))
+        let (least, awaited) = (service(overtaken), PoolUse { pool, amount: overtaken.amount });
+        let lead = awaited.service(wait_us, state.totals.divisors(), self.weight_milli(placed.tenant));
+        Some(least.max(placed.settled.saturating_sub(lead)))
     }
-}
-
-/// The longest expected duration of a worker's attempts that hold a part of a pool.
-fn longest_attempt_us(state: &State, worker: WorkerId, pool: Pool) -> u64 {
-    let occupants = state.occupants.get(&worker).into_iter().flatten().take(OCCUPANTS_CHECKED);
-    let durations = occupants.filter_map(|task| {
-        let group = state.live.get(task)?.group;
-        let holds_part = !pool.has_devices || !state.specs.get(&group)?.devices.is_empty();
-        holds_part.then_some(expected_us(&state.job_service(state.groups.get(&group)?.job)))
-    });
-    durations.max().unwrap_or(0)
 }

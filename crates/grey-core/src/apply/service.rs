@@ -1,5 +1,6 @@
 //! Service of tenants. Placing a task charges it, and the end of the attempt settles it.
 
+use super::pool_floor::Placed;
 use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
@@ -114,7 +115,8 @@ impl Application<'_> {
             }
             let own = self.rows.pool_services.get(&tenant).and_then(|row| row.get(used.pool));
             let settled = own.map_or(0, |of| of.service.settled).max(least);
-            let floor = self.floor_after_backfill((tenant, settled), (&used, expected_us), worker);
+            let floor =
+                self.floor_after_backfill(&Placed { tenant, settled, spec, used, expected_us, worker });
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
                 row.charge(used.pool, (settled, floor.unwrap_or(settled)), one, count);
             }

@@ -393,7 +393,9 @@ impl<'a> Planner<'a> {
         End {
             time_ms: after(expected_us.div_ceil(1_000)),
             measured_by: job.filter(|job| state.job_service(*job).ended > 0),
-            latest_ms: job.and_then(|_| state.spec(group)).map(|spec| after(spec.timeout_ms)),
+            latest_ms: job
+                .and_then(|_| state.spec(group))
+                .map(|spec| after(spec.timeout_ms.saturating_add(spec.options.stop_grace_ms.unwrap_or(0)))),
         }
     }
 
