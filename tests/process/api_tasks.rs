@@ -21,6 +21,19 @@ fn wait(home: &Home, job: &str) -> JobStatus {
 }
 
 #[test]
+fn small_content_leaves_out_files_whose_paths_have_the_same_text() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    let script =
+        r#"cd "$GREY_OUT"; for name in 'm\344' 'm\366' 'n\344'; do echo x > "$(printf $name)"; done"#;
+    let created = submit(&home, &json!({ "tasks": [{ "command": ["sh", "-c", script], "outputs": ["*"] }] }));
+    let request = json!({ "tasks": [created.first_task], "with_content": true }).to_string();
+    let found: EndedTasks = home.post("/v1/tasks/ended?wait_ms=60000", JSON, request, None).unwrap();
+    let files = &found.ended[0].content.as_ref().unwrap().files;
+    assert_eq!(files.keys().collect::<Vec<_>>(), ["n\u{fffd}"]);
+}
+
+#[test]
 fn one_request_waits_for_many_tasks_and_has_small_output() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);

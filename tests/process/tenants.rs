@@ -18,7 +18,16 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Site {
-        let home = Home::new();
+        let site = Site::started(Home::new());
+        for name in ["red", "blue"] {
+            assert_eq!(site.home.json(&["tenant", "create", name, "--json"])["name"], *name);
+            let ran = site.home.grey(&["run", "-t", name, "--", "echo", name]);
+            assert_eq!(ran.status, 0, "{}", ran.errors);
+        }
+        site
+    }
+
+    fn started(home: Home) -> Site {
         let mut node = home
             .command(&["dev", "--listen", "127.0.0.1:0", "-o", "jsonl"])
             .stdout(Stdio::piped())
@@ -29,11 +38,6 @@ impl Site {
         BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let said: Value = serde_json::from_str(&line).unwrap();
         let url = said["address"].as_str().unwrap().to_owned();
-        for name in ["red", "blue"] {
-            assert_eq!(home.json(&["tenant", "create", name, "--json"])["name"], *name);
-            let ran = home.grey(&["run", "-t", name, "--", "echo", name]);
-            assert_eq!(ran.status, 0, "{}", ran.errors);
-        }
         Site { home, node, url }
     }
 
@@ -62,9 +66,11 @@ impl Site {
         Ran::of(command.output().unwrap())
     }
 
-    pub(crate) fn end(mut self) {
+    /// Stops the node, and returns its files.
+    pub(crate) fn end(mut self) -> Home {
         kill(i32::try_from(self.node.id()).unwrap(), "INT");
         assert!(self.node.wait().unwrap().success());
+        self.home
     }
 }
 
@@ -172,6 +178,43 @@ fn tenant_can_reference_only_content_it_uploaded() {
     let ran = site.as_bearer(&red, &["run", "-q", "--in", "secret.txt", "--", "cat", "secret.txt"]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "of blue\n"), "{}", ran.errors);
     assert_eq!(site.as_bearer(&red, &["submit", "tasks.jsonl", "--wait"]).status, 0);
+    site.end();
+}
+
+#[test]
+fn accepted_submission_can_be_repeated_after_its_uploads_are_forgotten() {
+    let site = Site::new();
+    let red = site.token("r", "submitter", Some("red"));
+    std::fs::write(site.home.path("x"), "of red\n").unwrap();
+    assert_eq!(site.as_bearer(&red, &["run", "--in", "x", "--", "true"]).status, 0);
+    let digest = grey_proof::Digest::of(b"of red\n");
+    let body = format!(r#"{{"command": ["cat"], "stdin": {{"digest": "{digest}", "size_bytes": 7}}}}"#);
+    let submit = |site: &Site, key: &str| {
+        let rest = format!(
+            "Idempotency-Key: {key}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+            body.len()
+        );
+        std::io::read_to_string(site.begun(&red, "POST /v1/tasks", &rest)).unwrap()
+    };
+    let first = submit(&site, "first");
+    assert!(first.contains(r#""job":"j4""#), "{first}");
+    let site = Site::started(site.end());
+    let (again, other) = (submit(&site, "first"), submit(&site, "other"));
+    assert!(again.contains(r#""job":"j4""#) && again.contains(r#""duplicate":true"#), "{again}");
+    assert!(other.contains("was not sent"), "{other}");
+    site.end();
+}
+
+#[test]
+fn tenant_token_with_a_malformed_id_is_told_the_right_form() {
+    let site = Site::new();
+    let red = site.token("r", "submitter", Some("red"));
+    for (arguments, expected) in
+        [(["task", "status", "1"], "such as t42"), (["job", "status", "t1"], "is a task")]
+    {
+        let refused = site.as_bearer(&red, &arguments);
+        assert!(refused.errors.contains(expected), "{}", refused.errors);
+    }
     site.end();
 }
 

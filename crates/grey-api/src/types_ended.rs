@@ -61,7 +61,7 @@ pub struct SmallContent {
     /// Standard error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stderr: Option<String>,
-    /// Output files by their path, as in the result.
+    /// Output files by their path, as in the result. Files whose paths have the same text are absent.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
 }

@@ -17,6 +17,10 @@ pub fn rejected(rejection: &Rejection) -> Problem {
             let detail = format!("`{field}` {problem}; the minimum is 1");
             Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(1)
         }
+        Rejection::OutOfBounds { field, problem, limit } if problem == "is zero" => {
+            let detail = format!("`{field}` is zero; write a value from 1 to {limit}");
+            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit)
+        }
         Rejection::OutOfBounds { field, problem, limit } if is_text_of_program(field, *limit) => {
             let detail = format!(
                 "`{field}` {problem}; the limit is {} altogether; write large values to a file, and name it in `inputs`",
@@ -180,6 +184,9 @@ mod tests {
         let (field, problem) = ("count".to_owned(), "is zero".to_owned());
         let rejection = Rejection::OutOfBounds { field, problem, limit: 1 };
         assert_eq!(rejected(&rejection).detail, "`count` is zero; the minimum is 1");
+        let (field, problem) = ("weight_milli".to_owned(), "is zero".to_owned());
+        let rejection = Rejection::OutOfBounds { field, problem, limit: 50 };
+        assert_eq!(rejected(&rejection).detail, "`weight_milli` is zero; write a value from 1 to 50");
     }
 
     #[test]

@@ -1246,7 +1246,7 @@ class ServiceHalfLife(TypedDict):
 class SmallContent(TypedDict, total=False):
     """Output of up to 4,096 bytes each, in Base64. Larger output is absent: read it with its own request."""
 
-    # Output files by their path, as in the result.
+    # Output files by their path, as in the result. Files whose paths have the same text are absent.
     files: dict[str, str]
     # Standard error.
     stderr: str | None

@@ -1,6 +1,6 @@
 //! The ends of many tasks in one request, for clients that wait for thousands of results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use grey_api::{EndedTask, EndedTasks, EndedTasksRequest, ErrorCode, Problem, SmallContent};
-use grey_core::{Content, Event, EventKind, JobId, TaskId};
+use grey_core::{Content, Event, EventKind, JobId, OutputFile, TaskId};
 use grey_request::ranges;
 
 use super::jobs::{ANSWER_BYTES, Parameters, listed_bytes, wait};
@@ -137,8 +137,11 @@ fn small(attempt: &Attempt, bytes: &mut usize) -> Option<SmallContent> {
         Content::Blob(_) => None,
     };
     let (stdout, stderr) = (text(&result.stdout), text(&result.stderr));
-    let files = result.files.iter();
-    let files = files
-        .filter_map(|file| Some((String::from_utf8_lossy(&file.path).into_owned(), text(&file.content)?)));
+    // Paths that are not UTF-8 can have the same text, and 1 key would stand for different files.
+    let name = |file: &OutputFile| String::from_utf8_lossy(&file.path).into_owned();
+    let mut counts = BTreeMap::<String, usize>::new();
+    result.files.iter().for_each(|file| *counts.entry(name(file)).or_default() += 1);
+    let files = result.files.iter().filter(|file| counts.get(&name(file)) == Some(&1));
+    let files = files.filter_map(|file| Some((name(file), text(&file.content)?)));
     Some(SmallContent { stdout, stderr, files: files.collect() })
 }

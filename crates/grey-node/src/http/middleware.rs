@@ -342,14 +342,8 @@ async fn must_own(
     }
     let shown = facts.path.split('/').nth(3).unwrap_or_default();
     let owner = match subject {
-        Subject::Job => match shown.parse() {
-            Ok(job) => views::tenant_of_job(node, job).await?,
-            Err(_) => None,
-        },
-        Subject::Task => match shown.parse() {
-            Ok(task) => views::tenant_of_task(node, task).await?,
-            Err(_) => None,
-        },
+        Subject::Job => views::tenant_of_job(node, grey_request::value("id", shown)?).await?,
+        Subject::Task => views::tenant_of_task(node, grey_request::value("id", shown)?).await?,
         Subject::Nothing => None,
     };
     match owner {

@@ -263,7 +263,10 @@ pub(super) async fn propose_as(
     again: Option<JobId>,
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Refusal> {
-    must_be_valid(node, scope, &mut submission, positions, again).await?;
+    if let Err(refusal) = must_be_valid(node, scope, &mut submission, positions, again).await {
+        // A new leader does not know the uploads of a submission that its predecessor has accepted.
+        return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(refusal);
+    }
     let earlier = earlier(&submission);
     // The lock keeps the collector from removing these output files until the new job refers to them.
     let _naming = match earlier.is_empty() {
@@ -275,17 +278,21 @@ pub(super) async fn propose_as(
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
     match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
-        Answer::Submitted { job, tasks, duplicate } => {
-            let created = JobCreated {
-                job: job.to_string(),
-                first_task: tasks.first.to_string(),
-                tasks: tasks.count,
-                duplicate,
-            };
-            Ok((created, level))
-        }
+        Answer::Submitted { job, tasks, duplicate } => Ok((job_created(job, tasks, duplicate), level)),
         other => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),
     }
+}
+
+fn job_created(job: JobId, tasks: TaskRange, duplicate: bool) -> JobCreated {
+    JobCreated { job: job.to_string(), first_task: tasks.first.to_string(), tasks: tasks.count, duplicate }
+}
+
+/// The job that the same submission has created with its idempotency key.
+async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>, Refusal> {
+    let (tenant, Some(key)) = (submission.tenant, submission.key.clone()) else { return Ok(None) };
+    let found =
+        node.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));
+    Ok(found.await?.map(|(job, tasks)| job_created(job, tasks, true)))
 }
 
 /// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
