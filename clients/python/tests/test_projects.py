@@ -80,6 +80,27 @@ print(*(call.result() for call in calls), *(call.logs().strip() for call in call
 """) == ["0 1 2 3 4 3 6 7 0  2 3 4  6 7"]
 
 
+def test_child_of_a_fork_runs_calls_and_leaves_those_of_its_parent(run_program):
+    assert run_program("""
+import os, sys, time
+def late(path):
+    while not os.path.exists(path):
+        time.sleep(0.05)
+    return "late"
+mark = pathlib.Path(__file__).with_name("mark")
+print(executor.submit(own.double, 1).result(), flush=True)
+of_parent = executor.submit(late, mark)
+while not of_parent.running():
+    time.sleep(0.05)
+if not (child := os.fork()):
+    print(executor.submit(own.double, 2).result(timeout=20))
+    sys.exit()
+os.waitpid(child, 0)
+mark.touch()
+print(of_parent.result())
+""") == ["2", "4", "late"]
+
+
 def test_classes_with_slots_and_exceptions_with_constructors_come_back(run_program):
     assert run_program("""
 import dataclasses

@@ -121,7 +121,16 @@ class Executor(futures.Executor):
         self.labels = {"client": "python", "executor": uuid.uuid4().hex[:12]}
         self._options = options or Options()
         self._name = name
-        self._builder = TaskBuilder(self.client, os.fspath(python) if python else None, Bundle(modules))
+        self._python, self._modules = os.fspath(python) if python else None, tuple(modules)
+        # A task runs one call at a time.
+        self._max_tasks = max_workers or sys.maxsize
+        self._is_shut = False
+        self._begin_in_process()
+        _executors.add(self)
+
+    def _begin_in_process(self) -> None:
+        """Start without calls and threads. A child of `fork` has none of its parent's threads."""
+        self._builder = TaskBuilder(self.client, self._python, Bundle(self._modules))
         lock = threading.RLock()
         self._changed = threading.Condition(lock)
         # Only polls wait for it, so that they do not wake up for each call.
@@ -133,8 +142,6 @@ class Executor(futures.Executor):
         self._tasks: dict[int, Task] = {}
         # The jobs of cancelled tasks, until the cluster knows of the cancel.
         self._dropped: dict[int, str] = {}
-        # A task runs one call at a time.
-        self._max_tasks = max_workers or sys.maxsize
         self._sending = 0
         self._running = RunningTasks(self.client, self._first_task)
         self._open: set[Future[Any] | MappedCall] = set()
@@ -143,13 +150,11 @@ class Executor(futures.Executor):
         self._next_check = 0.0
         self._next_wait_check = 0.0
         self._logged_reason = ""
-        self._is_shut = False
         self._threads: list[threading.Thread] = []
         self._transfers = futures.ThreadPoolExecutor(4, "grey-transfer")
         self._submitter = Submitter(self._builder, self._transfers)
         self.callbacks = Callbacks()
         self._sessions = Sessions(self, self._session_key, self._session_request, self._run_alone)
-        _executors.add(self)
 
     # Calls
 
@@ -814,6 +819,16 @@ def without_collection() -> Iterator[None]:
 
 
 _executors: weakref.WeakSet[Executor] = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    """Leave the parent's calls to the parent. The end of the child would cancel them."""
+    for executor in _executors:
+        executor._begin_in_process()  # noqa: SLF001
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 def _abort_quietly(executor: Executor, confirmed: threading.Event) -> None:
