@@ -250,7 +250,7 @@ impl Inputs {
                 if is_link && entry.path().is_dir() {
                     let shown = entry.path().display().to_string();
                     return Err(CliError::usage(format!("{shown} is a link to a directory"))
-                        .hint("name the directory as an input of its own"));
+                        .hint("name the entries beside it as inputs, or send the directory as a tree, which keeps links"));
                 }
                 self.add(&entry.path(), &place.join(entry.file_name()))?;
             }

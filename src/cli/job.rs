@@ -95,6 +95,9 @@ pub enum JobCommand {
         /// Idempotency key: repeating the command with the same key returns the same job
         #[arg(long, value_parser = units::key)]
         key: Option<String>,
+        /// Wait for the new job's end, as `grey job wait` does
+        #[arg(long)]
+        wait: bool,
     },
     /// Delete the logs, output files and inputs of ended jobs. Their records, hashes and proofs remain
     Delete {
@@ -381,7 +384,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
             }
-            JobCommand::Rerun { job, failed: _, all, tasks, key } => {
+            JobCommand::Rerun { job, failed: _, all, tasks, key, wait: waits } => {
                 let which = match tasks.as_slice() {
                     [] if *all => "?which=all".to_owned(),
                     [] => String::new(),
@@ -390,8 +393,12 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 let path = format!("/v1/jobs/{}/rerun{which}", segment(job)?);
                 let key = key.clone().map_or_else(fresh_key, Ok)?;
                 let created: JobCreated = client.post(&path, &serde_json::json!({}), Some(&key)).await?;
-                output.result(&created, || format!("{}\n", created.job))?;
                 note_duplicate(&created, output);
+                if *waits {
+                    output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
+                    return Ok(wait(&client, &created.job, output).await?.unwrap_or(INTERRUPTED));
+                }
+                output.result(&created, || format!("{}\n", created.job))?;
                 output.note(&format!("{} task(s); next: grey job wait {}", created.tasks, created.job));
                 Ok(0)
             }

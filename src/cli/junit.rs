@@ -203,6 +203,7 @@ mod tests {
                 verification: None,
                 resources: None,
                 running_ms: None,
+                item: None,
             };
             Case { task, stderr: if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() } }
         };

@@ -169,11 +169,16 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
             let error = CliError::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
-        let prepared = output.during_blocking("reading the inputs", || task_file::read(file))?;
+        let mut prepared = output.during_blocking("reading the inputs", || task_file::read(file))?;
         if prepared.request.tasks.is_empty() {
             let error =
                 CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
             return Err(error.hint("a schedule reads its items only once, when it is created"));
+        }
+        if prepared.request.tasks.iter().any(|task| task.items.is_some() || !task.inputs.is_empty()) {
+            prepared.notes.push(
+                "each run gets the inputs and items as they are now; --replace sends new ones".to_owned(),
+            );
         }
         return Ok(prepared);
     }
@@ -181,6 +186,16 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
     let request = JobRequest { tasks: vec![task], ..JobRequest::default() };
     let notes = unsent_program(&arguments.command).into_iter().collect();
     Ok(Prepared { request, inputs: Inputs::default(), notes, schedule: None })
+}
+
+/// The note for a step such as `*/90`. It starts again with each hour or day, so it is no interval.
+fn long_step(cron: &str) -> Option<String> {
+    cron.split_whitespace().zip([(60, "hour"), (24, "day")]).find_map(|(field, (values, period))| {
+        let step: u32 = field.strip_prefix("*/")?.parse().ok()?;
+        (step > values).then(|| {
+            format!("`{field}` is due once each {period}, because a step starts again with each {period}")
+        })
+    })
 }
 
 async fn create(
@@ -197,6 +212,7 @@ async fn create(
         let hint = "add --cron, or a table to the file: [schedule] with cron = \"0 3 * * *\"";
         CliError::usage("the schedule has no cron expression").hint(hint)
     })?;
+    long_step(&cron).iter().for_each(|note| output.note(note));
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
     prepared.inputs.send(client, output).await?;

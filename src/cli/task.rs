@@ -248,6 +248,9 @@ fn status_text(status: &TaskStatus) -> String {
         status.attempt,
         harmless(&status.command.join(" ")),
     );
+    if let Some(item) = &status.item {
+        text.push_str(&format!("item      {}\n", harmless(item)));
+    }
     if let Some(worker) = status.node.as_ref().or(status.worker.as_ref()) {
         text.push_str(&format!("worker    {}\n", harmless(worker)));
     }

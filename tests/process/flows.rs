@@ -332,6 +332,21 @@ fn rerun_takes_the_failed_items_of_a_running_sweep() {
 }
 
 #[test]
+fn status_names_the_item_also_after_a_rerun_but_not_after_a_deletion() {
+    let home = Home::new();
+    let job = "version: 1\ntask:\n- { command: ['false'], each: [a, b] }\n\
+               - { command: ['true'], each: { range: '5..6' } }\n";
+    std::fs::write(home.path("job.yaml"), job).unwrap();
+    assert_eq!(home.grey(&["submit", "job.yaml", "--wait"]).status, 1);
+    assert_eq!(home.grey(&["job", "rerun", "j1", "--wait"]).status, 1);
+    let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
+    assert_eq!(["t2", "t4", "t6"].map(item), ["b", "6", "b"]);
+    assert!(home.grey(&["task", "status", "t1"]).text.contains("item      a\n"));
+    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    assert!(item("t2").is_null());
+}
+
+#[test]
 fn files_of_an_array_are_found_beside_a_task_file_with_a_leading_dot() {
     let home = Home::new();
     std::fs::create_dir_all(home.path("jobs/in/deep")).unwrap();

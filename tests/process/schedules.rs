@@ -20,6 +20,17 @@ fn outputs(home: &Home, name: &str) -> Vec<String> {
 }
 
 #[test]
+fn creation_says_that_inputs_stay_and_that_a_long_step_is_no_interval() {
+    let home = Home::new();
+    std::fs::write(home.path("job.yaml"), "version: 1\ntask: { command: [x], each: { files: '*.yaml' } }")
+        .unwrap();
+    let said = home.grey(&["schedule", "create", "a", "job.yaml", "--cron", "*/90 * * * *"]).errors;
+    assert!(said.contains("as they are now") && said.contains("`*/90` is due once each hour"), "{said}");
+    let said = home.grey(&["schedule", "create", "b", "--cron", "*/30 */24 * * *", "--", "true"]).errors;
+    assert!(!said.contains("as they are now") && !said.contains("due once"), "{said}");
+}
+
+#[test]
 fn missed_runs_take_place_once_each_also_after_a_crash() {
     let home = Home::new();
     let created = home.grey(&[

@@ -119,7 +119,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let mut files: Vec<File> = result.into_iter().flat_map(File::all_of).collect();
     let more_files = files.len().saturating_sub(FILES_SHOWN);
     files.truncate(FILES_SHOWN);
-    let asked = task.resources.as_ref();
+    let (asked, item) = (task.resources.as_ref(), task.item.clone().map(|item| ("Item", item)));
     Ok(page(&TaskPage {
         title,
         icon,
@@ -128,7 +128,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         waits,
         timeline,
         resources: asked.map(|asked| resources::rows(asked, result)).unwrap_or_default(),
-        facts: asked.map(resources::facts).unwrap_or_default(),
+        facts: item.into_iter().chain(asked.into_iter().flat_map(resources::facts)).collect(),
         shown: Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()),
         files,
         more_files: further(more_files),

@@ -1,5 +1,6 @@
 //! The items of `each`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use grey_api::InputRequest;
@@ -165,6 +166,17 @@ pub fn unexpanded_variable(command: &[String]) -> Option<String> {
     Some(format!(
         "the program gets the text `{word}`, not its value; a shell replaces variables: [\"sh\", \"-c\", \"LINE\"]"
     ))
+}
+
+/// The note for a variable that extends itself, such as `PATH = "$PATH:/opt"`.
+pub fn variable_in_itself(env: &BTreeMap<String, String>) -> Option<String> {
+    let names_itself = |(name, value): &(&String, &String)| {
+        value
+            .split(':')
+            .any(|part| part.strip_prefix('$').is_some_and(|rest| rest.trim_matches(['{', '}']) == *name))
+    };
+    let (name, _) = env.iter().find(names_itself)?;
+    Some(format!("`env` does not replace `${name}`; write the whole value, or extend it in a shell's line"))
 }
 
 /// The problem of a pattern of `outputs` that has one of Grey's variables.

@@ -460,6 +460,7 @@ impl<'a> Builder<'a> {
         notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
         let each = entry.each.take();
         let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };
+        notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = each {
             let (key, allow_empty) = (each.key(), each.allow_empty);

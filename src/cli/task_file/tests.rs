@@ -226,6 +226,8 @@ fn habits_of_shells_that_have_no_effect_get_a_note() {
     for (command, range, expected) in [
         ("[gzip, $GREY_ITEM]", "1..3", Some("the text `$GREY_ITEM`")),
         ("[x, '$(GREY_INDEX)']", "1..3", Some("the text `$(GREY_INDEX)`")),
+        ("[x]\n  env: { PATH: '${PATH}:/opt' }", "1..3", Some("does not replace `$PATH`")),
+        ("[x]\n  env: { PATH: '$PATHS:/opt' }", "1..3", None),
         ("[x]", "001..100", Some("printf %03d")),
         ("[sh, -c, $GREY_ITEM]", "0..10", None),
     ] {

@@ -624,7 +624,7 @@ class JobRequest(_JobRequest, total=False):
     parallel: int | None
     # The tenant that owns the job; `default` when left out.
     tenant: str | None
-    # Refuse the job if the tenant's quota has no room for all of its tasks now, instead of letting them wait.
+    # Refuse the job if the tenant's quota has no room now for all of its tasks, or for `parallel` of them.
     within_quota: bool
 
 
@@ -1481,6 +1481,8 @@ class TaskStatus(_TaskStatus, total=False):
 
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
+    # Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists of tasks do not have it.
+    item: str | None
     # The name of the node that holds the attempt.
     node: str | None
     # The reason for the state, where the state alone does not explain it.

@@ -712,6 +712,7 @@ pub(super) fn status_and_attempt(
         id: facts.task.to_string(),
         job: facts.job.to_string(),
         index: facts.index.or_else(kept_index),
+        item: None,
         name: facts.spec.name.clone(),
         tenant: node.tenant_name(facts.info.tenant),
         state: state.to_owned(),
