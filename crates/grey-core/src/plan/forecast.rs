@@ -4,7 +4,7 @@
 //! its own tenant, and as many of every other tenant as bring it to the same service. The wait is the time that the
 //! cluster needs for all of these.
 
-use super::service_share::CONTROL_LOOP_US;
+use super::prefetch::CONTROL_LOOP_US;
 use crate::ids::{TaskId, TenantId};
 use crate::limits;
 use crate::service::{PARTS, service};

@@ -7,6 +7,7 @@ mod forecast;
 mod held_share;
 mod line;
 mod pool_order;
+mod prefetch;
 mod reservation;
 mod revocation;
 mod room;
@@ -25,7 +26,7 @@ impl State {
     /// Whether the leader must append an entry at this time, so that cluster time advances: for a deadline, or for
     /// waiting tasks. Their plan depends on how long the attempts have run.
     pub fn needs_tick(&self, now_ms: u64) -> bool {
-        let is_quiet = now_ms >= self.meta.time_ms.saturating_add(service_share::STALLED_MS);
+        let is_quiet = now_ms >= self.meta.time_ms.saturating_add(prefetch::STALLED_MS);
         (is_quiet && !self.ready.is_empty() && !self.occupants.is_empty())
             || self.next_deadline_ms().is_some_and(|due_ms| due_ms <= now_ms)
     }

@@ -109,8 +109,11 @@ impl Reservation {
             // A late attempt is expected to overrun by as much again.
             ends.iter_mut()
                 .for_each(|one| one.ends_ms = one.ends_ms.saturating_add(one.late_ms.unwrap_or(0)));
-            let Reservation { starts_ms, late, .. } = Reservation::after(row, spec, &mut ends)?;
-            (reservation.starts_ms, reservation.late) = (starts_ms, late);
+            reservation = match Reservation::after(row, spec, &mut ends)? {
+                // The room of the other attempts is enough, so none of it is spare.
+                without_late if without_late.late.is_empty() => without_late,
+                Reservation { starts_ms, late, .. } => Reservation { starts_ms, late, ..reservation },
+            };
         }
         let usual = state.tenants.get(&state.jobs.get(&group.job)?.info.tenant)?.defaults.priority;
         (reservation.late.len() != 1 || !spec.devices.is_empty() || group.priority > usual)

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use super::service_share::{Blocked, CONTROL_LOOP_US, Lender, Planner};
+use super::prefetch::{CONTROL_LOOP_US, Candidate};
+use super::service_share::{Blocked, Lender, Planner};
 use crate::attempt::AttemptId;
 use crate::capacity_index::FreeCapacity;
 use crate::ids::{TaskId, TenantId, WorkerId};
@@ -155,6 +156,16 @@ impl Prefetched<'_> {
                 && first.count > 0
                 && planner.room.suitable_to_wait(first.spec, seat.worker).is_some()
                 && planner.prefetched_by(seat, first.spec, first.expected_us) > 0
+                && !planner.is_held_back(
+                    seat,
+                    &Candidate {
+                        tenant: first.tenant,
+                        service: first.service,
+                        spec: first.spec,
+                        expected_us: first.expected_us,
+                    },
+                    false,
+                )
         };
         let Some(first) = blocked.iter_mut().find(goes_before) else { return false };
         first.count -= 1;

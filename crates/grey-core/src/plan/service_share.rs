@@ -2,54 +2,37 @@
 //! a tenant the order is priority with age, then submission. Tenants that wait for the same pool lend each other their
 //! turns (`pool_order.rs`).
 //!
-//! A task goes to the worker with the tightest fit. If it fits nowhere, a full worker prefetches it and starts it as
-//! soon as an attempt ends there. A worker prefetches as many short tasks as it completes within [`CONTROL_LOOP_US`],
-//! beside its attempts that have turned out to be long.
-//! All other tasks wait in the queue, where later tasks can still overtake them. A task that needs more room than 1
-//! ending attempt leaves gets a reservation.
+//! A task goes to the worker with the tightest fit. If it fits nowhere, a full worker may prefetch it (`prefetch.rs`).
+//! All other tasks wait in the queue, where later tasks can still overtake them. A task that needs more room than the
+//! next ending attempt may leave gets a reservation.
 
-use core::cell::RefCell;
 use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::line::{Line, Lines, QueueId};
 use super::pool_order::PoolOrder;
+use super::prefetch::{CONTROL_LOOP_US, Candidate, Ending, Prefetches};
 use super::reservation::{End, Reservation, needs_devices_of_several, sufficient};
-use super::room::{Room, Run, times_fitting};
+use super::room::{Room, Run};
 use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
 use crate::command::{Placement, Plan};
 use crate::ids::{TaskId, TaskRange, TenantId, WorkerId};
 use crate::limits;
 use crate::pool::{names_pool, pools_of};
 use crate::service::{Charges, expected_us};
-use crate::spec::{Resources, TaskSpec};
+use crate::spec::TaskSpec;
 use crate::state::{ReadyKey, State};
 
 /// The version in plans of this rule.
 pub const VERSION: u16 = 6;
 
-/// Time from an attempt's end until its worker receives the next one, in microseconds. Shorter tasks are prefetched to
-/// fill this time.
-pub(super) const CONTROL_LOOP_US: u64 = 50_000;
-/// The run time from which an attempt is long, whatever its job's mean, in milliseconds. It covers late reports of short
-/// ones.
-const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
-/// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
-/// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
-pub(super) const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
-/// Attempts of a worker that are checked for long ones.
-const MAX_LONG_CHECKED: usize = 256;
 /// Full workers that are checked for a task.
 const MAX_FULL_WORKERS_CHECKED: usize = 32;
-/// Attempts of a full worker that are checked to see whether a task fits once one of them has ended.
-const MAX_OCCUPANTS_CHECKED: usize = 16;
 /// Reservations of a plan. Further large tasks wait for the next plans.
 const RESERVATIONS: usize = 16;
 /// Tasks without room that a plan returns. They may replace prefetched tasks.
 const BLOCKED_KEPT: usize = 64;
-/// The first of these tasks, for which a worker stops prefetching short tasks.
-const GIVES_WAY_TO: usize = 8;
 /// Workers that are compared for a reservation.
 const RESERVED_AMONG: usize = 4;
 
@@ -125,19 +108,14 @@ enum NoOffer {
 pub(super) struct Planner<'a> {
     pub(super) room: Room<'a>,
     totals: [u64; 3],
-    /// The resources of the task that the plan placed last on each worker, if it needs any.
-    placed: BTreeMap<WorkerId, Resources>,
+    /// The task that the plan placed last on each worker, if it needs room.
+    pub(super) placed: BTreeMap<WorkerId, Ending>,
     /// The last entry of `placed`.
-    last_placed: Option<(WorkerId, Resources)>,
-    /// The room that was free on each worker before the plan made it overfull.
-    free_at_prefetch: BTreeMap<WorkerId, Resources>,
+    last_placed: Option<(WorkerId, Ending)>,
     charges: Charges,
     /// Unset until a task of a pool finds a place.
     pool_order: Option<PoolOrder>,
-    /// The resources of each worker's long attempts, as far as the plan needed them.
-    long_running: RefCell<BTreeMap<WorkerId, Resources>>,
-    /// Whether each worker is stalled before this plan, as far as the plan needed it.
-    stalled: RefCell<BTreeMap<WorkerId, bool>>,
+    pub(super) prefetches: Prefetches,
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
     /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
@@ -156,11 +134,9 @@ impl<'a> Planner<'a> {
             totals,
             placed: BTreeMap::new(),
             last_placed: None,
-            free_at_prefetch: BTreeMap::new(),
             charges: Charges::default(),
             pool_order: None,
-            long_running: RefCell::default(),
-            stalled: RefCell::default(),
+            prefetches: Prefetches::default(),
             blocked: Vec::new(),
             lenders: Vec::new(),
         }
@@ -270,6 +246,7 @@ impl<'a> Planner<'a> {
     fn offer(&mut self, line: &mut Line<'a>, id: QueueId, service: u128) -> Result<Offer<'a>, NoOffer> {
         let state = self.room.state;
         if !line.is_open() {
+            self.prefetches.limited_tenants.entry(line.tenant).or_insert(service);
             return Err(NoOffer::Ended);
         }
         let queue = line.queue(id);
@@ -298,19 +275,25 @@ impl<'a> Planner<'a> {
             }
             Err(NoOffer::Skipped)
         };
-        if state.waits_for_secrets_key(run.spec) || self.room.room_of_job(run.group) == Some(0) {
+        if state.waits_for_secrets_key(run.spec) {
+            return pass_over(line);
+        }
+        if self.room.room_of_job(run.group) == Some(0) {
+            self.prefetches.limited_jobs.entry(run.job).or_insert(service);
             return pass_over(line);
         }
         let within_quota = line.quota.times(run.spec);
         if within_quota == 0 {
             if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(run.spec) {
                 line.quota.hold_back_for(run.spec);
+                self.prefetches.limited_tenants.entry(line.tenant).or_insert(service);
             }
             return pass_over(line);
         }
         let expected_us = self.expected_us(&run, timeout_ms);
         let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
-        let choice = self.choose(run.spec, run.group, expected_us);
+        let choice =
+            self.choose(run.group, &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us });
         if !matches!(choice, Some(Choice::Place(..)))
             && self.lenders.len() < BLOCKED_KEPT
             && state.counts_pools()
@@ -358,7 +341,7 @@ impl<'a> Planner<'a> {
             Choice::Place(mut seat, fitting) => {
                 let count = run.range.count.min(most).min(seat.slots_free).min(fitting).min(within_quota);
                 let count = self.room.take_of_job(run.group, count);
-                self.take(&mut seat, run.spec, count).ok_or(NoOffer::Ended)?;
+                self.take(&mut seat, (run.spec, expected_us), count).ok_or(NoOffer::Ended)?;
                 let tasks = TaskRange { first: run.range.first, count };
                 (Some(Placement { worker: seat.worker, tasks, epoch: run.epoch }), count)
             }
@@ -399,13 +382,19 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn take(&mut self, seat: &mut FreeCapacity, spec: &'a TaskSpec, count: u32) -> Option<()> {
+    fn take(
+        &mut self,
+        seat: &mut FreeCapacity,
+        (spec, expected_us): (&'a TaskSpec, u64),
+        count: u32,
+    ) -> Option<()> {
         if !spec.resources.fits(&seat.free) && seat.load() <= FULL {
-            self.free_at_prefetch.insert(seat.worker, seat.free);
+            self.prefetches.free_before.insert(seat.worker, seat.free);
         }
         self.room.take(seat, spec, count)?;
         if spec.needs_room() {
-            let placed = (seat.worker, spec.resources);
+            let placed =
+                (seat.worker, Ending { resources: spec.resources, duration_ms: expected_us / 1_000 });
             if self.last_placed != Some(placed) {
                 self.placed.insert(placed.0, placed.1);
                 self.last_placed = Some(placed);
@@ -417,7 +406,8 @@ impl<'a> Planner<'a> {
         Some(())
     }
 
-    fn choose(&mut self, spec: &'a TaskSpec, group: TaskId, expected_us: u64) -> Option<Choice> {
+    fn choose(&mut self, group: TaskId, task: &Candidate<'a>) -> Option<Choice> {
+        let Candidate { spec, expected_us, .. } = *task;
         if let Some((seat, fitting)) = self.room.fitting_again(spec) {
             return Some(Choice::Place(seat, fitting));
         }
@@ -434,17 +424,17 @@ impl<'a> Planner<'a> {
             return Some(Choice::Place(seat, fitting));
         }
         let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
+        let prefetch = |planner: &Planner<'_>, seat: &FreeCapacity| {
+            Some(Choice::Place(*seat, planner.prefetch(seat, task)?))
+        };
         // Mostly the least loaded worker of all prefetches the task.
         let first = if rare.is_none() { self.least_loaded_of_all(spec) } else { None };
-        if let Some(choice) =
-            first.iter().find(is_free).and_then(|seat| self.prefetch(seat, spec, expected_us))
-        {
+        if let Some(choice) = first.iter().find(is_free).and_then(|seat| prefetch(self, seat)) {
             return Some(choice);
         }
         let seats = self.least_loaded(spec, rare.as_deref());
         let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
-        let prefetching =
-            seats.iter().filter(is_free).find_map(|seat| self.prefetch(seat, spec, expected_us));
+        let prefetching = seats.iter().filter(is_free).find_map(|seat| prefetch(self, seat));
         if prefetching.is_some() {
             return prefetching;
         }
@@ -457,51 +447,13 @@ impl<'a> Planner<'a> {
         None
     }
 
-    /// Places a task on a worker without room for it, if the worker may prefetch it.
-    fn prefetch(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> Option<Choice> {
-        // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
-        let waits_here = |first: &Blocked<'_>| {
-            self.room.suitable_to_wait(first.spec, seat.worker).is_some()
-                && self.room.times_devices_free(first.spec, seat.worker) > 0
-        };
-        if spec.devices.is_empty() && self.keeps_processors(seat.worker, expected_us) {
-            return None;
-        }
-        // Revocation takes the largest tasks of a plan for the prefetched ones, and would think that this one runs.
-        if self.free_at_prefetch.get(&seat.worker).is_some_and(|free| spec.resources.fits(free)) {
-            return None;
-        }
-        let is_short = expected_us <= CONTROL_LOOP_US;
-        let gives_way = is_short && self.blocked.iter().take(GIVES_WAY_TO).any(waits_here);
-        let expected_us = if gives_way { CONTROL_LOOP_US + 1 } else { expected_us };
-        let count = self.prefetched_by(seat, spec, expected_us);
-        let is_stalled = || {
-            let mut known = self.stalled.borrow_mut();
-            *known.entry(seat.worker).or_insert_with(|| self.is_stalled(seat.worker, |_| false))
-        };
-        (count > 0 && (self.placed.contains_key(&seat.worker) || !is_stalled()))
-            .then_some(Choice::Place(*seat, count))
-    }
-
-    /// Whether a worker must not prefetch a task without devices, because an earlier one waits for its devices. The end of
-    /// an attempt with devices would start a long task, and the devices would idle until another one ends.
-    fn keeps_processors(&self, worker: WorkerId, expected_us: u64) -> bool {
-        let waits = |with_devices: bool| {
-            self.blocked.iter().take(GIVES_WAY_TO).any(|first| {
-                first.spec.devices.is_empty() != with_devices
-                    && self.room.suitable_to_wait(first.spec, worker).is_some()
-            })
-        };
-        // Short tasks would overtake the long ones that this rule holds back.
-        waits(true) && (expected_us > 1_000 * LONG_RUN_MS || waits(false))
-    }
-
     /// Whether a worker has room for a task. If so, the room is taken.
     pub(super) fn finds_room(&mut self, spec: &'a TaskSpec, group: TaskId, expected_us: u64) -> bool {
         self.room.end = self.end_of(group, expected_us);
         let rare = self.room.rare_kind(spec);
         let found = self.room.fitting(spec, rare.as_deref());
-        let is_taken = found.is_some_and(|(mut seat, _)| self.take(&mut seat, spec, 1).is_some());
+        let is_taken =
+            found.is_some_and(|(mut seat, _)| self.take(&mut seat, (spec, expected_us), 1).is_some());
         self.room.settle();
         is_taken
     }
@@ -540,84 +492,8 @@ impl<'a> Planner<'a> {
         seats
     }
 
-    /// The number of such tasks that a full worker may hold beyond its running ones. 0 while their devices are in use,
-    /// because the processor that is reserved for them would be idle meanwhile.
-    pub(super) fn prefetched_by(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> u32 {
-        match self.room.times_devices_free(spec, seat.worker) {
-            0 => 0,
-            _ => self.fitting_beyond(seat, spec, expected_us),
-        }
-    }
-
-    /// Whether the attempts of a worker have run for [`STALLED_MS`], without those that `is_prefetched`.
-    pub(super) fn is_stalled(&self, worker: WorkerId, is_prefetched: impl Fn(TaskId) -> bool) -> bool {
-        let state = self.room.state;
-        let is_old = |task: &TaskId| {
-            let clock = state.live.get(task).and_then(|live| live.clock);
-            clock.is_some_and(|clock| state.meta.time_ms.saturating_sub(clock.started_ms) >= STALLED_MS)
-        };
-        let Some(tasks) = state.occupants.get(&worker) else { return false };
-        tasks.len() <= MAX_LONG_CHECKED && tasks.iter().all(|task| is_old(task) || is_prefetched(*task))
-    }
-
-    /// Like [`Planner::prefetched_by`], for processors, memory and disk only.
-    pub(super) fn fitting_beyond(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> u32 {
-        #[cfg(feature = "mutants")]
-        if self.room.state.makes(crate::mutant::Mutant::PrefetchWithoutBound) {
-            return seat.slots_free.max(1);
-        }
-        if expected_us <= CONTROL_LOOP_US {
-            let ahead = |capacity: u64, long: u64| {
-                let more = u128::from(capacity.saturating_sub(long)) * u128::from(CONTROL_LOOP_US)
-                    / u128::from(expected_us.max(1));
-                capacity.saturating_add(u64::try_from(more).unwrap_or(u64::MAX))
-            };
-            let capacity = &seat.capacity;
-            let long = self.long_running(seat.worker);
-            let room = Resources {
-                cpu_millicores: ahead(capacity.cpu_millicores, long.cpu_millicores),
-                memory_bytes: ahead(capacity.memory_bytes, long.memory_bytes),
-                disk_bytes: ahead(capacity.disk_bytes, long.disk_bytes),
-            };
-            let room = room.saturating_sub(&seat.charged);
-            if spec.resources.fits(&room) {
-                // At most 1 capacity at a time, so that several workers share a run.
-                return times_fitting(&spec.resources, &room).min(times_fitting(&spec.resources, capacity));
-            }
-        }
-        u32::from(seat.load() <= FULL && self.fits_after_one(seat.worker, &seat.free, spec))
-    }
-
-    /// The resources of a worker's attempts that have run for [`LONG_RUN_MS`]. Short tasks cannot count on them, even if
-    /// both belong to the same job: the durations of a job can differ widely from their mean.
-    fn long_running(&self, worker: WorkerId) -> Resources {
-        let state = self.room.state;
-        *self.long_running.borrow_mut().entry(worker).or_insert_with(|| {
-            let tasks = state.occupants.get(&worker).into_iter().flatten().take(MAX_LONG_CHECKED);
-            let long = tasks.filter_map(|task| {
-                let live = state.live.get(task)?;
-                let ran_ms = state.meta.time_ms.saturating_sub(live.clock?.started_ms);
-                let spec = state.specs.get(&live.group)?;
-                (ran_ms >= LONG_RUN_MS).then_some(&spec.resources)
-            });
-            long.fold(Resources::default(), |sum, resources| sum.saturating_add(resources))
-        })
-    }
-
-    /// Whether a task fits on a worker beside the room `free` once one attempt has ended there.
-    fn fits_after_one(&self, worker: WorkerId, free: &Resources, spec: &TaskSpec) -> bool {
-        let state = self.room.state;
-        let leaves_enough = |ending: &Resources| spec.resources.fits(&free.saturating_add(ending));
-        let of_state = state.occupants.get(&worker).into_iter().flatten().take(MAX_OCCUPANTS_CHECKED);
-        let of_state = of_state.filter_map(|task| {
-            let live = state.live.get(task)?;
-            state.specs.get(&live.group).map(|spec| &spec.resources)
-        });
-        of_state.chain(self.placed.get(&worker)).any(leaves_enough)
-    }
-
-    /// Reserves the worker on which a task is expected to start first. Only for tasks that need more room than 1
-    /// attempt holds. All others find room in their turn.
+    /// Reserves the worker on which a task is expected to start first. Only for tasks that need more room than
+    /// some attempt holds. All others find room in their turn.
     fn reserve(&mut self, spec: &TaskSpec, group: TaskId, seats: &[FreeCapacity]) -> Option<WorkerId> {
         if self.room.reserved.len() >= RESERVATIONS {
             return None;
@@ -626,9 +502,13 @@ impl<'a> Planner<'a> {
             // The state does not include the placements of this plan yet. The next plan checks these workers again.
             !self.room.reserved.contains_key(&seat.worker)
                 && !self.placed.contains_key(&seat.worker)
-                && (!self.fits_after_one(seat.worker, &seat.free, spec)
+                && (!self.fits_after_each(seat.worker, &seat.free, spec)
                     || (spec.devices.is_empty()
-                        && !self.fits_after_one(seat.worker, &sufficient(&seat.free, &spec.resources), spec))
+                        && !self.fits_after_each(
+                            seat.worker,
+                            &sufficient(&seat.free, &spec.resources),
+                            spec,
+                        ))
                     || match self.room.times_devices_free(spec, seat.worker) {
                         0 => needs_devices_of_several(self.room.state, seat.worker, spec),
                         // A stalled worker does not prefetch the task, and others would take the devices meanwhile.

@@ -15,6 +15,7 @@ use crate::support::{applied, finished, founded, founded_at_newest, report, spec
 
 mod mixes;
 mod pools;
+mod prefetch;
 mod starvation;
 
 /// The interval at which the leader selects attempts to revoke, in milliseconds.
