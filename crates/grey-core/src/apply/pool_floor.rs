@@ -15,8 +15,8 @@ use crate::state::{ReadyKey, State};
 
 /// Kinds of a tenant's waiting tasks that can earn credit.
 const KINDS_CHECKED: usize = 32;
-/// Larger tasks with the least service in a pool that are checked for a placement.
-const WAITERS_CHECKED: usize = 32;
+/// Larger tasks with the least service in a pool that are checked for a placement. 1 tenant must not hide all others.
+const WAITERS_CHECKED: usize = 4 * KINDS_CHECKED;
 /// Attempts of a worker that are checked for the longest one.
 const OCCUPANTS_CHECKED: usize = 256;
 /// The longest wait that earns credit, in expected durations of the longest attempt. Durations vary around their mean.

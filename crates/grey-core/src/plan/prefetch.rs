@@ -28,8 +28,8 @@ pub(super) const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 const MAX_LONG_CHECKED: usize = 256;
 /// Attempts of a full worker that are checked to see whether a task fits once one of them has ended.
 const MAX_OCCUPANTS_CHECKED: usize = 64;
-/// The first tasks without room, for which a worker stops prefetching short tasks.
-const GIVES_WAY_TO: usize = 8;
+/// The first tasks without room, for which a worker prefetches at most 1 short task.
+pub(super) const GIVES_WAY_TO: usize = 8;
 
 /// A task that fits nowhere.
 #[derive(Clone, Copy)]
@@ -92,12 +92,11 @@ impl Planner<'_> {
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
         let overtakes = self.blocked.iter().take(GIVES_WAY_TO).any(waits_here);
-        // The earlier task may reserve this worker, but only in the next plan.
-        if overtakes && expected_us > 1_000 * LONG_RUN_MS && self.placed.contains_key(&seat.worker) {
+        // The task would take the room for which the earlier one waits.
+        if overtakes && !is_short {
             return None;
         }
-        let gives_way = is_short && overtakes;
-        let expected_us = if gives_way { CONTROL_LOOP_US + 1 } else { expected_us };
+        let expected_us = if overtakes { CONTROL_LOOP_US + 1 } else { expected_us };
         let count = self.prefetched_by(seat, spec, expected_us);
         let is_stalled = || {
             let mut known = self.prefetches.stalled.borrow_mut();

@@ -65,7 +65,7 @@ pub(super) struct End {
     pub(super) time_ms: u64,
     /// Its job, if attempts of it have ended, so that the time is no guess.
     pub(super) measured_by: Option<JobId>,
-    /// The time at which the timeout of its job and its stop grace have passed.
+    /// The time at which its timeout and its stop grace have passed.
     pub(super) latest_ms: Option<u64>,
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::prefetch::{CONTROL_LOOP_US, Candidate};
+use super::prefetch::{CONTROL_LOOP_US, Candidate, GIVES_WAY_TO};
 use super::service_share::{Blocked, Lender, Planner};
 use crate::attempt::AttemptId;
 use crate::capacity_index::FreeCapacity;
@@ -135,8 +135,8 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
 }
 
 impl Prefetched<'_> {
-    /// Whether waiting tasks go before this attempt and could take its place on the worker. If so, 1 of them counts as
-    /// placed.
+    /// Whether waiting tasks go before this attempt and have reserved its worker, or could take its place there.
+    /// In that case 1 of them counts as placed.
     fn gives_way(&self, blocked: &mut [Blocked<'_>], planner: &Planner<'_>, seat: &FreeCapacity) -> bool {
         let state = planner.room.state;
         let own = state.service_so_far(self.tenant).saturating_sub(self.charge);
@@ -144,30 +144,26 @@ impl Prefetched<'_> {
         let lender =
             planner.lenders.iter().find(|other| other.service < own && self.borrows_from(other, state));
         let service = lender.map_or(own, |lender| lender.service);
-        let goes_before = |first: &&mut Blocked<'_>| {
-            let is_first = match first.tenant == self.tenant {
-                true => {
-                    first.rank < self.rank
-                        && (lender.is_none() || shared_pool(self.spec, first.spec).is_some())
-                }
-                false => first.service < service,
-            };
-            is_first
-                && first.count > 0
-                && planner.room.suitable_to_wait(first.spec, seat.worker).is_some()
-                && planner.prefetched_by(seat, first.spec, first.expected_us) > 0
-                && !planner.is_held_back(
-                    seat,
-                    &Candidate {
-                        tenant: first.tenant,
-                        service: first.service,
-                        spec: first.spec,
-                        expected_us: first.expected_us,
-                    },
-                    false,
-                )
+        let is_first = |first: &Blocked<'_>| match first.tenant == self.tenant {
+            true => {
+                first.rank < self.rank && (lender.is_none() || shared_pool(self.spec, first.spec).is_some())
+            }
+            false => first.service < service,
         };
-        let Some(first) = blocked.iter_mut().find(goes_before) else { return false };
+        if planner.reserved_for.get(&seat.worker).is_some_and(is_first) {
+            return true;
+        }
+        let goes_before = |(place, first): &(usize, &mut Blocked<'_>)| {
+            let Blocked { tenant, service, spec, expected_us, .. } = **first;
+            is_first(first)
+                && first.count > 0
+                && planner.room.suitable_to_wait(spec, seat.worker).is_some()
+                && planner.prefetched_by(seat, spec, expected_us) > 0
+                // Only the first tasks keep this attempt from returning. Others must take its place.
+                && (*place < GIVES_WAY_TO
+                    || !planner.is_held_back(seat, &Candidate { tenant, service, spec, expected_us }, false))
+        };
+        let Some((_, first)) = blocked.iter_mut().enumerate().find(goes_before) else { return false };
         first.count -= 1;
         first.service = first.service.saturating_add(first.charge);
         true

@@ -118,6 +118,8 @@ pub(super) struct Planner<'a> {
     pub(super) prefetches: Prefetches,
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
+    /// The task of each reservation.
+    pub(super) reserved_for: BTreeMap<WorkerId, Blocked<'a>>,
     /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
     pub(super) lenders: Vec<Lender<'a>>,
 }
@@ -138,6 +140,7 @@ impl<'a> Planner<'a> {
             pool_order: None,
             prefetches: Prefetches::default(),
             blocked: Vec::new(),
+            reserved_for: BTreeMap::new(),
             lenders: Vec::new(),
         }
     }
@@ -230,6 +233,7 @@ impl<'a> Planner<'a> {
         };
         if let Choice::Reserve(worker) = offer.choice {
             self.room.reserved.remove(&worker);
+            self.reserved_for.remove(&worker);
         }
         line.queue(queue).current = Some((offer.key, offer.run));
         let line = lines.line(place).ok_or(NoOffer::Ended)?;
@@ -301,17 +305,21 @@ impl<'a> Planner<'a> {
         {
             self.lenders.push(Lender { tenant: line.tenant, service, spec: run.spec });
         }
+        let blocked = || Blocked {
+            tenant: line.tenant,
+            service,
+            charge,
+            rank: (key.rank, run.range.first),
+            spec: run.spec,
+            expected_us,
+            count: run.range.count,
+        };
+        if let Some(Choice::Reserve(worker)) = choice {
+            self.reserved_for.insert(worker, blocked());
+        }
         let Some(choice) = choice else {
             if self.blocked.len() < BLOCKED_KEPT {
-                self.blocked.push(Blocked {
-                    tenant: line.tenant,
-                    service,
-                    charge,
-                    rank: (key.rank, run.range.first),
-                    spec: run.spec,
-                    expected_us,
-                    count: run.range.count,
-                });
+                self.blocked.push(blocked());
             }
             #[cfg(feature = "mutants")]
             if state.makes(crate::mutant::Mutant::StopAtTheUnfit) {

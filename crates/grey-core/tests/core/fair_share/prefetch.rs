@@ -2,7 +2,8 @@
 
 use grey_core::{FlowSubmission, Limited};
 
-use super::starvation::{HOUR_MS, long};
+use super::pools::{in_zone, zone};
+use super::starvation::{HOUR_MS, long, urgent};
 use super::*;
 
 const BACKLOG: u32 = 20_000;
@@ -113,4 +114,30 @@ fn tenant_that_memory_limits_keeps_its_processors_beside_long_tasks() {
     let tenants = [(3, 1_300, with_memory(500, 25)), (1, 19_900, with_memory(500, 0))];
     let seconds = seconds_of_first(&[4, 4], with_memory(1_000, 70), &tenants);
     assert!(seconds > 1_400, "{seconds} s");
+}
+
+#[test]
+fn task_that_waits_for_memory_is_not_overtaken_by_prefetched_ones() {
+    let mut cluster = Cluster { labels: zone("a"), ..Cluster::new(&[]) };
+    cluster.add_worker(4);
+    let (steady, newcomer) = (cluster.add_tenant(1, 2_000), cluster.add_tenant(1, 2_000));
+    cluster.submit(steady, with_memory(1_500, 45), 1);
+    cluster.run(700);
+    cluster.submit(steady, with_memory(1_500, 45), BACKLOG);
+    cluster.run(20_100);
+    let first = cluster.submit(newcomer, in_zone("a", with_memory(500, 40)), 1);
+    cluster.assert_starts_within(first, 4_100);
+}
+
+#[test]
+fn task_with_a_reservation_displaces_a_prefetched_one() {
+    let mut cluster = Cluster::new(&[2]);
+    let tenant = cluster.add_tenant(1, HOUR_MS);
+    cluster.submit(tenant, long(with_memory(500, 0)), 2);
+    cluster.submit_lasting(tenant, task(1), 1, 2_000);
+    let prefetched = cluster.submit(tenant, long(task(1)), 1);
+    cluster.run(200);
+    assert!(cluster.state.is_prefetched(prefetched));
+    let first = cluster.submit(tenant, urgent(task(1)), 1);
+    cluster.assert_starts_within(first, 2_000);
 }
