@@ -72,7 +72,7 @@ type TaskStatus struct {
 	// Attempt is the number of the attempt in flight or the latest one, 0 if there is none.
 	Attempt uint32 `json:"attempt"`
 	Worker  string `json:"worker"`
-	// Item is GREY_ITEM of a task of an array, while its inputs are kept. Lists of tasks do not have it.
+	// Item is GREY_ITEM of a task of an array, while its inputs are kept. Lists have it for failed tasks.
 	Item string `json:"item"`
 	// RunningMS is the time since the start of the running attempt. Lists of tasks do not have it.
 	RunningMS uint64 `json:"running_ms"`

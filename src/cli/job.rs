@@ -79,7 +79,7 @@ pub enum JobCommand {
         /// The job
         job: String,
     },
-    /// Run failed and cancelled tasks again, as a new job
+    /// Run failed and cancelled tasks again, as a new job with the same inputs
     Rerun {
         /// The job
         job: String,

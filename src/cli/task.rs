@@ -186,7 +186,8 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
             (result.exit_code.to_string(), units::shown_time(result.duration_us))
         });
         let most = if wide { usize::MAX } else { 60 };
-        let command: String = harmless(&task.command.join(" ")).chars().take(most).collect();
+        let item = task.item.as_ref().map_or_else(String::new, |item| format!("GREY_ITEM={item} "));
+        let command: String = harmless(&(item + &task.command.join(" "))).chars().take(most).collect();
         let mut row =
             vec![task.id.clone(), task.job.clone(), task.state.clone(), task.attempt.to_string(), exit, time];
         row.push(command);

@@ -335,13 +335,14 @@ fn rerun_takes_the_failed_items_of_a_running_sweep() {
 fn status_names_the_item_also_after_a_rerun_but_not_after_a_deletion() {
     let home = Home::new();
     let job = "version: 1\ntask:\n- { command: ['false'], each: [a, b] }\n\
-               - { command: ['true'], each: { range: '5..6' } }\n";
+               - { command: ['true'], each: { range: '5..6' } }\n- { command: ['true'], each: [c] }";
     std::fs::write(home.path("job.yaml"), job).unwrap();
     assert_eq!(home.grey(&["submit", "job.yaml", "--wait"]).status, 1);
     assert_eq!(home.grey(&["job", "rerun", "j1", "--wait"]).status, 1);
     let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
-    assert_eq!(["t2", "t4", "t6"].map(item), ["b", "6", "b"]);
+    assert_eq!(["t2", "t4", "t5", "t7"].map(item), ["b", "6", "c", "b"]);
     assert!(home.grey(&["task", "status", "t1"]).text.contains("item      a\n"));
+    assert!(home.grey(&["job", "result", "j1", "--state", "failed"]).text.contains("GREY_ITEM=b false"));
     assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
     assert!(item("t2").is_null());
 }

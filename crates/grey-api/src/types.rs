@@ -414,7 +414,7 @@ pub struct TaskStatus {
     /// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u32>,
-    /// Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists of tasks do not have it.
+    /// Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
     /// The tenant that owns the task.

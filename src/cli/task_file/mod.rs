@@ -412,7 +412,7 @@ impl<'a> Builder<'a> {
                     let path = input.to.as_deref().map_or_else(|| task.clone(), plain);
                     if path.is_empty() {
                         let task = shown(task);
-                        Err(format!("`to` must be a directory in the working directory, such as `{task}`"))
+                        Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
                     } else {
                         inputs_from.push(OutputsRequest { task: task.clone(), path });
                         Ok(())

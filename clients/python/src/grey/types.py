@@ -1481,7 +1481,7 @@ class TaskStatus(_TaskStatus, total=False):
 
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
-    # Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists of tasks do not have it.
+    # Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
     item: str | None
     # The name of the node that holds the attempt.
     node: str | None

@@ -17,6 +17,7 @@ use grey_core::{Answer, Cancel, ChangeTimeout, Command, JobId, Target, TaskId, T
 use super::job_filter::{JobFilter, LabelFilter, TextFilter};
 use super::outputs::note_shown;
 use super::reply::{Refusal, json, parse, value, whole};
+use super::task_item::TaskItems;
 use super::{task_filter, verification, views, webhooks};
 use crate::auth;
 use crate::auth::{Principal, Scope};
@@ -118,7 +119,7 @@ pub(crate) async fn tasks(
             (found, next)
         }
     };
-    task_page(&node, principal.scope(), &found, next, state)
+    task_page(&node, principal.scope(), &found, next, state).await
 }
 
 /// The request's `state` of tasks.
@@ -134,11 +135,11 @@ pub(super) fn listed_bytes(status: &TaskStatus) -> usize {
     const FILE_BYTES: usize = 140;
     let files =
         status.result.iter().flat_map(|result| &result.files).map(|file| FILE_BYTES + file.path.len());
-    files.chain(status.command.iter().map(String::len)).sum()
+    files.chain(status.command.iter().chain(&status.item).map(String::len)).sum()
 }
 
 /// A page of tasks, and the first task of the next page.
-pub(crate) fn task_page(
+pub(crate) async fn task_page(
     node: &Node,
     scope: Scope,
     found: &[views::TaskFacts],
@@ -146,17 +147,20 @@ pub(crate) fn task_page(
     state: Option<&str>,
 ) -> Result<Response, Refusal> {
     let (mut tasks, mut reports) = (Vec::with_capacity(found.len()), LastReport::default());
-    let (mut next, mut bytes) = (next, 0);
+    let (mut next, mut bytes, mut items) = (next, 0, TaskItems::default());
     for facts in found {
         if bytes > ANSWER_BYTES {
             next = Some(facts.task);
             break;
         }
-        let (status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
+        let (mut status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
         if let Some(attempt) = attempt {
             note_shown(node, scope, facts.task, &attempt);
         }
         if state.is_none_or(|state| status.state == state) {
+            if status.state == "failed" {
+                status.item = items.of(node, facts).await;
+            }
             bytes += listed_bytes(&status);
             tasks.push(status);
         }

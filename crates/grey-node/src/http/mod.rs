@@ -45,6 +45,7 @@ mod submit;
 mod task_bounds;
 mod task_end;
 mod task_filter;
+mod task_item;
 mod task_ranges;
 mod task_stream;
 mod tasks;

@@ -10,12 +10,13 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskResources};
 use grey_blob::BlobError;
-use grey_core::{Content, Items, StatementVersion, Target, TaskId, TaskSpec};
+use grey_core::{Content, StatementVersion, Target, TaskId, TaskSpec};
 use grey_proof::{Digest, LeafSalts, Proof};
 
 use super::jobs::{Parameters, cancel_target, change_timeout, has_ended, page, task_page, task_state, wait};
 use super::outputs::note_shown;
 use super::reply::{Refusal, json, parse, typed, value, whole};
+use super::task_item::TaskItems;
 use super::{verification, views};
 use crate::auth::Principal;
 use crate::clock::wall_ms;
@@ -38,7 +39,7 @@ pub(crate) async fn list(
     let limit = page(&query)?;
     let state = task_state(&query)?;
     let (found, next) = views::facts_of_live(&node, from, limit, principal.scope(), state).await?;
-    task_page(&node, principal.scope(), &found, next, state)
+    task_page(&node, principal.scope(), &found, next, state).await
 }
 
 /// The resources that a task asks for, and the limits of its attempts.
@@ -59,26 +60,6 @@ fn resources(spec: &TaskSpec) -> TaskResources {
     }
 }
 
-/// The item of a task of an array. A status must not wait for other servers, so a list that this one lacks gives none.
-async fn item(node: &Node, facts: &views::TaskFacts) -> Option<String> {
-    if facts.index.is_none() {
-        // A task of a rerun has its item as a variable.
-        return facts
-            .spec
-            .environment
-            .iter()
-            .find(|(name, _)| name == "GREY_ITEM")
-            .map(|(_, item)| item.clone());
-    }
-    let flow = views::flow(node, facts.job).await.ok()??;
-    let (_, stage) = flow.stage_of(facts.task)?;
-    let position = u32::try_from(facts.task.0.checked_sub(stage.tasks.first.0)?).ok()?;
-    match stage.items? {
-        Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
-        Items::Listed(list) => Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text),
-    }
-}
-
 /// `GET /v1/tasks/{id}`.
 pub(crate) async fn show(
     State(node): State<Arc<Node>>,
@@ -95,9 +76,7 @@ pub(crate) async fn show(
     let (mut status, attempt) = views::status_and_attempt(&node, &facts, &mut LastReport::default())?;
     status.verification = verification::of_task(&node, id).await?;
     status.resources = Some(resources(&facts.spec));
-    if status.index.is_some() && node.keeping.must_not_be_deleted(facts.job, "the item").is_ok() {
-        status.item = item(&node, &facts).await;
-    }
+    status.item = TaskItems::default().of(&node, &facts).await;
     if status.state == "running" {
         let running_ms = node.control.read_local(move |replica| {
             Some(replica.cluster_ms().saturating_sub(replica.state().live().get(&id)?.clock?.started_ms))
