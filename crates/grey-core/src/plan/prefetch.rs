@@ -39,6 +39,8 @@ pub(super) struct Candidate<'a> {
     pub(super) service: u128,
     pub(super) spec: &'a TaskSpec,
     pub(super) expected_us: u64,
+    /// Whether the quota of its tenant or the limit of its job allows no further task.
+    pub(super) is_last: bool,
 }
 
 /// An attempt whose end makes room.
@@ -64,6 +66,8 @@ pub(super) struct Prefetches {
     pub(super) limited_tenants: BTreeMap<TenantId, u128>,
     /// The same for the limits of jobs.
     pub(super) limited_jobs: BTreeMap<JobId, u128>,
+    /// The workers on which this plan has placed tasks that have a limit, with their owners.
+    pub(super) placed_limited: BTreeMap<WorkerId, BTreeSet<(TenantId, JobId)>>,
     /// The resources of each worker's long attempts, as far as the plan needed them.
     long_running: RefCell<BTreeMap<WorkerId, Resources>>,
     /// Whether each worker is stalled before this plan, as far as the plan needed it.
@@ -91,9 +95,14 @@ impl Planner<'_> {
             return None;
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
-        let overtakes = self.blocked.iter().take(GIVES_WAY_TO).any(waits_here);
-        // The task would take the room for which the earlier one waits.
-        if overtakes && !is_short {
+        let mut overtaken =
+            self.blocked.iter().take(GIVES_WAY_TO).filter(|first| waits_here(first)).peekable();
+        let overtakes = overtaken.peek().is_some();
+        // The task would take the room for which an earlier one waits. A short one returns it soon, but only to the next
+        // short one.
+        if overtaken
+            .any(|first| !is_short || first.spec.resources.fits(&seat.free.saturating_add(&spec.resources)))
+        {
             return None;
         }
         let expected_us = if overtakes { CONTROL_LOOP_US + 1 } else { expected_us };
@@ -116,6 +125,10 @@ impl Planner<'_> {
         if needs.fits(&seat.free) || (task.expected_us <= CONTROL_LOOP_US && fits_beside_long()) {
             return false;
         }
+        // At its limit, its owner could not take the room that becomes free elsewhere.
+        if task.is_last {
+            return true;
+        }
         // The processors would idle until the attempt with the memory or the disk space ends.
         let idles_processors = !Resources { cpu_millicores: 0, ..*needs }.fits(&seat.free)
             && (needs.cpu_millicores <= seat.free.cpu_millicores
@@ -130,7 +143,7 @@ impl Planner<'_> {
     /// Whether a worker runs attempts of a tenant or a job that goes before a task, and that is at its limit. These cannot
     /// prefetch, so each end of their attempts would lose them its room.
     fn runs_limited(&self, worker: WorkerId, task: &Candidate<'_>) -> bool {
-        let (state, Prefetches { limited_tenants, limited_jobs, owners, .. }) =
+        let (state, Prefetches { limited_tenants, limited_jobs, placed_limited, owners, .. }) =
             (self.room.state, &self.prefetches);
         if limited_tenants.is_empty() && limited_jobs.is_empty() {
             return false;
@@ -142,12 +155,11 @@ impl Planner<'_> {
         let occupants = state.occupants.get(&worker).into_iter().flatten().take(MAX_LONG_CHECKED);
         let goes_first = |service: Option<&u128>| service.is_some_and(|service| *service <= task.service);
         let mut owners = owners.borrow_mut();
-        owners.entry(worker).or_insert_with(|| occupants.filter_map(owner).collect()).iter().any(
-            |(tenant, job)| {
-                (*tenant != task.tenant && goes_first(limited_tenants.get(tenant)))
-                    || goes_first(limited_jobs.get(job))
-            },
-        )
+        let of_state = owners.entry(worker).or_insert_with(|| occupants.filter_map(owner).collect());
+        of_state.iter().chain(placed_limited.get(&worker).into_iter().flatten()).any(|(tenant, job)| {
+            (*tenant != task.tenant && goes_first(limited_tenants.get(tenant)))
+                || goes_first(limited_jobs.get(job))
+        })
     }
 
     /// Whether a worker must not prefetch a task without devices, because an earlier one waits for its devices. The end of

@@ -57,6 +57,8 @@ pub(super) struct Blocked<'a> {
     pub(super) rank: (u64, TaskId),
     pub(super) spec: &'a TaskSpec,
     pub(super) expected_us: u64,
+    /// See [`Candidate::is_last`].
+    pub(super) is_last: bool,
     pub(super) count: u32,
 }
 
@@ -94,6 +96,8 @@ struct Offer<'a> {
     /// The service that the tenant is charged for 1 task.
     charge: u128,
     within_quota: u32,
+    /// Whether a quota or the job limits the number of attempts.
+    has_limit: bool,
 }
 
 /// The reason why a queue has no [`Offer`].
@@ -282,7 +286,8 @@ impl<'a> Planner<'a> {
         if state.waits_for_secrets_key(run.spec) {
             return pass_over(line);
         }
-        if self.room.room_of_job(run.group) == Some(0) {
+        let room_of_job = self.room.room_of_job(run.group);
+        if room_of_job == Some(0) {
             self.prefetches.limited_jobs.entry(run.job).or_insert(service);
             return pass_over(line);
         }
@@ -296,8 +301,11 @@ impl<'a> Planner<'a> {
         }
         let expected_us = self.expected_us(&run, timeout_ms);
         let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
-        let choice =
-            self.choose(run.group, &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us });
+        let is_last = within_quota == 1 || room_of_job == Some(1);
+        let choice = self.choose(
+            run.group,
+            &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us, is_last },
+        );
         if !matches!(choice, Some(Choice::Place(..)))
             && self.lenders.len() < BLOCKED_KEPT
             && state.counts_pools()
@@ -312,6 +320,7 @@ impl<'a> Planner<'a> {
             rank: (key.rank, run.range.first),
             spec: run.spec,
             expected_us,
+            is_last,
             count: run.range.count,
         };
         if let Some(Choice::Reserve(worker)) = choice {
@@ -330,7 +339,8 @@ impl<'a> Planner<'a> {
         if is_next {
             line.queue(id).waiting.next();
         }
-        Ok(Offer { key, run, choice, expected_us, charge, within_quota })
+        let has_limit = within_quota < u32::MAX || room_of_job.is_some();
+        Ok(Offer { key, run, choice, expected_us, charge, within_quota, has_limit })
     }
 
     /// Places at most `most` tasks of an offer, and returns the others to their queue.
@@ -341,7 +351,7 @@ impl<'a> Planner<'a> {
         offer: Offer<'a>,
         most: u32,
     ) -> Result<Step, NoOffer> {
-        let Offer { key, run, choice, expected_us, charge, within_quota } = offer;
+        let Offer { key, run, choice, expected_us, charge, within_quota, has_limit } = offer;
         let (placement, count) = match choice {
             // The task takes its quota. Later tasks of the tenant would take it, and the next plan would make no
             // reservation.
@@ -350,6 +360,13 @@ impl<'a> Planner<'a> {
                 let count = run.range.count.min(most).min(seat.slots_free).min(fitting).min(within_quota);
                 let count = self.room.take_of_job(run.group, count);
                 self.take(&mut seat, (run.spec, expected_us), count).ok_or(NoOffer::Ended)?;
+                if has_limit {
+                    self.prefetches
+                        .placed_limited
+                        .entry(seat.worker)
+                        .or_default()
+                        .insert((line.tenant, run.job));
+                }
                 let tasks = TaskRange { first: run.range.first, count };
                 (Some(Placement { worker: seat.worker, tasks, epoch: run.epoch }), count)
             }

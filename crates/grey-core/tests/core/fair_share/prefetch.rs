@@ -141,3 +141,29 @@ fn task_with_a_reservation_displaces_a_prefetched_one() {
     let first = cluster.submit(tenant, urgent(task(1)), 1);
     cluster.assert_starts_within(first, 2_000);
 }
+
+#[test]
+fn job_gets_the_processors_of_a_small_limit_beside_long_tasks() {
+    for (parallel, duration_ms) in [(1, 1_010), (1, 110), (3, 1_010)] {
+        let mut cluster = Cluster::new(&[2, 2]);
+        let (slow, limited) = (cluster.add_tenant(1, 9_100), cluster.add_tenant(3, duration_ms));
+        for more_ms in 0..4 {
+            cluster.submit_lasting(slow, task(1), 1, 2_300 * (1 + more_ms));
+        }
+        cluster.submit(slow, task(1), BACKLOG);
+        cluster.run(12_000);
+        let flow = FlowSubmission { parallel: Some(parallel), ..FlowSubmission::default() };
+        let tasks = vec![(task(1), BACKLOG)];
+        cluster.apply(Command::Submit(grey_core::Submit { tenant: limited, flow, ..submit(tasks) }));
+        cluster.run(600_000);
+        assert_near(cluster.share(limited), 245 * u64::from(parallel), 25);
+    }
+}
+
+#[test]
+fn short_tasks_do_not_starve_a_longer_one_behind_a_task_that_never_fits() {
+    let tenants =
+        [(3, 1_010, with_memory(250, 25)), (1, 45, with_memory(1_000, 85)), (1, 45, with_memory(1_000, 25))];
+    let seconds = seconds_of_first(&[4], with_memory(1_000, 30), &tenants);
+    assert!(seconds > 400, "{seconds} s");
+}
