@@ -61,6 +61,29 @@ fn status_and_doctor_name_cordoned_and_quarantined_workers() {
 }
 
 #[test]
+fn task_names_busy_devices_and_the_quota_that_a_reservation_holds() {
+    let cluster = TestCluster::founded(1);
+    let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    worker.args(["--device", "gpu=2"]);
+    cluster.spawn("w1", worker);
+    let submit = |cpu: &str, devices: &str| {
+        let task = format!("command = ['sleep', '300']\ncpu = '{cpu}'\ndevices = {{ {devices} }}");
+        std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    };
+    (0..2).for_each(|_| submit("10m", "gpu = 1"));
+    // This end gives a rate, which says nothing about tasks with devices.
+    assert_eq!(cluster.grey(&["run", "--cpu", "10m", "--", "true"]).status, 0);
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-cpu", "120m"]).status, 0);
+    submit("100m", "gpu = 2");
+    submit("50m", "");
+    let explained = |task| cluster.grey(&["task", "explain", task]).text;
+    let first = explained("t4");
+    assert!(first.contains("the devices are in use") && !first.contains("rate"), "{first}");
+    assert!(explained("t5").contains("is kept for the earlier task t4"), "{}", explained("t5"));
+}
+
+#[test]
 fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let cluster = TestCluster::founded(1);
     std::fs::write(cluster.path("worker.toml"), "[worker]\ntrees_size = '6MiB'\n").unwrap();

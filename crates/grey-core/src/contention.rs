@@ -78,6 +78,22 @@ impl State {
         None
     }
 
+    /// An earlier waiting task of the same tenant that leaves a task too little of the quota once it reserves a worker,
+    /// and the limit.
+    pub fn quota_reserved(&self, task: TaskId) -> Option<(LimitUsage<'_>, TaskId)> {
+        let (first, group) = self.group_of(task)?;
+        let (spec, tenant) = (self.spec(first)?, self.jobs.get(&group.job)?.info.tenant);
+        let mut quota = self.quota_room(tenant, self.tenants.get(&tenant)?);
+        let own = ReadyKey { rank: group.rank(), task, group: first };
+        let earlier = self.allowed_kinds(tenant).take_while(|(key, _)| **key < own);
+        earlier.filter(|(key, other)| key.group != first && self.has_worker_for(other)).find_map(
+            |(key, other)| {
+                quota.take(other, 1);
+                Some((quota.lacked_by(spec)?.clone(), key.task))
+            },
+        )
+    }
+
     /// The first task of each kind, in the order of their placement.
     pub(crate) fn first_of_kinds(&self, tenant: TenantId) -> impl Iterator<Item = (&ReadyKey, &TaskSpec)> {
         let mut waiting = self.ready.get(&tenant).map(crate::waiting::Waiting::iter);

@@ -1,7 +1,7 @@
 //! Estimates how long a waiting task will wait, from the durations of similar tasks, the running times so far, and the
 //! number of running tasks.
 
-use grey_core::{AttemptId, Phase, State, TaskId, TaskRange, expected_wait_us};
+use grey_core::{AttemptId, Devices, Phase, State, TaskId, TaskRange, TaskSpec, expected_wait_us};
 use grey_store::StoreError;
 
 use super::quota::waits_for_removal;
@@ -25,6 +25,8 @@ pub(crate) struct Peers {
     pub(crate) job: TaskRange,
     /// Attempts of the job that run.
     pub(crate) running: Vec<AttemptId>,
+    /// Whether the end of any attempt makes room for the task. Otherwise the rate of ends says nothing about its wait.
+    pub(crate) follows_any: bool,
 }
 
 /// An estimate and its source.
@@ -64,7 +66,20 @@ pub(crate) fn basis(state: &State, task: TaskId) -> Option<Basis> {
 
 /// Collects the tasks of a live task's job from the state.
 fn peers(state: &State, task: TaskId) -> Option<Peers> {
-    let (_, group) = state.group_of(task)?;
+    let (first, group) = state.group_of(task)?;
+    let spec = state.spec(first)?;
+    let follows_any = state.live().values().take(RUNNING).all(|live| {
+        let Some(worker) = live.phase.worker().and_then(|worker| state.workers().get(&worker)) else {
+            return true;
+        };
+        let leaves_enough = |ending: &TaskSpec| {
+            let has = |needed: &Devices| {
+                ending.devices.iter().any(|held| held.name == needed.name && held.count >= needed.count)
+            };
+            spec.resources.cpu_millicores <= ending.resources.cpu_millicores && spec.devices.iter().all(has)
+        };
+        worker.suits(spec) && state.spec(live.group).is_some_and(|ending| leaves_enough(ending))
+    });
     let job = state.jobs().get(&group.job)?.info.tasks;
     let live = state.live().range(job.first..job.end()).take(MAX_TASKS_SCANNED);
     // An assigned task starts within moments, unless it is prefetched.
@@ -75,7 +90,7 @@ fn peers(state: &State, task: TaskId) -> Option<Peers> {
     };
     let running = live.filter(|(task, live)| runs(**task, live.phase)).take(RUNNING);
     let running = running.map(|(task, live)| AttemptId { task: *task, epoch: live.epoch }).collect();
-    Some(Peers { group: group.tasks, job, running })
+    Some(Peers { group: group.tasks, job, running, follows_any })
 }
 
 /// Estimates the wait of a task that has `ahead` tasks before it. The best data are the durations of its own group.
@@ -96,7 +111,7 @@ pub(crate) fn estimate(
     if let Some(wait_ms) = of_durations {
         return Ok(Some(Estimate { wait_ms, from: "durations" }));
     }
-    if let Some(wait_ms) = rate.time_for_ms(ahead.saturating_add(1)) {
+    if let Some(wait_ms) = rate.time_for_ms(ahead.saturating_add(1)).filter(|_| peers.follows_any) {
         return Ok(Some(Estimate { wait_ms, from: "rate" }));
     }
     let so_far = at_least(ahead, running_ms);

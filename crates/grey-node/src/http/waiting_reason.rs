@@ -53,7 +53,18 @@ pub(super) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     // A task that no worker can run waits for a worker first.
     let is_feasible = state.workers().values().any(|worker| worker.suits(spec));
     let quota = is_feasible.then(|| quota::waits_for(state, task)).flatten();
-    quota.unwrap_or_else(|| no_room_reason(state, spec))
+    quota.or_else(|| quota_reserved(state, task, spec)).unwrap_or_else(|| no_room_reason(state, spec))
+}
+
+/// The reason for a task that has room, but whose quota an earlier task has taken with its reservation.
+fn quota_reserved(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String> {
+    let (usage, earlier) = state.quota_reserved(task)?;
+    state.workers().values().any(|worker| worker.suits(spec) && has_room(worker, spec)).then(|| {
+        let limit = usage.limited.name();
+        format!(
+            "its tenant's quota `{limit}` is kept for the earlier task {earlier}, which waits for a worker"
+        )
+    })
 }
 
 /// Why an assigned task has not started, if its worker is the reason.
@@ -98,8 +109,11 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         return "every worker that could run it is full, or is reserved for an earlier task that needs more room"
             .to_owned();
     }
-    if any(&|worker| worker.suits(spec)) {
+    if any(&|worker| worker.suits(spec) && has_free_devices(worker, spec)) {
         return "every worker that could run it is full".to_owned();
+    }
+    if any(&|worker| worker.suits(spec)) {
+        return "every worker that could run it is full: the devices are in use".to_owned();
     }
     if !any(&|worker| spec.resources.fits(&worker.capacity)) {
         return beyond_every_worker(state, &spec.resources);
@@ -153,15 +167,18 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     "no single worker meets all its requirements".to_owned()
 }
 
-fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
-    let is_free = |needed: &grey_core::Devices| {
+fn has_free_devices(worker: &Worker, spec: &TaskSpec) -> bool {
+    spec.devices.iter().all(|needed| {
         let mut kinds = worker.devices.iter().filter(|kind| kind.name == needed.name);
         kinds.any(|kind| kind.charged.saturating_add(needed.count.into()) <= kind.count.into())
-    };
+    })
+}
+
+fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
     let needed = worker.charged.checked_add(&spec.resources);
     worker.held < worker.usable_slots()
         && needed.is_some_and(|needed| needed.fits(&worker.capacity))
-        && spec.devices.iter().all(is_free)
+        && has_free_devices(worker, spec)
 }
 
 /// Why no worker that could run a task takes any; `None` if one does, or if there is no such worker.
