@@ -251,9 +251,12 @@ impl Planner<'_> {
 
     /// Whether one of a worker's attempts `is_wanted`, including the last one of this plan.
     fn has_ending(&self, worker: WorkerId, is_wanted: impl Fn(&Ending) -> bool) -> bool {
+        // The plan's own task mostly decides, and saves reading the worker's attempts.
+        if self.placed.get(&worker).is_some_and(&is_wanted) {
+            return true;
+        }
         let mut known = self.prefetches.endings.borrow_mut();
-        let of_state = known.entry(worker).or_insert_with(|| endings(self.room.state, worker));
-        of_state.iter().chain(self.placed.get(&worker)).any(is_wanted)
+        known.entry(worker).or_insert_with(|| endings(self.room.state, worker)).iter().any(is_wanted)
     }
 }
 
