@@ -129,15 +129,16 @@ impl PoolServices {
         self.0.iter_mut().find(|of| of.pool == pool)
     }
 
-    /// Charges attempts that are placed with `settled` service and set `floor`. At the limit a new pool replaces the oldest
-    /// one without attempts, or is left out.
-    pub(crate) fn charge(&mut self, pool: Pool, (settled, floor): (u128, u128), charge: u128, count: u32) {
+    /// Charges attempts that set `floor`, after raising the settled service to `least`. At the limit a new pool replaces
+    /// the oldest one without attempts, or is left out.
+    pub(crate) fn charge(&mut self, pool: Pool, (least, floor): (u128, u128), charge: u128, count: u32) {
         let known = self.0.iter().position(|of| of.pool == pool).map(|place| self.0.remove(place));
         if self.0.len() >= limits::TENANT_POOLS {
             let Some(oldest) = self.0.iter().position(|of| of.held == 0) else { return };
             self.0.remove(oldest);
         }
         let (before, held) = known.map(|of| (of.service, of.held)).unwrap_or_default();
+        let settled = before.settled.max(least);
         let charged = before.charged.saturating_add(charge.saturating_mul(count.into()));
         let held = held.saturating_add(count.into());
         self.0.push(PoolService {
@@ -247,7 +248,7 @@ mod tests {
     fn end_of_the_last_attempt_leaves_no_charge_also_after_uncharged_ones() {
         let (mut row, pool) = (PoolServices::default(), numbered(0));
         row.charge(pool, (5, 5), 7, 1);
-        row.charge(pool, (5, 5), 4, 1);
+        row.charge(pool, (2, 5), 4, 1);
         (0..3).for_each(|_| row.settle(pool, 10));
         let service = TenantService { settled: 35, charged: 0 };
         assert_eq!(row.0, [PoolService { pool, service, held: 0, at_placement: 5 }]);

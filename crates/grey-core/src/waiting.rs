@@ -245,7 +245,7 @@ impl Waiting {
 
     /// The pools of the first `most` kinds that need one. A pool can repeat.
     pub(crate) fn pools(&self, most: usize) -> impl Iterator<Item = Pool> {
-        self.first_pool_kinds(most).into_iter().flat_map(|queue| &queue.pools).map(|used| used.pool)
+        self.firsts_in_pools(most).flat_map(|(_, pools)| pools).map(|used| used.pool)
     }
 
     /// The first `most` kinds that need a pool, each by itself with its pools, and all other tasks.

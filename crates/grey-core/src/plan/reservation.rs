@@ -70,7 +70,7 @@ pub(super) struct End {
 }
 
 /// An attempt on a worker that may be reserved.
-struct Ending<'a> {
+struct Occupant<'a> {
     /// Its expected end, or else the present time, in cluster milliseconds.
     ends_ms: u64,
     /// The time since its expected end, if it is late.
@@ -101,9 +101,9 @@ impl Reservation {
             let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
             let late_ms = Some(now_ms.saturating_sub(ends_ms)).filter(|late_ms| *late_ms > tolerated_ms);
             let spec = state.specs.get(&live.group)?;
-            Some(Ending { ends_ms: ends_ms.max(now_ms), late_ms, task: *task, job, spec })
+            Some(Occupant { ends_ms: ends_ms.max(now_ms), late_ms, task: *task, job, spec })
         };
-        let mut ends: Vec<Ending<'_>> = occupants.iter().map(ending).collect::<Option<_>>()?;
+        let mut ends: Vec<Occupant<'_>> = occupants.iter().map(ending).collect::<Option<_>>()?;
         let mut reservation = Reservation::after(row, spec, &mut ends)?;
         if !reservation.late.is_empty() {
             // A late attempt is expected to overrun by as much again.
@@ -121,7 +121,7 @@ impl Reservation {
     }
 
     /// The reservation for a task that starts once enough of a worker's attempts have ended.
-    fn after(row: &Worker, spec: &TaskSpec, ends: &mut [Ending<'_>]) -> Option<Reservation> {
+    fn after(row: &Worker, spec: &TaskSpec, ends: &mut [Occupant<'_>]) -> Option<Reservation> {
         ends.sort_unstable_by_key(|one| (one.ends_ms, one.task));
         // Both include the large task.
         let mut charged =
