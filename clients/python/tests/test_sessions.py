@@ -69,6 +69,21 @@ def test_cancel_ends_a_call_in_the_waiting_process(client):
         assert executor.submit(nap, 0).result(60) == 0
 
 
+def test_calls_of_a_waiting_process_keep_their_output_when_one_is_cancelled(client):
+    def say(seconds):
+        print("after", seconds)
+        time.sleep(seconds)
+
+    with grey.Executor(client) as executor:
+        first = warm(executor, say, 0)
+        call = executor.submit(say, 600)
+        has_begun = ["sh", "-c", 'until grep -q 600 "$TMPDIR/calls.1"; do sleep 0.01; done']
+        assert client.exec(first.task, has_begun).exit_code == 0
+        assert call.cancel()
+        client.wait_job(client.task(call.task)["job"], 60)
+        assert (first.logs(), call.logs()) == ("after 0\n", "after 600\n")
+
+
 def test_waiting_process_ends_soon_after_the_last_call(client):
     executor = grey.Executor(client)
     call = warm(executor, square, 2)

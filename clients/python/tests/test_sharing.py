@@ -80,6 +80,33 @@ def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
         assert client.wait_task(slow.task, 60)["state"] == "cancelled"
 
 
+@pytest.mark.parametrize("on_sigterm", [signal.SIG_DFL, signal.SIG_IGN])
+@pytest.mark.parametrize("count", [3, 5])
+def test_each_call_keeps_its_output_when_one_is_cancelled(client, on_sigterm, count):
+    def say(number):
+        signal.signal(signal.SIGTERM, on_sigterm)
+        print("call", number)
+        time.sleep(600 if number == 2 else 0)
+
+    with grey.Executor(client) as executor:
+        calls = executor.map_futures(say, range(count), chunksize=count)
+        calls[1].result(60)
+        assert all(call.cancel() for call in [*calls[4:], calls[2]])
+        assert not futures.wait(calls, 60).not_done
+        client.wait_job(client.task(calls[2].task)["job"], 60)
+    assert [call.logs() for call in calls] == ["call 0\n", "call 1\n", "call 2\n", "call 3\n", ""][:count]
+
+
+def test_call_that_timed_out_in_a_chunk_has_its_own_output(client):
+    def say(number):
+        print("call", number, file=sys.stderr)
+        time.sleep(600 if number == 2 else 0)
+
+    with grey.Executor(client, options=grey.Options(timeout=2)) as executor:
+        calls = executor.map_futures(say, range(4), chunksize=4)
+    assert [call.logs("stderr") for call in calls] == [f"call {number}\n" for number in range(4)]
+
+
 def test_call_over_the_memory_cap_fails_alone(client):
     if "sandbox   full" not in run("doctor").stdout:
         pytest.skip("this machine has no isolation level `full`")

@@ -25,7 +25,7 @@ from .callbacks import Callbacks
 from .client import Client, small_content
 from .dependencies import when_ready
 from .errors import CallError, GreyError, PickleError
-from .futures import Call, Function, Future, Place, Stored
+from .futures import Call, Function, Future, Place, Stored, divide_output
 from .mapped import MappedCall, Mapping
 from .options import Options, whole_number
 from .packing import Packing
@@ -688,6 +688,7 @@ class Executor(futures.Executor):
             if self._tasks.get(number) is not task:
                 return
             early = list(zip(task.calls, outcomes, strict=False))
+            divide_output(task.calls if ended.exit_code == 0 else task.calls[: len(outcomes) + 1], outcomes)
             if ended.exit_code == 0:
                 # The call after those that have ended can be running.
                 rest = task.calls[len(outcomes) + 1 :]
@@ -756,6 +757,8 @@ class Executor(futures.Executor):
         outcomes, view = pickling.read_index(content), memoryview(content)
         rest = task.calls[len(outcomes) :]
         self._left(task, [outcome.seconds for outcome in outcomes], is_cut=bool(rest))
+        if rest:
+            divide_output(task.calls, outcomes)
         if rest and exit_code == TIMED_OUT:
             seconds = task.function.request["timeout_ms"] / 1000
             message = f"the call of `{task.function.name}` ran longer than its timeout of {seconds:g} s"

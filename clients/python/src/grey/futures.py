@@ -15,7 +15,7 @@ from .pickling import load_result, read_index
 from .worker import PROTOCOL, WITH_RESULTS, Outcome
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from .client import Stream
     from .executor import Executor
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from .options import Options
     from .tasks import Surroundings
     from .types import ExecutionProof, FileStatus
+    from .worker import Output
 
 T = TypeVar("T")
 # A result up to this size travels with the calls that use it.
@@ -33,6 +34,8 @@ TASK_INTERVAL = 0.02
 # For a moment after the end of a process, neither the worker nor the cluster has its output.
 REPORT_SECONDS = 2.0
 REPORT_INTERVAL = 0.02
+ALL_OUTPUT: Output = ((0, None), (0, None))
+NO_OUTPUT: Output = ((0, 0), (0, 0))
 
 
 class Place(NamedTuple):
@@ -97,6 +100,20 @@ def load_outcome(
     return None, value
 
 
+def output_after(earlier: Output) -> Output:
+    """The output of a task's last call, which follows that of the call before it."""
+    (_, out), (_, err) = earlier
+    return (out or 0, None), (err or 0, None)
+
+
+def divide_output(calls: Sequence[Call], outcomes: Sequence[Outcome]) -> None:
+    """Set the output of a task's calls: the first one without an outcome has the rest, and later ones have none."""
+    parts = [outcome.output for outcome in outcomes]
+    parts.append(output_after(parts[-1] if parts else NO_OUTPUT))
+    for number, call in enumerate(calls):
+        call.future.output = parts[number] if number < len(parts) else NO_OUTPUT
+
+
 class Future(futures.Future[T]):
     """A call on a cluster: a `concurrent.futures.Future` with output and a proof."""
 
@@ -107,7 +124,7 @@ class Future(futures.Future[T]):
         self.place: Place | None = None
         self.is_from_session = False
         self.pickled: bytes | None = None
-        self._outcome: Outcome | None = None
+        self.output: Output = ALL_OUTPUT
         self._task: str | None = None
         # The first cancel takes it for good: only one may notify the waiters, and callbacks can cancel, too.
         self._first_cancel = threading.Lock()
@@ -157,7 +174,7 @@ class Future(futures.Future[T]):
         if self.is_from_session and self.done():
             self._executor.end_session(self._task)
             self._executor.client.wait_task(self._task)
-        begin, end = self._outcome.output[stream == "stderr"] if self._outcome else (0, None)
+        begin, end = self.output[stream == "stderr"]
         content = self._output(self._task, stream, begin)
         return content[: None if end is None else end - begin].decode(errors="replace")
 
@@ -197,11 +214,11 @@ class Future(futures.Future[T]):
 
     def accepted(self, task: str) -> None:
         """Set the task of the call."""
-        self._task = task
+        self._task, self.output = task, ALL_OUTPUT
 
     def settle(self, outcome: Outcome, content: bytes | memoryview, place: Place) -> None:
         """Set the value or exception of an ended call."""
-        self._outcome, self.place = outcome, place
+        self.output, self.place = outcome.output, place
         pickled = content[outcome.begin : outcome.begin + outcome.size]
         value, error = load_outcome(self._name, outcome, pickled, place.task)
         if error is None and outcome.size <= SMALL_BYTES:

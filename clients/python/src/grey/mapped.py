@@ -9,12 +9,12 @@ import threading
 from concurrent import futures
 from typing import TYPE_CHECKING, Any
 
-from .futures import Stored, load_outcome
+from .futures import ALL_OUTPUT, Stored, load_outcome
 
 if TYPE_CHECKING:
     from .executor import Executor
     from .futures import Place
-    from .worker import Outcome
+    from .worker import Outcome, Output
 
 
 class Mapping:
@@ -39,6 +39,7 @@ class MappedCall:
         "_name",
         "_value",
         "is_from_session",
+        "output",
         "task",
     )
 
@@ -52,6 +53,7 @@ class MappedCall:
         self._error: BaseException | None = None
         self.task: str | None = None
         self.is_from_session = False
+        self.output: Output = ALL_OUTPUT
 
     def done(self) -> bool:
         """Whether the call has ended."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from . import programs
 from .errors import BrokenConnectionError, GreyError, RefusedError
-from .futures import Place
+from .futures import NO_OUTPUT, Place, output_after
 from .worker import LENGTH_BYTES, PROTOCOL, SERVE, Outcome
 
 if TYPE_CHECKING:
@@ -206,6 +206,7 @@ class Session:
         self._function = function
         self._program: programs.Program | None = None
         self._known: set[str] = set()
+        self._last_output = NO_OUTPUT
         self.thread = threading.Thread(target=self._run, name="grey-session", daemon=True)
         self.thread.start()
 
@@ -279,7 +280,7 @@ class Session:
             self.running = None
             return 0
         call.future.accepted(self.task)
-        call.future.is_from_session = True
+        call.future.is_from_session, call.future.output = True, output_after(self._last_output)
         content = None if function.digest in self._known else function.content
         request = _pickle.dumps((function.name, function.digest, content, call.arguments), PROTOCOL)
         try:
@@ -297,6 +298,6 @@ class Session:
             function.packing.measured(outcome.seconds)
         self._known.add(function.digest)
         outcome.begin = 0
-        self.running = None
+        self.running, self._last_output = None, outcome.output
         call.future.settle(outcome, value, Place.of_value(self.task, value))
         return len(value)

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from typing import IO, Any, NoReturn, TypeAlias
 
     Part: TypeAlias = tuple[int, int | None]
+    # The parts of a task's stdout and stderr that a call wrote.
+    Output: TypeAlias = tuple[Part, Part]
 
 FUNCTION = "function.pickle"
 CALLS = "calls.pickle"
@@ -71,6 +73,8 @@ CRASHED = 70
 # The variable with the timeout of each call of a shared task, in seconds, and the exit status if one has exceeded it.
 TIMEOUT = "CALLS_TIMEOUT"
 TIMED_OUT = 124
+# The exit status after SIGTERM.
+TERMINATED = 143
 
 
 class Calls:
@@ -108,12 +112,9 @@ class Outcome:
         size: int,
         seconds: float,
         traceback: str,
-        output: tuple[Part, Part],
+        output: Output,
     ) -> None:
-        """`size` is the length of the pickled value or exception; 0 when an exception cannot be pickled.
-
-        `output` has the parts of the task's stdout and stderr that the call wrote.
-        """
+        """`size` is the length of the pickled value or exception; 0 when an exception cannot be pickled."""
         self.is_value = is_value
         self.begin = begin
         self.size = size
@@ -261,6 +262,7 @@ class Streams:
     def __init__(self, count: int) -> None:
         self.files: list[tuple[int, int, int]] = []
         self.written = (0, 0)
+        self.forwarded = {1: 0, 2: 0}
         self.standard = {"stdout": sys.stdout, "stderr": sys.stderr}
         # A line in the buffer would be missing in the logs of a running call, and lost when the call is killed.
         if isinstance(sys.stdout, io.TextIOWrapper):
@@ -270,7 +272,7 @@ class Streams:
             self.files.append((descriptor, os.dup(descriptor), file))
             os.dup2(file, descriptor)
 
-    def parts(self) -> tuple[Part, Part]:
+    def parts(self) -> Output:
         """Return the part of each stream that the latest call wrote."""
         if not self.files:
             return (0, None), (0, None)
@@ -291,11 +293,15 @@ class Streams:
                 self.standard[name] = io.TextIOWrapper(io.BufferedWriter(raw), "utf-8", errors, line_buffering=True)
                 setattr(sys, name, self.standard[name])
 
-    def close(self) -> None:
-        """Write everything to the task's streams."""
-        flush()
+    def forward(self) -> None:
+        """Write the further output of the calls to the task's streams."""
         for descriptor, original, file in self.files:
-            copy(file, original)
+            self.forwarded[descriptor] = copy(file, original, self.forwarded[descriptor])
+
+    def close(self) -> None:
+        """Write everything to the task's streams, and use these from now on."""
+        self.forward()
+        for descriptor, original, _ in self.files:
             os.dup2(original, descriptor)
 
 
@@ -304,12 +310,12 @@ def output_file(descriptor: int) -> str:
     return os.path.join(os.environ.get("TMPDIR", "."), f"calls.{descriptor}")  # noqa: PTH118
 
 
-def copy(file: int, target: int) -> None:
-    """Copy a whole file."""
-    os.lseek(file, 0, os.SEEK_SET)
-    while piece := os.read(file, 1 << 20):
-        while piece:
-            piece = piece[os.write(target, piece) :]
+def copy(file: int, target: int, place: int = 0) -> int:
+    """Copy a file from a place up to its present size. Returns the place of the rest."""
+    size = os.fstat(file).st_size
+    while place < size and (piece := os.pread(file, 1 << 20, place)):
+        place += os.write(target, piece)
+    return place
 
 
 def flush() -> None:
@@ -565,7 +571,7 @@ def run_all(head: Calls, calls: IO[bytes], out: str, streams: Streams) -> int:
                     break
             if deadline is None and head.budget is not None:
                 deadline = ended + head.budget
-        streams.close()
+        flush()
         result.truncate(place)
         result.seek(place)
         result.write(index_of(outcomes))
@@ -642,20 +648,31 @@ def wait_for(process: int, out: str, streams: Streams) -> int:
             begun = int.from_bytes(index.read(TIME_BYTES), "little") / 1000
         if (left := begun + NOTE_SECONDS + timeout - time.monotonic() if begun else timeout) > 0:
             _signal.setitimer(_signal.ITIMER_REAL, left)
-        else:
+        elif failure != TERMINATED:
             failure = TIMED_OUT
             os.kill(process, _signal.SIGKILL)
 
+    def stop(*_: object) -> None:
+        nonlocal failure
+        failure = TERMINATED
+        _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
+        # A call that ignores the signal outlasts the stop grace, and SIGKILL ends this process, too.
+        streams.forward()
+
+    _signal.signal(_signal.SIGTERM, stop)
     # The timer is in this process, because calls can use that of their own.
     os.close(os.open(out + INDEX, os.O_CREAT, 0o600))
     _signal.signal(_signal.SIGALRM, enforce_timeout)
     _signal.setitimer(_signal.ITIMER_REAL, timeout)
     _, status = os.waitpid(process, 0)
     _signal.signal(_signal.SIGALRM, _signal.SIG_IGN)
+    _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
+    streams.close()
     if os.access(out + RESULT, os.F_OK):
         return min(status, 1)
-    streams.close()
-    finish_partial(out)
+    # A result would blame the running call for the stop.
+    if failure != TERMINATED:
+        finish_partial(out)
     return failure
 
 
@@ -742,10 +759,14 @@ def hold(out: str) -> int:
         if time.monotonic() > deadline:
             return 1
         time.sleep(0.01)
-    with open(LOCK, "rb") as lock:  # noqa: PTH123
-        fcntl.flock(lock, fcntl.LOCK_SH)
-    for descriptor in (1, 2):
-        copy(os.open(output_file(descriptor), os.O_RDONLY), descriptor)
+    _signal.signal(_signal.SIGTERM, lambda *_: sys.exit(TERMINATED))
+    try:
+        with open(LOCK, "rb") as lock:  # noqa: PTH123
+            fcntl.flock(lock, fcntl.LOCK_SH)
+    finally:
+        _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
+        for descriptor in (1, 2):
+            copy(os.open(output_file(descriptor), os.O_RDONLY), descriptor)
     finish_partial(out)
     return 0
 
