@@ -223,8 +223,8 @@ impl Planner<'_> {
         u32::from(seat.load() <= FULL && self.fits_after_one(seat.worker, &seat.free, spec))
     }
 
-    /// The resources of a worker's attempts that have run for [`LONG_RUN_MS`]. Short tasks cannot count on them, even if
-    /// both belong to the same job: the durations of a job can differ widely from their mean.
+    /// The resources of a worker's attempts that take [`LONG_RUN_MS`], by their job's measured mean or by their run time.
+    /// Short tasks cannot count on them, even if both belong to the same job: its durations can differ widely.
     fn long_running(&self, worker: WorkerId) -> Resources {
         let state = self.room.state;
         *self.prefetches.long_running.borrow_mut().entry(worker).or_insert_with(|| {
@@ -233,7 +233,9 @@ impl Planner<'_> {
                 let live = state.live.get(task)?;
                 let ran_ms = state.meta.time_ms.saturating_sub(live.clock?.started_ms);
                 let spec = state.specs.get(&live.group)?;
-                (ran_ms >= LONG_RUN_MS).then_some(&spec.resources)
+                let service = state.job_service(state.groups.get(&live.group)?.job);
+                let mean_ms = if service.ended > 0 { expected_us(&service) / 1_000 } else { 0 };
+                (ran_ms.max(mean_ms) >= LONG_RUN_MS).then_some(&spec.resources)
             });
             long.fold(Resources::default(), |sum, resources| sum.saturating_add(resources))
         })

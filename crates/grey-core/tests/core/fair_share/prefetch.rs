@@ -167,3 +167,19 @@ fn short_tasks_do_not_starve_a_longer_one_behind_a_task_that_never_fits() {
     let seconds = seconds_of_first(&[4], with_memory(1_000, 30), &tenants);
     assert!(seconds > 400, "{seconds} s");
 }
+
+#[test]
+fn short_task_does_not_block_a_worker_while_it_waits_for_the_memory_of_long_ones() {
+    let mut cluster = Cluster::new(&[4]);
+    let tenants =
+        [(150, 1_000, 0, Some(2)), (45, 1_000, 5, None), (45, 1_000, 60, None), (1_300, 250, 25, Some(2))];
+    for (duration_ms, cpu_millicores, percent, limit) in tenants {
+        let tenant = cluster.add_tenant(1, duration_ms);
+        if limit.is_some() {
+            cluster.limit(tenant, Limited::ConcurrentTasks, limit);
+        }
+        cluster.submit(tenant, long(with_memory(cpu_millicores, percent)), BACKLOG);
+    }
+    cluster.run(100_000);
+    assert!(cluster.busy() > 700, "{}", cluster.busy());
+}
