@@ -272,6 +272,11 @@ async fn cordon_and_wait(
         return Ok(ANSWER_IS_NO);
     }
     if held(&status) == 0 {
+        if status.presence.as_deref() == Some("lost") {
+            output.note(
+                "the worker is lost, so its attempts did not finish there; tasks with retries run again",
+            );
+        }
         output.note("no attempts remain, and the node stays cordoned");
         return Ok(0);
     }

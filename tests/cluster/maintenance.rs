@@ -343,6 +343,25 @@ fn drain_fails_when_somebody_uncordons_the_worker() {
 }
 
 #[test]
+fn drain_names_the_loss_of_the_worker_and_its_tasks_are_first_in_the_queue() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    let task = "version = 1\n[[task]]\ncount = 1000\ncpu = 1\ncommand = ['sleep', '600']\n";
+    std::fs::write(cluster.path("job.toml"), task).unwrap();
+    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    wait_until("tasks run", || counts(&cluster, "j1")[2] > 0);
+    let drained = std::thread::scope(|scope| {
+        let draining = scope.spawn(|| cluster.grey(&["node", "drain", "w1", "--wait", "50s"]));
+        wait_until("it is cordoned", || cluster.node("w1").is_some_and(|node| node["cordoned"] == true));
+        cluster.kill_9("w1");
+        draining.join().unwrap()
+    });
+    assert!(drained.errors.contains("the worker is lost"), "{}", drained.errors);
+    let ahead = |task| cluster.json(&["task", "explain", task]).unwrap()["ahead"].as_u64();
+    assert_eq!([ahead("t1"), ahead("t1000")], [Some(0), Some(999)]);
+}
+
+#[test]
 fn end_of_a_drain_gives_a_task_its_signal_and_returns_it() {
     let cluster = TestCluster::founded(1);
     let mut command = cluster.worker_command("w1", Some(&cluster.token("worker")));

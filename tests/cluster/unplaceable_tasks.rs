@@ -84,6 +84,32 @@ fn task_names_busy_devices_and_the_quota_that_a_reservation_holds() {
 }
 
 #[test]
+fn task_that_waits_for_memory_gets_no_estimate_from_smaller_tasks() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w1");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let memory_bytes = status["workers"][0]["memory_bytes"].as_u64().unwrap();
+    let submit = |percent: u64| {
+        let memory = memory_bytes / 100 * percent;
+        let task = format!("command = ['sleep', '300']\ncpu = '10m'\nmemory = '{memory}B'");
+        std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
+        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    };
+    (0..2).for_each(|_| submit(40));
+    assert_eq!(cluster.grey(&["run", "--cpu", "10m", "--memory", "16MiB", "--", "true"]).status, 0);
+    submit(90);
+    let explained = || cluster.grey(&["task", "explain", "t4"]).text;
+    assert!(explained().contains("is full") && !explained().contains("rate"), "{}", explained());
+
+    // The cordon outlasts the tasks that fill the quota.
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-concurrent", "2"]).status, 0);
+    assert!(explained().contains("at most 2 tasks"), "{}", explained());
+    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+    assert!(explained().contains("is cordoned"), "{}", explained());
+}
+
+#[test]
 fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let cluster = TestCluster::founded(1);
     std::fs::write(cluster.path("worker.toml"), "[worker]\ntrees_size = '6MiB'\n").unwrap();

@@ -5,10 +5,11 @@
 //! cluster needs for all of these.
 
 use super::prefetch::CONTROL_LOOP_US;
+use super::room::times_fitting;
 use crate::ids::{TaskId, TenantId};
 use crate::limits;
 use crate::service::{PARTS, service};
-use crate::spec::TaskSpec;
+use crate::spec::{Resources, TaskSpec};
 use crate::state::{ReadyKey, State};
 
 /// Pairs of a group and a worker that are checked at most, so that the state's thread is not blocked.
@@ -152,10 +153,19 @@ enum Until {
     Service(u128),
 }
 
+/// Whether a tenant's quota has no room for enough of its waiting tasks to fill the cluster.
+fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
+    let Some(row) = state.tenants.get(&tenant) else { return false };
+    let quota = state.quota_room(tenant, row);
+    let [cpu_millicores, memory_bytes, disk_bytes] = state.totals.divisors();
+    let cluster = Resources { cpu_millicores, memory_bytes, disk_bytes };
+    state.first_of_kinds(tenant).any(|(_, spec)| quota.times(spec) < times_fitting(&spec.resources, &cluster))
+}
+
 /// The expected wait of a task, in microseconds. `None` if the rule does not decide it:
 /// - a task that runs or starts earlier has an unknown duration,
 /// - only a part of the workers suits one of the tasks,
-/// - the quota of a waiting tenant limits what its tasks hold,
+/// - a waiting tenant may reach its quota,
 /// - the wait is shorter than twice the longest duration. It then depends on which attempt ends first.
 pub fn expected_wait_us(state: &State, task: TaskId) -> Option<u64> {
     let (_, group) = state.group_of(task)?;
@@ -163,7 +173,7 @@ pub fn expected_wait_us(state: &State, task: TaskId) -> Option<u64> {
     if state.job_services.len() > MAX_PAIRS_CHECKED || state.ready.len() > MAX_PAIRS_CHECKED {
         return None;
     }
-    if state.ready.iter().any(|(tenant, _)| !state.limits_of(*tenant).is_empty()) {
+    if state.ready.keys().any(|tenant| may_reach_quota(state, *tenant)) {
         return None;
     }
     let mut longest_us = 0;

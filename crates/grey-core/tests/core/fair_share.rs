@@ -594,6 +594,19 @@ fn expected_wait_is_accurate_beside_other_tenants() {
 }
 
 #[test]
+fn expected_wait_ignores_a_quota_that_the_cluster_cannot_fill() {
+    let mut cluster = Cluster::new(&[4]);
+    let (one, other) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, 1_000));
+    let first = cluster.submit(one, task(1), 20_000);
+    cluster.submit(other, task(1), 20_000);
+    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(1));
+    cluster.run(20_000);
+    assert_eq!(expected_wait_us(&cluster.state, TaskId(first.0 + 500)), None);
+    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(1_000));
+    assert_foreseen(&mut cluster, first, &[500]);
+}
+
+#[test]
 fn expected_wait_counts_short_backlog_only_while_it_lasts() {
     let mut cluster = Cluster::new(&[4]);
     let (long, short) = (cluster.add_tenant(1, 500), cluster.add_tenant(1, 500));

@@ -1,7 +1,7 @@
 //! Estimates how long a waiting task will wait, from the durations of similar tasks, the running times so far, and the
 //! number of running tasks.
 
-use grey_core::{AttemptId, Devices, Phase, State, TaskId, TaskRange, TaskSpec, expected_wait_us};
+use grey_core::{AttemptId, Devices, Phase, Resources, State, TaskId, TaskRange, TaskSpec, expected_wait_us};
 use grey_store::StoreError;
 
 use super::quota::waits_for_removal;
@@ -76,7 +76,15 @@ fn peers(state: &State, task: TaskId) -> Option<Peers> {
             let has = |needed: &Devices| {
                 ending.devices.iter().any(|held| held.name == needed.name && held.count >= needed.count)
             };
-            spec.resources.cpu_millicores <= ending.resources.cpu_millicores && spec.devices.iter().all(has)
+            let or_free = |of: fn(&Resources) -> u64| {
+                of(&ending.resources).max(of(&worker.capacity).saturating_sub(of(&worker.charged)))
+            };
+            let room = Resources {
+                cpu_millicores: ending.resources.cpu_millicores,
+                memory_bytes: or_free(|resources| resources.memory_bytes),
+                disk_bytes: or_free(|resources| resources.disk_bytes),
+            };
+            spec.resources.fits(&room) && spec.devices.iter().all(has)
         };
         worker.suits(spec) && state.spec(live.group).is_some_and(|ending| leaves_enough(ending))
     });

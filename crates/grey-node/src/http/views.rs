@@ -602,7 +602,9 @@ fn tasks_ahead(state: &State, task: TaskId) -> Option<(u64, bool)> {
     let is_suited = is_feasible(state, task)?;
     let (mut ahead, mut workers_checked) = (0u64, 0);
     for (looked_at, key) in state.ready().get(&tenant)?.iter().enumerate() {
-        if (waits_again && key.task == task) || (waits_in_group && key.group == first) {
+        // A task that waits again has a key of its own, which also names its group.
+        let alone = state.live().contains_key(&key.task);
+        if (waits_again && key.task == task) || (waits_in_group && !alone && key.group == first) {
             let within = group.pending.ranges().iter().map(|range| {
                 let before = task.0.min(range.end().0).saturating_sub(range.first.0);
                 if waits_in_group { before } else { 0 }
@@ -617,7 +619,6 @@ fn tasks_ahead(state: &State, task: TaskId) -> Option<(u64, bool)> {
         if is_suited && !workers.any(|worker| worker.suits(spec)) {
             continue;
         }
-        let alone = state.live().contains_key(&key.task);
         ahead += if alone { 1 } else { state.groups().get(&key.group)?.pending.count() };
     }
     // The task waits for other tasks, so it is in no queue yet.

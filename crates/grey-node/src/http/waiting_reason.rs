@@ -50,8 +50,9 @@ pub(super) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     if let Some(reason) = secrets_reason(state, spec) {
         return reason;
     }
-    // A task that no worker can run waits for a worker first.
-    let is_feasible = state.workers().values().any(|worker| worker.suits(spec));
+    // A task that no worker takes waits for a worker first.
+    let is_feasible =
+        state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
     let quota = is_feasible.then(|| quota::waits_for(state, task)).flatten();
     quota.or_else(|| quota_reserved(state, task, spec)).unwrap_or_else(|| no_room_reason(state, spec))
 }
