@@ -19,6 +19,11 @@ spec:
           for: 1m
           labels: { severity: critical }
           annotations: { summary: "{{ $labels.server }} does not respond; see `grey cluster status`" }
+        - alert: GreyWorkerLost
+          expr: grey_workers{presence="lost"} > 0
+          for: 10m
+          labels: { severity: warning }
+          annotations: { summary: "workers are lost; see `grey node list`, and remove those that stay off" }
         - alert: GreyToleratesNoLoss
           expr: grey_losses_tolerated == 0 and grey_raft_voters > 1
           for: 5m
@@ -39,6 +44,12 @@ spec:
           for: 5m
           labels: { severity: warning }
           annotations: { summary: "{{ $labels.pod }} will soon take no tasks, because its disk is full" }
+        - alert: GreyBackupIsOld
+          # Twice `backup.every`.
+          expr: time() - max by (namespace) (grey_backup_last_seconds > 0) > 2 * 6 * 3600
+          for: 10m
+          labels: { severity: warning }
+          annotations: { summary: "the last backup is too old; see `grey cluster status` and the servers' logs" }
         - alert: GreyTasksWaitWithoutWorkers
           expr: >-
             sum by (namespace) (grey_tasks{state="pending"}) > 0
