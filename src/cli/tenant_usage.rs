@@ -105,8 +105,11 @@ impl UsageArguments {
     }
 }
 
-/// Thousandths as a decimal number with 2 places, rounded.
+/// Hours with 2 decimals, rounded. Less than 0.1 hours have 4, so that a first trial does not show only zeros.
 fn hours(thousandths_of_a_second: u64) -> String {
+    if (1..360_000).contains(&thousandths_of_a_second) {
+        return format!("0.{:04}", (thousandths_of_a_second + 180) / 360);
+    }
     let hundredths = (u128::from(thousandths_of_a_second) + 18_000) / 36_000;
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
@@ -335,8 +338,9 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_rounded_to_2_decimals() {
-        assert_eq!([hours(3_600_000), hours(18_000), hours(17_999)], ["1.00", "0.01", "0.00"]);
+    fn amounts_are_rounded_and_small_ones_have_4_decimals() {
+        assert_eq!([hours(3_600_000), hours(378_000), hours(377_999)], ["1.00", "0.11", "0.10"]);
+        assert_eq!([hours(0), hours(18_000), hours(359_999)], ["0.00", "0.0050", "0.1000"]);
         assert_eq!(gib_hours(1_024 * 3_600 * 3), "3.00");
         assert_eq!([money(1_234_567), money(4_999)], ["1.23", "0.00"]);
         assert_eq!([percent(1, 3), percent(1, 0)], ["33 %", "-"]);

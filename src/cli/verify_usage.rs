@@ -61,6 +61,19 @@ impl Sum {
     }
 }
 
+/// Proofs have no waiting times and no reserved resources, and a 0 for these would read as a measured value.
+fn signed_fields(row: &UsageRow) -> serde_json::Value {
+    serde_json::json!({
+        "tenant": row.tenant,
+        "completed": row.completed,
+        "failed": row.failed,
+        "cancelled": row.cancelled,
+        "cpu_ms": row.cpu_ms,
+        "memory_mib_s": row.memory_mib_s,
+        "output_bytes": row.output_bytes,
+    })
+}
+
 /// The lines of a file. A longer one than a proof can have is an error.
 struct Lines {
     file: BufReader<Box<dyn Read + Send>>,
@@ -160,7 +173,7 @@ pub fn verify_all(
         "refusal": refusal,
         "first_end_ms": ends_ms.map(|(first_ms, _)| first_ms),
         "last_end_ms": ends_ms.map(|(_, last_ms)| last_ms),
-        "usage": report.rows,
+        "usage": report.rows.iter().map(signed_fields).collect::<Vec<_>>(),
     });
     output.result(&document, || match &refusal {
         Some(refusal) => format!("REFUSED  {}: {}\n", name.display(), harmless(refusal)),

@@ -110,6 +110,7 @@ fn bill_is_recomputed_from_signed_proofs_without_the_cluster() {
     for field in ["tenant", "completed", "failed", "cpu_ms", "memory_mib_s", "output_bytes"] {
         assert_eq!(verified["usage"][0][field], usage["rows"][0][field], "{field}");
     }
+    assert_eq!(verified["usage"][0].get("reserved_cpu_ms"), None, "no proof has it");
 
     let lines = fs::read_to_string(bill).unwrap();
     let first = lines.lines().next().unwrap();
