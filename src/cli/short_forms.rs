@@ -112,6 +112,9 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
         ("run", "-v" | "--volume" | "--bind") => {
             "`--in FILE` copies files, and `--mount NAME` shows a directory of the worker".to_owned()
         }
+        ("schedule", word) if !word.starts_with('-') && arguments.get(place + 1)? == "create" => {
+            "a command follows `--`: grey schedule create NAME --cron @daily -- echo hello".to_owned()
+        }
         ("token", "--expires" | "--ttl" | "--expiration" | "--lifetime") => {
             "`--valid 30d` sets the lifetime".to_owned()
         }

@@ -62,6 +62,11 @@ fn count_or_none(text: &str) -> Result<Limit, String> {
     Ok(Choice(Some(count)))
 }
 
+fn burst(text: &str) -> Result<u64, String> {
+    text.parse()
+        .map_err(|_| format!("`{text}` is no whole number; `--rate` without `--burst` resets the burst"))
+}
+
 fn device_limit(text: &str) -> Result<(String, Limit), String> {
     const HELP: &str = "a limit of devices is written KIND=COUNT, such as gpu=2 or gpu=none";
     let (kind, count) = text.split_once('=').filter(|(kind, _)| !kind.is_empty()).ok_or(HELP)?;
@@ -95,7 +100,7 @@ pub struct LimitArguments {
     #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
     rate: Option<Limit>,
     /// Maximum burst, in tasks; it is set only together with --rate, and `--rate none` clears it [default: the tasks of one second]
-    #[arg(long, requires = "rate", value_name = "TASKS")]
+    #[arg(long, requires = "rate", value_parser = burst, value_name = "TASKS")]
     burst: Option<u64>,
 }
 

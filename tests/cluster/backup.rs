@@ -189,6 +189,8 @@ fn backup_warns_of_lost_blobs_and_not_of_deleted_or_expired_ones() {
     assert!(!cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
 
     std::fs::remove_file(lost).unwrap();
+    let refused = cluster.grey(&["task", "logs", "t1"]).errors;
+    assert!(refused.contains("the log of task t1 cannot be read") && refused.contains("rerun"), "{refused}");
     assert_eq!((counts(&[]), counts(&["--check"])), ((0, 1), (0, 1)));
     let checked = cluster.grey(&["cluster", "snapshot", "--check", "all.snapshot"]);
     assert!(checked.errors.contains("warning: the backup lacks 1 log"), "{}", checked.errors);

@@ -55,6 +55,8 @@ fn wrong_command_line_names_the_right_one() {
         (&["run", "--memory", "4G", "true"], "write 4GiB"),
         (&["run", "--timeout", "02:00:00", "true"], "write 2h"),
         (&["token", "create", "a", "--role", "viewer", "--ttl", "1h"], "--valid 30d"),
+        (&["schedule", "create", "a", "--cron", "@daily", "echo", "hi"], "a command follows `--`"),
+        (&["tenant", "quota", "default", "--burst", "none"], "`--rate` without `--burst`"),
         (&["tenant", "create", "a", "--weight", "0.5"], "write 500"),
     ] {
         let ran = home.grey(arguments);

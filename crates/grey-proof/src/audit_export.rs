@@ -96,8 +96,12 @@ impl<'a> AuditVerifier<'a> {
             return Err(format!("its type is `{}`; expected `{AUDIT_EXPORT_TYPE}`", found.kind));
         }
         let keys = self.root.verifying_keys().map_err(|error| error.to_string())?;
-        issuers(&found.issuers, self.root, &keys).1?;
         let checkpoint = SignedCheckpoint::decode(&found.checkpoint).map_err(|error| error.to_string())?;
+        // With another cluster's root, the check of the issuers would report a missing signature.
+        if checkpoint.cluster != self.root.cluster {
+            return Err("the export belongs to another cluster than the root".to_owned());
+        }
+        issuers(&found.issuers, self.root, &keys).1?;
         let signed = signers((&found.servers, &found.issuers), self.root, &keys, &checkpoint)?;
         enough_signers(&signed, self.root)?;
         let before = if self.checkpoint.is_some() { self.summary.signatures } else { u64::MAX };
@@ -209,7 +213,7 @@ mod tests {
         refused(&changed.collect::<Vec<_>>(), "not in the cluster's log");
         refused(&["{}".to_owned()], "neither");
         let other = RootFile::new(RootClass::Lab, &SigningKey::from_seed([9; 32]).verifying_key(), 1);
-        assert!(check(&other, &lines).is_err(), "another cluster's root");
+        assert!(check(&other, &lines).unwrap_err().contains("another cluster than the root"));
         let strict = RootFile { checkpoint_signatures: 2, ..root.clone() };
         assert!(check(&strict, &lines).unwrap_err().contains("are required"));
     }

@@ -79,6 +79,13 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .hint("submit more slowly, or with longer pauses")
                 .retry_after_ms(*retry_after_ms)
         }
+        // Each task needs 1, so `field` names no value that the submitter could lower.
+        Rejection::AboveQuota { quota, limit, .. } if *quota == Limited::ConcurrentTasks.name() => {
+            let detail = format!("the tenant's quota `{quota}` is {limit}, so none of its tasks can run");
+            Problem::new(ErrorCode::QuotaExceeded, detail)
+                .limit(*limit)
+                .hint("an operator can raise the limit: `grey tenant quota`")
+        }
         Rejection::AboveQuota { field, needed, quota, limit } => {
             let unit = if *quota == Limited::Cpu.name() { "cpu_millicores" } else { quota };
             let [needed, most] = [*needed, *limit].map(|value| amount::of_field(unit, value));
@@ -204,6 +211,13 @@ mod tests {
             detail.ends_with("is 2 processor(s); the tenant's quota `max_cpu_units` is 0.5 processor(s)"),
             "{detail}"
         );
+    }
+
+    #[test]
+    fn quota_of_0_tasks_blames_no_field() {
+        let (field, quota) = ("tasks[0].count".to_owned(), Limited::ConcurrentTasks.name());
+        let detail = rejected(&Rejection::AboveQuota { field, needed: 1, quota, limit: 0 }).detail;
+        assert_eq!(detail, "the tenant's quota `max_concurrent_tasks` is 0, so none of its tasks can run");
     }
 
     #[test]

@@ -148,6 +148,8 @@ pub(super) async fn serve(
     offset: u64,
 ) -> Result<Response, Refusal> {
     const MEDIA_TYPE: &str = "application/octet-stream";
+    const MISSING_BLOB: &str = "no server that answers has it; if all servers run, a disk or a restored backup has lost \
+                                it, and `grey job rerun --task` runs the task again";
     let what = if class == Class::Logs { "the log" } else { "the output file" };
     node.keeping.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
     match content {
@@ -170,7 +172,12 @@ pub(super) async fn serve(
             };
             let (_, pieces) = opened.await.map_err(|error| {
                 tracing::error!(%error, "reading a blob failed");
-                Refusal(Problem::new(ErrorCode::Internal, error.to_string()))
+                let detail = format!("{what} of task {} cannot be read: {error}", facts.task);
+                let problem = Problem::new(ErrorCode::Internal, detail);
+                Refusal(match error {
+                    BlobError::NotFound { .. } => problem.hint(MISSING_BLOB),
+                    _ => problem,
+                })
             })?;
             // A blob that turns out damaged ends the response early, so the client sees a broken connection.
             let open = node.activity.enter();
