@@ -80,7 +80,6 @@ def test_calls_of_a_waiting_process_keep_their_output_when_one_is_cancelled(clie
         has_begun = ["sh", "-c", 'until grep -q 600 "$TMPDIR/calls.1"; do sleep 0.01; done']
         assert client.exec(first.task, has_begun).exit_code == 0
         assert call.cancel()
-        client.wait_job(client.task(call.task)["job"], 60)
         assert (first.logs(), call.logs()) == ("after 0\n", "after 600\n")
 
 

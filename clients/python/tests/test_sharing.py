@@ -93,11 +93,14 @@ def test_each_call_keeps_its_output_when_one_is_cancelled(client, on_sigterm, co
         calls[1].result(60)
         assert all(call.cancel() for call in [*calls[4:], calls[2]])
         assert not futures.wait(calls, 60).not_done
-        client.wait_job(client.task(calls[2].task)["job"], 60)
+        client.wait_task(calls[2].task, 60)
     assert [call.logs() for call in calls] == ["call 0\n", "call 1\n", "call 2\n", "call 3\n", ""][:count]
 
 
-def test_call_that_timed_out_in_a_chunk_has_its_own_output(client):
+def test_call_that_timed_out_in_a_chunk_has_its_own_output(client, monkeypatch):
+    # Early results would divide the output, too.
+    monkeypatch.setattr("grey.executor.SPLIT_SECONDS", 600)
+
     def say(number):
         print("call", number, file=sys.stderr)
         time.sleep(600 if number == 2 else 0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import pickle
 import threading
 import time
@@ -9,7 +10,7 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
-from .errors import CallError, GreyError, RefusedError, RemoteTraceback
+from .errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
 from .packing import Packing
 from .pickling import load_result, read_index
 from .worker import PROTOCOL, WITH_RESULTS, Outcome
@@ -111,7 +112,9 @@ def divide_output(calls: Sequence[Call], outcomes: Sequence[Outcome]) -> None:
     parts = [outcome.output for outcome in outcomes]
     parts.append(output_after(parts[-1] if parts else NO_OUTPUT))
     for number, call in enumerate(calls):
-        call.future.output = parts[number] if number < len(parts) else NO_OUTPUT
+        # A later response may have ended the call already.
+        if call.future.cancelled() or not call.future.done():
+            call.future.output = parts[number] if number < len(parts) else NO_OUTPUT
 
 
 class Future(futures.Future[T]):
@@ -175,7 +178,12 @@ class Future(futures.Future[T]):
             self._executor.end_session(self._task)
             self._executor.client.wait_task(self._task)
         begin, end = self.output[stream == "stderr"]
-        content = self._output(self._task, stream, begin)
+        content, client = self._output(self._task, stream, begin), self._executor.client
+        is_short = self.output is not ALL_OUTPUT and len(content) < (1 if end is None else end - begin)
+        if is_short and client.task(self._task)["state"] == "cancelled":
+            # A shared task writes its output when it stops, which is after its state has changed.
+            with contextlib.suppress(AttemptEndedError):
+                content = b"".join(client.follow_logs(self._task, stream, offset=begin))
         return content[: None if end is None else end - begin].decode(errors="replace")
 
     def _output(self, task: str, stream: Stream, begin: int) -> bytes:

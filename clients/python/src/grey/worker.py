@@ -763,6 +763,8 @@ def hold(out: str) -> int:
     try:
         with open(LOCK, "rb") as lock:  # noqa: PTH123
             fcntl.flock(lock, fcntl.LOCK_SH)
+        # The handler must not interrupt the block below.
+        _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
     finally:
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
         for descriptor in (1, 2):
