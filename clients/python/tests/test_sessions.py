@@ -48,13 +48,14 @@ def test_single_calls_have_their_own_logs_and_exceptions(client):
             call.result(60)
         assert "raise ValueError(reason)" in str(raised.value.__cause__)
         assert call.logs() == "trying\n"
-        assert client.task(call.task)["state"] == "completed"
+        assert call.proof()["result"]["exit_code"] == 1
 
 
 def test_call_that_ends_the_waiting_process_gets_the_reason(client):
     with grey.Executor(client) as executor:
-        warm(executor, die_at_two, 1)
+        first = warm(executor, die_at_two, 1)
         assert executor.submit(die_at_two, 2).exception(60).exit_code == 3
+        assert first.proof()["result"]["exit_code"] == 70
         assert executor.submit(die_at_two, 3).result(60) == 3
 
 

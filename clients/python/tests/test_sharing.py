@@ -97,6 +97,17 @@ def test_each_call_keeps_its_output_when_one_is_cancelled(client, on_sigterm, co
     assert [call.logs() for call in calls] == ["call 0\n", "call 1\n", "call 2\n", "call 3\n", ""][:count]
 
 
+def test_output_of_c_code_belongs_to_its_call(client):
+    def say(number):
+        import ctypes
+
+        ctypes.CDLL(None).printf(b"from C %d\n", number)
+
+    with grey.Executor(client) as executor:
+        calls = executor.map_futures(say, range(3), chunksize=3)
+    assert [call.logs() for call in calls] == [f"from C {number}\n" for number in range(3)]
+
+
 def test_call_that_timed_out_in_a_chunk_has_its_own_output(client, monkeypatch):
     # Early results would divide the output, too.
     monkeypatch.setattr("grey.executor.SPLIT_SECONDS", 600)

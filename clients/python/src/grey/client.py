@@ -613,6 +613,8 @@ class Client(Operations):
 
 def idempotency(key: str | None) -> dict[str, str]:
     """The header of an idempotency key."""
+    if key and not key.isascii():
+        raise ValueError(f"the key {key!r} must have only ASCII characters")
     return {"Idempotency-Key": key} if key else {}
 
 

@@ -548,7 +548,7 @@ class Executor(futures.Executor):
         files = {file.path for file in self._builder.bundle.files()}
         request["command"] = [*request["command"][:-1], HOLD]
         # No program would connect to a further attempt.
-        request["retries"] = {"infrastructure": 0}
+        request["retries"] = {"failure": 0, "infrastructure": 0}
         request["inputs"] = [one for one in request["inputs"] if one["path"] in files]
         for variable in INLINE.values():
             request["env"].pop(variable, None)

@@ -212,6 +212,8 @@ class Future(futures.Future[T]):
 
     def proof(self) -> ExecutionProof:
         """The signed proof of the task that ran the call."""
+        if self._task is None and self.done():
+            raise GreyError(f"`{self._name}` did not run, so there is no proof")
         if self._task is None or not self.done():
             raise GreyError(f"`{self._name}` has not ended, so there is no proof")
         if self.place and self.place.content is not None:

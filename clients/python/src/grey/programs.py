@@ -47,6 +47,7 @@ class Program:
         self._exchange = exchange
         self._task = task
         self._output = bytearray()
+        self.has_exited = False
 
     def write(self, content: bytes) -> None:
         """Send input."""
@@ -79,4 +80,6 @@ class Program:
         content = self._exchange.read(int.from_bytes(head[1:], "big"))
         if head[:1] == b"o":
             self._output += content
+        elif head[:1] == b"x":
+            self.has_exited = not json.loads(content).get("problem")
         return head[:1] != b"x"

@@ -182,7 +182,12 @@ class Sessions:
         with self.lock:
             running = [session for session in self._sessions if (call := session.running) and call.cancelled()]
         for session in running:
-            session.close()
+            try:
+                # The end of the program alone would count as a crash.
+                with contextlib.suppress(GreyError):
+                    self.client.cancel_task(session.task)
+            finally:
+                session.close()
 
     def join(self) -> None:
         """Wait for the end of all sessions."""
@@ -230,8 +235,10 @@ class Session:
             self.task = created["first_task"]
             self._serve(self._open([*request["command"][:-1], SERVE]))
         except Exception:  # noqa: BLE001 - the calls run without a session
+            # After a crash, the task ends by itself, and its proof covers the earlier calls.
+            has_crashed = self.was_ready and self._program is not None and self._program.has_exited
             # A server notices a lost client only when the program writes something.
-            if self.task:
+            if self.task and not has_crashed:
                 with contextlib.suppress(GreyError):
                     client.cancel_task(self.task)
         finally:

@@ -45,8 +45,9 @@ NOTE_SECONDS = 0.05
 # it ends. This one runs the calls that it receives.
 HOLD = "--hold"
 SERVE = "--serve"
-# `SERVE` locks this file.
+# `SERVE` locks this file, which has `IN_CALL` while a call runs.
 LOCK = "calls.lock"
+IN_CALL = b"1"
 HOLD_SECONDS = 30.0
 # The longest wait for a pool that calls have left. A busy one would hold back their results.
 POOL_SECONDS = 0.3
@@ -263,6 +264,7 @@ class Streams:
         self.files: list[tuple[int, int, int]] = []
         self.written = (0, 0)
         self.forwarded = {1: 0, 2: 0}
+        self.flush_c: Callable[[], object] | None = None
         self.standard = {"stdout": sys.stdout, "stderr": sys.stderr}
         # A line in the buffer would be missing in the logs of a running call, and lost when the call is killed.
         if isinstance(sys.stdout, io.TextIOWrapper):
@@ -277,6 +279,8 @@ class Streams:
         if not self.files:
             return (0, None), (0, None)
         flush()
+        self.flush_c = self.flush_c or c_flusher()
+        self.flush_c()
         self.restore()
         (_, _, out), (_, _, err) = self.files
         # Programs append to these files, so that their positions do not matter. This is faster than `fstat`.
@@ -325,6 +329,16 @@ def flush() -> None:
             stream.flush()
         except (AttributeError, OSError, ValueError):
             continue
+
+
+def c_flusher() -> Callable[[], object]:
+    """A function that flushes what extensions have written by `printf`. The import of `ctypes` takes longer."""
+    try:
+        native: Any = __import__("_ctypes")
+        address, call = native.dlsym(native.dlopen(None), "fflush"), native.call_function
+    except (AttributeError, ImportError, OSError):
+        return lambda: None
+    return lambda: call(address, (None,))
 
 
 def explained(error: BaseException) -> BaseException:
@@ -676,13 +690,14 @@ def wait_for(process: int, out: str, streams: Streams) -> int:
     return failure
 
 
-def finish_partial(out: str) -> None:
-    """Make a result file of the results so far."""
+def finish_partial(out: str) -> bool:
+    """Make a result file of the results so far. Returns whether no call has raised an exception."""
     outcomes, size = read_so_far(out)
     with open(out + PARTIAL, "ab") as result:  # noqa: PTH123
         result.truncate(size)
         result.write(index_of(outcomes))
     os.replace(out + PARTIAL, out + RESULT)  # noqa: PTH105
+    return all(outcome[0] for outcome in outcomes)
 
 
 def main() -> int:
@@ -720,6 +735,7 @@ def exit_now(status: int, *, has_run_calls: bool) -> NoReturn:
         for child in children():
             child.kill()
         atexit._run_exitfuncs()  # noqa: SLF001
+        c_flusher()()
     flush()
     os._exit(status)
 
@@ -751,7 +767,7 @@ def read_so_far(out: str) -> tuple[list[tuple[Any, ...]], int]:
 
 
 def hold(out: str) -> int:
-    """Wait for the end of the program that runs the calls, and save their results."""
+    """Wait for the end of the program that runs the calls, and save their results. Returns the exit status."""
     import fcntl  # noqa: PLC0415
 
     deadline = time.monotonic() + HOLD_SECONDS
@@ -763,14 +779,15 @@ def hold(out: str) -> int:
     try:
         with open(LOCK, "rb") as lock:  # noqa: PTH123
             fcntl.flock(lock, fcntl.LOCK_SH)
+            has_crashed = lock.read() == IN_CALL
         # The handler must not interrupt the block below.
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
     finally:
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
         for descriptor in (1, 2):
             copy(os.open(output_file(descriptor), os.O_RDONLY), descriptor)
-    finish_partial(out)
-    return 0
+    has_only_values = finish_partial(out)
+    return CRASHED if has_crashed else int(not has_only_values)
 
 
 def serve(out: str) -> None:
@@ -794,6 +811,7 @@ def serve(out: str) -> None:
             request = _pickle.loads(source.read(int.from_bytes(head, "little")))
             name, digest, content, arguments = request
             started = time.monotonic()
+            os.pwrite(lock, IN_CALL, 0)
             if digest not in functions:
                 functions[digest] = SentFunction(content)
             if digest != latest:
@@ -809,6 +827,7 @@ def serve(out: str) -> None:
             for file, written in ((partial, value), (index, outcome)):
                 file.write(written)
                 file.flush()
+            os.pwrite(lock, b"0", 0)
             sink.write(len(outcome).to_bytes(LENGTH_BYTES, "little") + outcome + value)
             sink.flush()
     flush()
