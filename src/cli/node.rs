@@ -249,6 +249,7 @@ async fn cordon_and_wait(
     let longest = wait_ms.map(Duration::from_millis);
     let mut status: NodeStatus =
         client.post_repeatable(&format!("{path}/cordon"), &serde_json::json!({})).await?;
+    let had_attempts = held(&status) > 0;
     while status.cordoned && held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
         let left = longest.map_or(POLL_INTERVAL, |longest| longest.saturating_sub(begun.elapsed()));
         output.progress(&format!("{} attempt(s) remain", held(&status)));
@@ -272,7 +273,7 @@ async fn cordon_and_wait(
         return Ok(ANSWER_IS_NO);
     }
     if held(&status) == 0 {
-        if status.presence.as_deref() == Some("lost") {
+        if had_attempts && status.presence.as_deref() == Some("lost") {
             output.note(
                 "the worker is lost, so its attempts did not finish there; tasks with retries run again",
             );

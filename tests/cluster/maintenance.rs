@@ -357,6 +357,7 @@ fn drain_names_the_loss_of_the_worker_and_its_tasks_are_first_in_the_queue() {
         draining.join().unwrap()
     });
     assert!(drained.errors.contains("the worker is lost"), "{}", drained.errors);
+    assert!(!cluster.grey(&["node", "drain", "w1"]).errors.contains("the worker is lost"));
     let ahead = |task| cluster.json(&["task", "explain", task]).unwrap()["ahead"].as_u64();
     assert_eq!([ahead("t1"), ahead("t1000")], [Some(0), Some(999)]);
 }

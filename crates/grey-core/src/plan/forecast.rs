@@ -8,6 +8,7 @@ use super::prefetch::CONTROL_LOOP_US;
 use super::room::times_fitting;
 use crate::ids::{TaskId, TenantId};
 use crate::limits;
+use crate::resource_quota::Limited;
 use crate::service::{PARTS, service};
 use crate::spec::{Resources, TaskSpec};
 use crate::state::{ReadyKey, State};
@@ -153,13 +154,17 @@ enum Until {
     Service(u128),
 }
 
-/// Whether a tenant's quota has no room for enough of its waiting tasks to fill the cluster.
+/// Whether a tenant's waiting tasks can reach its quota before they fill the cluster. Storage fills up as tasks end.
 fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
-    let Some(row) = state.tenants.get(&tenant) else { return false };
-    let quota = state.quota_room(tenant, row);
     let [cpu_millicores, memory_bytes, disk_bytes] = state.totals.divisors();
     let cluster = Resources { cpu_millicores, memory_bytes, disk_bytes };
-    state.first_of_kinds(tenant).any(|(_, spec)| quota.times(spec) < times_fitting(&spec.resources, &cluster))
+    state.limits_of(tenant).iter().any(|usage| {
+        let exceeds = |spec: &TaskSpec| {
+            let count = times_fitting(&spec.resources, &cluster);
+            usage.limited.needed_by(spec).saturating_mul(count.into()) > usage.limit
+        };
+        *usage.limited == Limited::Storage || state.first_of_kinds(tenant).any(|(_, spec)| exceeds(spec))
+    })
 }
 
 /// The expected wait of a task, in microseconds. `None` if the rule does not decide it:

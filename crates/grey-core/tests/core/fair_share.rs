@@ -602,7 +602,10 @@ fn expected_wait_ignores_a_quota_that_the_cluster_cannot_fill() {
     cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(1));
     cluster.run(20_000);
     assert_eq!(expected_wait_us(&cluster.state, TaskId(first.0 + 500)), None);
-    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(1_000));
+    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(4));
+    cluster.limit(other, grey_core::Limited::Storage, Some(1 << 40));
+    assert_eq!(expected_wait_us(&cluster.state, TaskId(first.0 + 500)), None);
+    cluster.limit(other, grey_core::Limited::Storage, None);
     assert_foreseen(&mut cluster, first, &[500]);
 }
 

@@ -45,8 +45,10 @@ spec:
           labels: { severity: warning }
           annotations: { summary: "{{ $labels.pod }} will soon take no tasks, because its disk is full" }
         - alert: GreyBackupIsOld
-          # Twice `backup.every`.
-          expr: time() - max by (namespace) (grey_backup_last_seconds > 0) > 2 * 6 * 3600
+          # The age is twice `backup.every`. Both metrics are 0 in a cluster without automatic backups.
+          expr: >-
+            time() - max by (namespace) (grey_backup_last_seconds) > 2 * 6 * 3600
+            and max by (namespace) (grey_backup_last_seconds + grey_backup_failures_total) > 0
           for: 10m
           labels: { severity: warning }
           annotations: { summary: "the last backup is too old; see `grey cluster status` and the servers' logs" }
