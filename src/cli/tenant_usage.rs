@@ -256,7 +256,7 @@ async fn write_proofs(
 fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
     if let Some(before) = before_ms.map(minute) {
         output.line_on_stderr(&format!(
-            "usage before {before} UTC may be missing: its records were removed (--retain-history)"
+            "usage before {before} UTC may be missing: its records have expired (--retain-history)"
         ));
     }
 }

@@ -229,6 +229,23 @@ fn expired_records_are_deleted_by_segment_and_live_job_data_stays() {
 }
 
 #[test]
+fn job_expires_in_the_segment_of_a_live_job_that_still_gets_its_files() {
+    let home = Home::new();
+    let text = order(&home, "gate").replace("cat in/*", "test $GREY_JOB != j1 && cat in/*");
+    write(&home, "order.toml", &text.replace("until [", "until [ $GREY_JOB = j1 ] || ["));
+    assert_eq!(grey(&home, &[], &["submit", "order.toml", "--wait"]).status, 1);
+    done(&home, &[], &["job", "rerun", "j1"]);
+    assert_eq!(grey(&home, &[], &["down"]).status, 0);
+    wait_until("j1 has expired", || is_gone(&home, SHORT, &["job", "status", "j1"]));
+    assert!(is_gone(&home, SHORT, &["task", "proof", "t1", "--out", "p.json"]));
+    assert!(segments(&home).contains("history-00000000.seg"));
+    assert_eq!(grey(&home, SHORT, &["down"]).status, 0);
+    write(&home, "gate", "");
+    done(&home, &[], &["job", "wait", "j2"]);
+    assert_eq!(done(&home, &[], &["task", "logs", "t4"]), "40000\n");
+}
+
+#[test]
 fn files_reused_by_rerun_are_kept_until_it_ends() {
     let home = Home::new();
     let text = order(&home, "gate").replace("cat in/*", "test $GREY_JOB != j1 && cat in/*");

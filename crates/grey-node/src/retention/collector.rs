@@ -165,6 +165,15 @@ pub(crate) fn collector_thread(
     })
 }
 
+/// The history whose retention has ended.
+#[derive(Default)]
+struct ExpiredHistory {
+    /// Segments that may be removed.
+    segments: Vec<u32>,
+    /// Jobs that ended until this time are refused, also those in a segment that a live job keeps.
+    until_ms: u64,
+}
+
 impl Collector {
     fn run(mut self) {
         let (mut is_first, mut least) = (true, Duration::ZERO);
@@ -394,24 +403,29 @@ impl Collector {
         self.rest()
     }
 
-    /// Marks the blobs of kept records, and returns the expired segments with the last end of a job in each.
+    /// Marks the blobs of kept records, and returns the expired history.
     fn mark_recorded(
         &mut self,
         cutoffs: &Cutoffs,
         needed: &BTreeSet<u64>,
         marks: &mut Marks,
         lists: &mut BTreeSet<Digest>,
-    ) -> Result<Vec<(u32, u64)>, Stop> {
-        let (mut over, mut wants_checkpoint) = (Vec::new(), false);
+    ) -> Result<ExpiredHistory, Stop> {
+        let (mut over, mut wants_checkpoint) = (ExpiredHistory::default(), false);
         let applied = self.wiring.keeping.applied.view();
         self.deleted_blobs.clear();
         let segments = self.wiring.history.segments();
         self.passing.retain(|number, _| segments.iter().any(|segment| segment.number == *number));
         for segment in segments {
             let note = self.note(&segment)?;
+            let cutoff_ms = cutoffs.horizons.history_ms;
+            if note.first_end_ms.is_some_and(|end_ms| end_ms <= cutoff_ms) {
+                over.until_ms = over.until_ms.max(note.last_end_ms.min(cutoff_ms));
+            }
             if segment.sealed && note.is_over(cutoffs, needed.iter().copied()) {
                 if segment.settled {
-                    over.push((segment.number, note.last_end_ms));
+                    over.segments.push(segment.number);
+                    over.until_ms = over.until_ms.max(note.last_end_ms);
                     continue;
                 }
                 wants_checkpoint = true;
@@ -514,13 +528,19 @@ impl Collector {
         gathered.finish(live, has_gap, |job| Ok(records.end_of(job)?))
     }
 
-    fn remove_segments(&mut self, over: &[(u32, u64)]) -> Result<u64, Stop> {
+    fn remove_segments(&mut self, over: &ExpiredHistory) -> Result<u64, Stop> {
         let mut removed = 0;
-        let Some(history_ms) = over.iter().map(|(_, last_end_ms)| *last_end_ms).max() else {
+        let moved =
+            self.wiring.history.move_horizons(Horizons { history_ms: over.until_ms, ..Horizons::default() });
+        if over.segments.is_empty() {
+            // Continue, because the removal of blobs matters most when the disk is full.
+            if let Err(error) = moved {
+                tracing::warn!(%error, "expired jobs stay readable until the next scan");
+            }
             return Ok(removed);
-        };
-        self.wiring.history.move_horizons(Horizons { history_ms, ..Horizons::default() })?;
-        for (number, _) in over {
+        }
+        moved?;
+        for number in &over.segments {
             removed += u64::from(self.wiring.history.remove(*number)?);
             self.rest()?;
         }
