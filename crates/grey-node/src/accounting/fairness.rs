@@ -13,6 +13,9 @@ use super::{Period, damaged, incomplete_before, narrow};
 use crate::control_client::ControlClient;
 use crate::records::{LastBlock, Records};
 
+/// The index leaves out a tenant that was owed less than this, and less than 1 % of the largest amount. The start of a
+/// single short task would decide its part.
+const NEGLIGIBLE_MILLICORE_MS: u128 = 1_000 * 10_000;
 /// Rows that are read at once. The control thread does nothing else meanwhile.
 const ROWS_READ: usize = 2_500;
 /// Records of jobs that are decoded at once.
@@ -297,13 +300,16 @@ fn report(present: &Present, accounts: &Accounts, period: Period) -> FairnessRep
     let cpu = accounts.cpu.owed(cpu_millicores, weight);
     let memory = accounts.memory.owed(memory_bytes, weight);
     let (mut tenants, mut parts) = (Vec::new(), Vec::new());
+    let negligible = cpu.values().max().map_or(0, |most| most / 100).min(NEGLIGIBLE_MILLICORE_MS);
     for (id, account) in &accounts.tenants {
         let Some(tenant) = present.tenants.get(id) else { continue };
         let [owed_cpu, owed_memory] = [&cpu, &memory].map(|owed| owed.get(id).copied().unwrap_or_default());
         // A tenant's scarcest resource bounds its tasks, and the part of the other one is smaller.
         let of_cpu = received(account.got_millicore_ms, owed_cpu);
         let of_memory = received(account.got_byte_ms, owed_memory);
-        parts.extend(of_cpu.into_iter().chain(of_memory).reduce(f64::max));
+        if !(1..negligible).contains(&owed_cpu) {
+            parts.extend(of_cpu.into_iter().chain(of_memory).reduce(f64::max));
+        }
         tenants.push(TenantFairness {
             name: tenant.name.clone(),
             weight_milli: tenant.weight_milli,
@@ -360,6 +366,15 @@ mod tests {
             .collect();
         assert_eq!(found, [(1_000, 60_000, 60_000), (2_000, 120_000, 120_000)]);
         assert_eq!(fair.fairness_index, Some(1.0));
+    }
+
+    #[test]
+    fn fairness_index_leaves_out_a_tenant_with_a_single_short_wait() {
+        let period = Period { from_ms: 1_000_000, until_ms: 1_060_000 };
+        let mut accounts = Accounts::new(period);
+        accounts.add(TenantId(0), &CORE, 3, 0, Some(0), u64::MAX);
+        accounts.add(TenantId(1), &CORE, 1, 1_030_000, Some(1_030_500), 1_030_503);
+        assert_eq!(report(&present(&[1_000, 1_000]), &accounts, period).fairness_index, Some(1.0));
     }
 
     #[test]
