@@ -9,26 +9,28 @@ use grey_api::{Client, ClientError, ErrorCode, JobStatus, TaskStatus};
 use super::atomic_file::write_whole;
 use super::error::CliError;
 use super::job::every_task;
+use super::logs::Stream;
 use super::run::failure;
 
 /// The most characters of a command that names a task.
 const MAX_COMMAND: usize = 80;
-/// How much of a failed task's stderr the report has, in bytes.
-const STDERR_BYTES: u64 = 4_096;
-/// The most failed tasks whose stderr the report has.
-const MAX_STDERR: usize = 1_000;
+/// How much of each stream of a failed task the report has, in bytes.
+const END_BYTES: u64 = 4_096;
+/// The most failed tasks whose output the report has.
+const MAX_WITH_OUTPUT: usize = 1_000;
 
 /// Fetches the results of a job's tasks, and writes the report.
 pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliError> {
     let status: JobStatus = client.get(&format!("/v1/jobs/{job}")).await?;
-    let (mut cases, mut with_stderr) = (Vec::new(), 0);
+    let (mut cases, mut with_output) = (Vec::new(), 0);
     every_task(client, job, "", async |task| {
-        let mut stderr = String::new();
-        if task.state == "failed" && with_stderr < MAX_STDERR {
-            with_stderr += 1;
-            stderr = end_of_stderr(client, &task).await?;
+        let (mut stdout, mut stderr) = (String::new(), String::new());
+        if task.state == "failed" && with_output < MAX_WITH_OUTPUT {
+            with_output += 1;
+            stdout = end_of(client, &task, Stream::Stdout).await?;
+            stderr = end_of(client, &task, Stream::Stderr).await?;
         }
-        cases.push(Case { task, stderr });
+        cases.push(Case { task, stdout, stderr });
         Ok(())
     })
     .await?;
@@ -37,14 +39,16 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
     write_whole(path, report(name, &cases).as_bytes())
 }
 
-/// The last lines that a task wrote to stderr, or a message that they have expired or were deleted.
-async fn end_of_stderr(client: &Client, task: &TaskStatus) -> Result<String, CliError> {
-    let Some(result) = task.last_result().filter(|result| result.stderr.size_bytes > 0) else {
+/// The last lines that a task wrote to a stream, or a message that they have expired or were deleted.
+async fn end_of(client: &Client, task: &TaskStatus, stream: Stream) -> Result<String, CliError> {
+    let Some(result) = task.last_result() else { return Ok(String::new()) };
+    let size_bytes =
+        if stream == Stream::Stdout { result.stdout.size_bytes } else { result.stderr.size_bytes };
+    if size_bytes == 0 {
         return Ok(String::new());
-    };
-    let offset = result.stderr.size_bytes.saturating_sub(STDERR_BYTES);
-    let attempt = result.attempt;
-    let path = format!("/v1/tasks/{}/logs?stream=stderr&attempt={attempt}&offset={offset}", task.id);
+    }
+    let (offset, attempt, stream) = (size_bytes.saturating_sub(END_BYTES), result.attempt, stream.name());
+    let path = format!("/v1/tasks/{}/logs?stream={stream}&attempt={attempt}&offset={offset}", task.id);
     let text = match client.get_bytes(&path).await {
         Err(ClientError::Refused(problem)) if problem.code == ErrorCode::NotRetained => {
             return Ok(problem.detail);
@@ -63,9 +67,10 @@ pub fn write_empty(path: &Path) -> Result<(), CliError> {
     write_whole(path, report("no job", &[]).as_bytes())
 }
 
-/// A task, and the end of its stderr if it failed.
+/// A task, and the end of its output if it failed.
 struct Case {
     task: TaskStatus,
+    stdout: String,
     stderr: String,
 }
 
@@ -124,7 +129,7 @@ fn report(job: &str, cases: &[Case]) -> String {
         count("failed"),
         seconds(total_us),
     );
-    for (Case { task, stderr }, name) in cases.iter().zip(names(cases)) {
+    for (Case { task, stdout, stderr }, name) in cases.iter().zip(names(cases)) {
         let time = task.last_result().map_or(0, |result| result.duration_us);
         let _ = write!(
             text,
@@ -141,13 +146,16 @@ fn report(job: &str, cases: &[Case]) -> String {
                     (result.outcome.as_str(), failure(&result.outcome, result.exit_code))
                 });
                 let (kind, message) = (escaped(kind), escaped(&message));
+                let item = task.item.as_ref().map(|item| format!(" ({})", escaped(item))).unwrap_or_default();
                 let _ = write!(
                     text,
-                    "><failure type=\"{kind}\" message=\"{message}\">{}: {reason}</failure>",
+                    "><failure type=\"{kind}\" message=\"{message}\">{}{item}: {reason}</failure>",
                     task.id
                 );
-                if !stderr.is_empty() {
-                    let _ = write!(text, "<system-err>{}</system-err>", escaped(stderr));
+                for (element, output) in [("system-out", stdout), ("system-err", stderr)] {
+                    if !output.is_empty() {
+                        let _ = write!(text, "<{element}>{}</{element}>", escaped(output));
+                    }
                 }
                 writeln!(text, "</testcase>")
             }
@@ -205,7 +213,8 @@ mod tests {
                 running_ms: None,
                 item: None,
             };
-            Case { task, stderr: if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() } }
+            let stderr = if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() };
+            Case { task, stdout: String::new(), stderr }
         };
         let tasks = [
             task("t1", "completed", None),

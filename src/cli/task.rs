@@ -401,7 +401,11 @@ pub async fn change_timeout(
     let path = format!("/v1/{what}/{}/timeout", segment(id)?);
     let changed: TimeoutChanged = client.post_repeatable(&path, &TimeoutRequest { timeout_ms }).await?;
     output.result(&About::new(id, &changed), || {
-        format!("{} task(s) may run for {} ms from their start\n", changed.tasks, changed.timeout_ms)
+        format!(
+            "{} task(s) may run for {} from their start\n",
+            changed.tasks,
+            units::shown_span(changed.timeout_ms)
+        )
     })?;
     Ok(0)
 }

@@ -213,7 +213,8 @@ fn waiting_job_shows_its_reason_at_terminal_and_in_top() {
 fn junit_report_has_stable_names_and_stderr_of_failures() {
     let home = Home::new();
     let file = "version = 1\nname = \"build\"\n[[task]]\nname = \"unit\"\ncommand = [\"true\"]\n\
-                [[task]]\nname = \"lint\"\ncommand = [\"sh\", \"-c\", \"echo 'a < b' >&2; exit 2\"]\n";
+                [[task]]\nname = \"lint\"\neach = [\"a&b\"]\n\
+                command = [\"sh\", \"-c\", \"echo FAILED; echo 'a < b' >&2; exit 2\"]\n";
     std::fs::write(home.path("job.toml"), file).unwrap();
     let report = |name: &str| {
         assert_eq!(home.grey(&["submit", "job.toml", "--wait", "--junit", name]).status, 1);
@@ -227,6 +228,20 @@ fn junit_report_has_stable_names_and_stderr_of_failures() {
     assert_eq!(names(&first), names(&second));
     assert!(first.contains("<testcase name=\"unit\" classname=\"build\""), "{first}");
     assert!(first.contains("<system-err>a &lt; b\n</system-err>"), "{first}");
+    assert!(first.contains(">t2 (a&amp;b): ") && first.contains("<system-out>FAILED\n<"), "{first}");
+}
+
+#[test]
+fn down_names_the_retries_that_running_tasks_need() {
+    let home = Home::new();
+    std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    assert!(home.grey(&["job", "timeout", "j1", "20m"]).text.contains("may run for 20 min from"));
+    let said = home.grey(&["down"]).errors;
+    assert!(
+        said.contains("1 job(s) are not finished") && said.contains("`retries.infrastructure`"),
+        "{said}"
+    );
 }
 
 #[test]

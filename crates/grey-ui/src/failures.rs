@@ -21,6 +21,8 @@ const END_BYTES: u64 = 4_096;
 const MAX_GROUPS: usize = 6;
 /// Tasks that a group names.
 const TASKS_NAMED: usize = 6;
+/// Different last lines that a group shows.
+const LINES_SHOWN: usize = 5;
 const EXCERPT_LINES: usize = 12;
 const EXCERPT_BYTES: usize = 2_000;
 
@@ -38,8 +40,8 @@ pub(crate) struct Failures {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FailureGroup {
     pub(crate) outcome: String,
-    /// The last line of its output.
-    pub(crate) line: String,
+    /// The last lines of their output, each with its number of tasks, the most frequent first. They differ in numbers.
+    lines: Vec<(String, usize)>,
     /// The end of the first task's standard error.
     pub(crate) excerpt: String,
     /// Whether any of the tasks wrote output, which may be deleted or not read.
@@ -50,6 +52,25 @@ pub(crate) struct FailureGroup {
 }
 
 impl FailureGroup {
+    /// The last line of their output, with `…` for each number that differs.
+    pub(crate) fn line(&self) -> String {
+        let lines: Vec<Vec<&[u8]>> = self.lines.iter().map(|(line, _)| runs(line)).collect();
+        let parts = lines.first().into_iter().flatten().enumerate().map(|(place, part)| {
+            let is_equal = lines.iter().all(|line| line.get(place) == Some(part));
+            let is_number = part.iter().all(u8::is_ascii_digit);
+            if is_equal || !is_number { String::from_utf8_lossy(part) } else { "…".into() }
+        });
+        parts.collect()
+    }
+
+    /// The most frequent last lines with their counts, if they differ. A number can be the cause, such as 404 or 503.
+    pub(crate) fn different_lines(&self) -> Vec<String> {
+        let shown = self.lines.iter().take(if self.lines.len() > 1 { LINES_SHOWN } else { 0 });
+        let shown = shown.map(|(line, tasks)| format!("{}: {line}", count(*tasks as u64, "task")));
+        let others = self.lines.len().saturating_sub(LINES_SHOWN) as u64;
+        shown.chain((others > 0).then(|| format!("and {}", count(others, "other line")))).collect()
+    }
+
     pub(crate) fn counted(&self) -> String {
         count(self.count as u64, "task")
     }
@@ -76,6 +97,11 @@ pub(crate) fn outcome(result: &TaskResult) -> String {
         other => return other.to_owned(),
     };
     words.to_owned()
+}
+
+/// The numbers of a line, and the texts between them.
+fn runs(line: &str) -> Vec<&[u8]> {
+    line.as_bytes().chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit()).collect()
 }
 
 /// The last line that says something, without the numbers by which equal errors differ.
@@ -137,16 +163,23 @@ fn grouped(tasks: &[(EndedTask, String)]) -> Vec<FailureGroup> {
         if let Some((_, group)) = groups.iter_mut().find(|(known, _)| *known == key) {
             group.has_written |= has_written;
             group.count += 1;
+            match group.lines.iter_mut().find(|(known, _)| *known == line) {
+                Some((_, tasks)) => *tasks += 1,
+                None => group.lines.push((line, 1)),
+            }
             if group.tasks.len() < TASKS_NAMED {
                 group.tasks.push(task.id.clone());
             }
             continue;
         }
         let excerpt = last_lines(text, EXCERPT_LINES, EXCERPT_BYTES);
-        let tasks = vec![task.id.clone()];
-        groups.push((key, FailureGroup { outcome, line, excerpt, has_written, tasks, count: 1 }));
+        let (tasks, lines) = (vec![task.id.clone()], vec![(line, 1)]);
+        groups.push((key, FailureGroup { outcome, lines, excerpt, has_written, tasks, count: 1 }));
     }
     let mut groups: Vec<FailureGroup> = groups.into_iter().map(|(_, group)| group).collect();
+    for group in &mut groups {
+        group.lines.sort_by_key(|(_, tasks)| core::cmp::Reverse(*tasks));
+    }
     groups.sort_by_key(|group| core::cmp::Reverse(group.count));
     groups
 }
@@ -239,16 +272,27 @@ mod tests {
             failed("t3", 1, "trace\ncannot open part-204.csv\n\n"),
             failed("t4", 3, "cannot open part-1.csv"),
         ]);
-        let found: Vec<(&str, usize, &str)> =
-            groups.iter().map(|group| (group.outcome.as_str(), group.count, group.line.as_str())).collect();
+        let found =
+            groups.iter().map(|group| format!("{}, {}: {}", group.outcome, group.count, group.line()));
         assert_eq!(
-            found,
+            found.collect::<Vec<_>>(),
             [
-                ("Exit code 1", 2, "cannot open part-17.csv"),
-                ("Exit code 2", 1, "out of disk"),
-                ("Exit code 3", 1, "cannot open part-1.csv"),
+                "Exit code 1, 2: cannot open part-….csv",
+                "Exit code 2, 1: out of disk",
+                "Exit code 3, 1: cannot open part-1.csv",
             ]
         );
         assert_eq!(groups[0].tasks, ["t1", "t3"]);
+        assert!(groups[1].different_lines().is_empty());
+    }
+
+    #[test]
+    fn group_shows_the_numbers_in_which_its_lines_differ() {
+        let tasks = [404, 503, 503, 1, 2, 3, 4].map(|code| failed("t1", 22, &format!("é (22) error {code}")));
+        let group = grouped(&tasks).remove(0);
+        assert_eq!(group.line(), "é (22) error …");
+        let lines = group.different_lines();
+        assert_eq!(lines[..2], ["2 tasks: é (22) error 503", "1 task: é (22) error 404"]);
+        assert_eq!(lines[5..], ["and 1 other line"]);
     }
 }

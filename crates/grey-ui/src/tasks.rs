@@ -53,7 +53,10 @@ impl TaskRow {
             id: task.id.clone(),
             icon,
             state,
-            title: title_of(task),
+            title: match &task.item {
+                Some(item) => format!("{} · {}", title_of(task), cut(item, COMMAND_LETTERS)),
+                None => title_of(task),
+            },
             reason: task.reason.as_deref().map(|reason| cut(reason, 200)).unwrap_or_default(),
             took: result.map(|result| duration(result.duration_us / 1_000)).unwrap_or_default(),
             memory: result.map(|result| size(result.peak_memory_bytes)).unwrap_or_default(),

@@ -62,8 +62,11 @@ struct TenantsPage {
 /// Writes an amount in words.
 type InWords = fn(u64) -> String;
 
-/// Hours of processor time, with 2 digits.
+/// Hours of processor time with 2 digits, or seconds for less than 0.01 hours.
 fn core_hours(cpu_ms: u64) -> String {
+    if (1..36_000).contains(&cpu_ms) {
+        return format!("{} core seconds", thousandths(cpu_ms));
+    }
     format!("{} core hours", thousandths(cpu_ms / 36_000 * 10))
 }
 
@@ -174,6 +177,7 @@ mod tests {
     fn processor_time_is_shown_in_hours() {
         for (cpu_ms, expected) in [
             (0, "0 core hours"),
+            (1_500, "1.5 core seconds"),
             (3_600_000, "1 core hours"),
             (5_400_000, "1.5 core hours"),
             (360_000, "0.1 core hours"),

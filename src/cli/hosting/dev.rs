@@ -159,7 +159,7 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
         if status.jobs_live > 0 {
             output.note(&format!(
                 "{} job(s) are not finished; the next command that uses the cluster continues them, and their running \
-                 tasks start again, unless they were cancelled",
+                 tasks start again, unless they were cancelled or have used up `retries.infrastructure`",
                 status.jobs_live
             ));
         }
