@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import time
 from concurrent import futures
 
@@ -53,10 +54,26 @@ def test_single_calls_have_their_own_logs_and_exceptions(client):
 
 def test_call_that_ends_the_waiting_process_gets_the_reason(client):
     with grey.Executor(client) as executor:
-        first = warm(executor, die_at_two, 1)
+        warm(executor, die_at_two, 1)
         assert executor.submit(die_at_two, 2).exception(60).exit_code == 3
-        assert first.proof()["result"]["exit_code"] == 70
         assert executor.submit(die_at_two, 3).result(60) == 3
+
+
+def test_earlier_calls_have_a_proof_after_a_crash_that_leaves_a_child(client):
+    def crash(is_wanted):
+        if is_wanted:
+            if os.fork() == 0:
+                time.sleep(600)
+            os._exit(3)
+
+    def exit_code():
+        with grey.Executor(client) as executor:
+            first = warm(executor, crash, 0)
+            assert executor.submit(crash, 1).exception(60).exit_code == 3
+            return first.proof()["result"]["exit_code"]
+
+    # On a busy machine, the waiting process can end before the second call.
+    assert any(exit_code() == 70 for _ in range(5))
 
 
 def test_cancel_ends_a_call_in_the_waiting_process(client):

@@ -181,6 +181,9 @@ class Sessions:
         """End the processes that run cancelled calls."""
         with self.lock:
             running = [session for session in self._sessions if (call := session.running) and call.cancelled()]
+            for session in running:
+                # The cancelled call can end by itself, and the next one must not start.
+                session.is_retired = True
         for session in running:
             try:
                 # The end of the program alone would count as a crash.

@@ -335,10 +335,14 @@ def c_flusher() -> Callable[[], object]:
     """A function that flushes what extensions have written by `printf`. The import of `ctypes` takes longer."""
     try:
         native: Any = __import__("_ctypes")
-        address, call = native.dlsym(native.dlopen(None), "fflush"), native.call_function
+        library, call = native.dlopen(None), native.call_function
+        address = native.dlsym(library, "fflush")
+        # A flush of all streams would wait for threads that read one.
+        pointer: Any = type(native._SimpleCData)("Pointer", (native._SimpleCData,), {"_type_": "P"})  # noqa: SLF001
+        stdout = pointer.from_address(native.dlsym(library, "stdout"))
     except (AttributeError, ImportError, OSError):
         return lambda: None
-    return lambda: call(address, (None,))
+    return lambda: call(address, (stdout,))
 
 
 def explained(error: BaseException) -> BaseException:
@@ -778,7 +782,7 @@ def hold(out: str) -> int:
     _signal.signal(_signal.SIGTERM, lambda *_: sys.exit(TERMINATED))
     try:
         with open(LOCK, "rb") as lock:  # noqa: PTH123
-            fcntl.flock(lock, fcntl.LOCK_SH)
+            fcntl.lockf(lock, fcntl.LOCK_SH)
             has_crashed = lock.read() == IN_CALL
         # The handler must not interrupt the block below.
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
@@ -794,9 +798,9 @@ def serve(out: str) -> None:
     """Run the calls that standard input has, until its end."""
     import fcntl  # noqa: PLC0415
 
-    # It has its name when it is locked.
+    # It has its name when it is locked. Children of calls would inherit a lock of `flock`, and keep the task.
     lock = os.open(f"{LOCK}.new", os.O_RDWR | os.O_CREAT, 0o600)
-    fcntl.flock(lock, fcntl.LOCK_EX)
+    fcntl.lockf(lock, fcntl.LOCK_EX)
     source, sink = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     streams = Streams(2)
