@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use grey_api::{BlobsMissing, ClusterStatus, ErrorCode, JobCreated, JobStatus};
+use grey_api::{BlobsMissing, ClusterStatus, ErrorCode, FairnessReport, JobCreated, JobStatus};
 use grey_proof::Digest;
 
 use crate::support::{Home, Ran, code, wait_until};
@@ -189,6 +189,8 @@ fn expired_records_are_deleted_by_segment_and_live_job_data_stays() {
     ] {
         assert_eq!(code(&home.get::<serde_json::Value>(path).unwrap_err()), expected, "{path}");
     }
+    let fairness: FairnessReport = home.get("/v1/fairness?over_ms=3600000").unwrap();
+    assert_eq!(Some(fairness.from_ms), fairness.incomplete_before_ms, "expired jobs are owed nothing");
     let leaves = std::fs::metadata(home.data().join("tree.hashes")).unwrap().len();
     // Given: a live job whose first tasks have ended, in a segment with a job that has ended.
     write(&home, "order.toml", &order(&home, "gate"));
@@ -235,10 +237,15 @@ fn job_expires_in_the_segment_of_a_live_job_that_still_gets_its_files() {
     write(&home, "order.toml", &text.replace("until [", "until [ $GREY_JOB = j1 ] || ["));
     assert_eq!(grey(&home, &[], &["submit", "order.toml", "--wait"]).status, 1);
     done(&home, &[], &["job", "rerun", "j1"]);
+    assert_eq!(done(&home, &[], &["run", "--", "expr", "424241", "+", "1"]), "424242\n");
     assert_eq!(grey(&home, &[], &["down"]).status, 0);
     wait_until("j1 has expired", || is_gone(&home, SHORT, &["job", "status", "j1"]));
     assert!(is_gone(&home, SHORT, &["task", "proof", "t1", "--out", "p.json"]));
-    assert!(segments(&home).contains("history-00000000.seg"));
+    let has_output = || {
+        let segment = std::fs::read(home.data().join("history-00000000.seg")).unwrap();
+        segment.windows(6).any(|part| part == b"424242")
+    };
+    wait_until("the small output of j3 is removed", || !has_output());
     assert_eq!(grey(&home, SHORT, &["down"]).status, 0);
     write(&home, "gate", "");
     done(&home, &[], &["job", "wait", "j2"]);

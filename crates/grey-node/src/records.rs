@@ -246,9 +246,8 @@ impl Records {
     pub(crate) fn incomplete_until_ms(&self) -> u64 {
         let (horizon_ms, view) = (self.horizons().history_ms, self.retention.view());
         let released_ms = view.row.as_ref().map_or(0, |row| row.released_until_ms(Retained::History));
-        let is_inherited =
-            horizon_ms == 0 && released_ms > view.founded_at_ms && matches!(self.job(JobId(1)), Ok(None));
-        if is_inherited { released_ms } else { horizon_ms }
+        let may_be_inherited = released_ms > view.founded_at_ms && matches!(self.job(JobId(1)), Ok(None));
+        if may_be_inherited { released_ms.max(horizon_ms) } else { horizon_ms }
     }
 
     /// How many segments there are, and their bytes.

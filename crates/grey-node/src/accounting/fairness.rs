@@ -255,6 +255,11 @@ pub(crate) fn fairness(
 ) -> Result<FairnessReport, Problem> {
     let present = runtime
         .block_on(control.read_linearizable(|replica| Present::of(replica.state(), replica.cluster_ms())))?;
+    // The tasks of a job whose reports are removed would count as never started.
+    let incomplete_before_ms = incomplete_before(records, period);
+    let from_ms =
+        incomplete_before_ms.map_or(period.from_ms, |time_ms| time_ms.min(period.until_ms.saturating_sub(1)));
+    let period = Period { from_ms, ..period };
     let mut accounts = Accounts::new(period);
     let (mut block, mut reported) = (LastBlock::default(), BTreeMap::new());
     ended_attempts(records, period, |attempt| {
@@ -288,10 +293,7 @@ pub(crate) fn fairness(
     };
     live_tasks(control, runtime, waiting, &mut add)?;
     live_tasks(control, runtime, assigned, &mut add)?;
-    Ok(FairnessReport {
-        incomplete_before_ms: incomplete_before(records, period),
-        ..report(&present, &accounts, period)
-    })
+    Ok(FairnessReport { incomplete_before_ms, ..report(&present, &accounts, period) })
 }
 
 fn report(present: &Present, accounts: &Accounts, period: Period) -> FairnessReport {

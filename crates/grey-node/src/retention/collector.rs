@@ -129,6 +129,8 @@ struct Collector {
     passing: BTreeMap<u32, (u64, Note)>,
     /// Deleted jobs of which history has no content any more.
     redacted: BTreeSet<JobId>,
+    /// The cutoff of the last removal of expired content from each segment that other jobs keep.
+    redacted_until_ms: BTreeMap<u32, u64>,
     /// Logs and output files of deleted jobs as of the present scan, with the time of their latest deletion.
     deleted_blobs: BTreeMap<Digest, SystemTime>,
     /// The admitted servers at the beginning of the latest scan.
@@ -156,6 +158,7 @@ pub(crate) fn collector_thread(
             marks_bytes: 0,
             passing: BTreeMap::new(),
             redacted: BTreeSet::new(),
+            redacted_until_ms: BTreeMap::new(),
             deleted_blobs: BTreeMap::new(),
             servers: Vec::new(),
             lacked_history: false,
@@ -172,6 +175,8 @@ struct ExpiredHistory {
     segments: Vec<u32>,
     /// Jobs that ended until this time are refused, also those in a segment that a live job keeps.
     until_ms: u64,
+    /// Segments that other jobs keep, each with its expired jobs.
+    kept: Vec<(u32, BTreeSet<JobId>)>,
 }
 
 impl Collector {
@@ -293,6 +298,8 @@ impl Collector {
         if !self.lacked_history && !self.lacks_history() {
             self.remove_deleted_blobs(&marks, unreported_since)?;
             self.remove_blobs(&cutoffs, &marks, &mut sweep)?;
+            let redacted = self.redact_expired(&over, cutoffs.horizons.history_ms);
+            warned("removing expired output from history failed", redacted)?;
         }
         self.wiring.keeping.looked(wall_ms(), &sweep.swept, segments);
         Ok(())
@@ -319,16 +326,7 @@ impl Collector {
                 let seal = HistoryRequest::Seal(segment.number);
                 self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
             }
-            match redact_segment(&self.wiring.history, segment.number, &new)? {
-                Rewritten::Busy => waits = true,
-                Rewritten::Done => {
-                    // The new records name the digests of small files, which a later task may have stored as blobs.
-                    self.passing.remove(&segment.number);
-                    self.wiring.history.put_note(segment.number, &[])?;
-                    tracing::info!(segment = segment.number, "removed deleted content from history")
-                }
-                Rewritten::Unchanged => {}
-            }
+            waits |= !self.redact(segment.number, &new)?;
         }
         if waits {
             self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
@@ -415,7 +413,9 @@ impl Collector {
         let applied = self.wiring.keeping.applied.view();
         self.deleted_blobs.clear();
         let segments = self.wiring.history.segments();
-        self.passing.retain(|number, _| segments.iter().any(|segment| segment.number == *number));
+        let exists = |number: &u32| segments.iter().any(|segment| segment.number == *number);
+        self.passing.retain(|number, _| exists(number));
+        self.redacted_until_ms.retain(|number, _| exists(number));
         for segment in segments {
             let note = self.note(&segment)?;
             let cutoff_ms = cutoffs.horizons.history_ms;
@@ -429,6 +429,12 @@ impl Collector {
                     continue;
                 }
                 wants_checkpoint = true;
+            }
+            // Each removal of content writes the whole segment, so it happens only a few times per retention time.
+            let since_ms = self.redacted_until_ms.get(&segment.number).copied().or(note.first_end_ms);
+            let due_ms = cutoff_ms.saturating_sub(self.wiring.keeping.policy().open_ms());
+            if since_ms.is_some_and(|since_ms| since_ms < due_ms) {
+                over.kept.push((segment.number, self.expired_jobs(&note, cutoff_ms, needed)?));
             }
             let oldest_ms = note.first_end_ms.map_or(0, |end_ms| wall_ms().saturating_sub(end_ms));
             if !segment.sealed && oldest_ms > self.wiring.keeping.policy().open_ms() {
@@ -461,6 +467,52 @@ impl Collector {
             self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
         }
         Ok(over)
+    }
+
+    /// The jobs of a segment that ended until `cutoff_ms`, and whose output files no live job uses.
+    fn expired_jobs(
+        &mut self,
+        note: &Note,
+        cutoff_ms: u64,
+        needed: &BTreeSet<u64>,
+    ) -> Result<BTreeSet<JobId>, Stop> {
+        let mut expired = BTreeSet::new();
+        for job in note.ended_jobs().filter(|job| !needed.contains(job)) {
+            // A record that was removed with its segment belongs to an expired job.
+            if self.records.end_of(job)?.is_none_or(|end_ms| end_ms <= cutoff_ms) {
+                expired.insert(JobId(job));
+            }
+            self.rest()?;
+        }
+        Ok(expired)
+    }
+
+    /// Removes the small outputs of expired jobs from the segments that other jobs keep. Nobody can delete these jobs.
+    fn redact_expired(&mut self, over: &ExpiredHistory, cutoff_ms: u64) -> Result<(), Stop> {
+        for (number, jobs) in &over.kept {
+            if self.redact(*number, jobs)? {
+                self.redacted_until_ms.insert(*number, cutoff_ms);
+            } else {
+                self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
+            }
+            self.rest()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the content of jobs from a segment. Returns false if the segment cannot be written yet.
+    fn redact(&mut self, number: u32, jobs: &BTreeSet<JobId>) -> Result<bool, Stop> {
+        match redact_segment(&self.wiring.history, number, jobs)? {
+            Rewritten::Busy => return Ok(false),
+            Rewritten::Done => {
+                // The new records name the digests of small files, which a later task may have stored as blobs.
+                self.passing.remove(&number);
+                self.wiring.history.put_note(number, &[])?;
+                tracing::info!(segment = number, "removed deleted or expired content from history")
+            }
+            Rewritten::Unchanged => {}
+        }
+        Ok(true)
     }
 
     /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.

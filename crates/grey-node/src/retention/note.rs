@@ -85,6 +85,12 @@ impl Note {
         after.checked_sub(1).and_then(|at| self.jobs.get(at)).is_some_and(|(_, last)| job <= *last)
     }
 
+    /// The jobs of the segment that have ended.
+    pub(crate) fn ended_jobs(&self) -> impl Iterator<Item = u64> {
+        let all = self.jobs.iter().flat_map(|(first, last)| *first..=*last);
+        all.filter(|job| self.live.binary_search(job).is_err())
+    }
+
     /// Whether the segment may be removed: all its jobs ended long enough ago, and none is in `needed`.
     pub(crate) fn is_over(&self, cutoffs: &Cutoffs, needed: impl IntoIterator<Item = u64>) -> bool {
         self.live.is_empty()
