@@ -1,6 +1,7 @@
 //! The next step of a schedule whose time has come. It depends only on its arguments.
 
 use grey_core::{DueRun, MissedRuns, RunOutcome, ScheduleProgress};
+use grey_proof::utc;
 use grey_request::Calendar;
 
 /// A run that starts within this time after its due time is on time.
@@ -56,9 +57,15 @@ pub(super) fn step(
         // The rule for overlaps would skip this run, or cancel the missed ones.
         return run(expected_ms, next_ms, runs_all && is_catching_up(progress));
     }
-    let passed = "its time passed while no server led or the schedule was paused";
+    // The list of runs gets 1 entry for all due times that a step skips.
+    let skip_until = |next_ms, cause: &str| {
+        let last = calendar.last_before(next_ms).filter(|last_ms| *last_ms > expected_ms).and_then(utc);
+        let others = last.map(|last| format!(", with all due times up to {last}")).unwrap_or_default();
+        skip(next_ms, &format!("missed{others}: {cause}"))
+    };
+    let passed = "no server led, or the schedule was paused or did not exist yet";
     match missed {
-        MissedRuns::Skip => skip(next_after(now_ms - ON_TIME_MS), passed),
+        MissedRuns::Skip => skip_until(next_after(now_ms - ON_TIME_MS), passed),
         MissedRuns::Once => {
             let latest_ms = calendar.last_before(now_ms.saturating_add(1)).unwrap_or(0).max(expected_ms);
             run(latest_ms, next_after(latest_ms), false)
@@ -71,7 +78,7 @@ pub(super) fn step(
                     None => return run(expected_ms, next_ms, true),
                 }
             }
-            skip(first_ms, if progress.delayed_by.is_empty() { passed } else { &progress.delayed_by })
+            skip_until(first_ms, if progress.delayed_by.is_empty() { passed } else { &progress.delayed_by })
         }
     }
 }
@@ -152,6 +159,23 @@ mod tests {
         ] {
             assert_eq!(at(missed, "", late_s), expected, "{missed:?} after {late_s} s");
         }
+    }
+
+    #[test]
+    fn reason_names_the_last_of_several_skipped_due_times() {
+        let calendar = Calendar::of("*/10 * * * *", "UTC").unwrap();
+        let reason = |minutes| match step(
+            &calendar,
+            MissedRuns::Skip,
+            &progress(""),
+            BEGIN_MS + minutes * MINUTE_MS,
+        ) {
+            Some(Step::Skip { reason, .. }) => reason,
+            other => panic!("{other:?}"),
+        };
+        assert!(reason(5).starts_with("missed: no server led"), "{}", reason(5));
+        let last = utc(BEGIN_MS + 30 * MINUTE_MS).unwrap();
+        assert!(reason(35).contains(&format!("all due times up to {last}:")), "{}", reason(35));
     }
 
     #[test]
