@@ -360,6 +360,9 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             }
         };
         output.result(&one, || described(&one))?;
+        if one.standing == "leaving" && held(&one) > 0 {
+            output.note("the worker leaves once its attempts have ended; `grey node unblock` keeps it");
+        }
         Ok(0)
     })
 }

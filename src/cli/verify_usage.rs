@@ -138,6 +138,9 @@ pub fn verify_all(
             continue;
         }
         let refused = match Proof::decode(line) {
+            Err(_) if String::from_utf8_lossy(line).contains(grey_proof::AUDIT_EXPORT_TYPE) => {
+                Some("it belongs to an audit export; `grey audit verify` checks those".to_owned())
+            }
             Err(error) => Some(error.to_string()),
             Ok(proof) => {
                 let verification = proof.verify(root, &evidence);

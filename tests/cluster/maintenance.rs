@@ -420,7 +420,8 @@ fn doctor_names_a_leaving_worker_and_drain_gives_up_at_a_server_that_hangs() {
     cluster.start_worker("w1");
     assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
     wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
-    assert_eq!(cluster.grey(&["node", "remove", "w1"]).status, 0);
+    let removed = cluster.grey(&["node", "remove", "w1"]);
+    assert!(removed.status == 0 && removed.errors.contains("leaves once its attempts"), "{}", removed.errors);
     let doctor = cluster.grey(&["doctor"]).text;
     assert!(doctor.contains("leaving (w1)"), "{doctor}");
     kill(cluster.process_id("s1"), "STOP");

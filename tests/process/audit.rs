@@ -81,6 +81,8 @@ fn export_verifies_offline_until_it_is_changed() {
     home.grey(&["down"]);
     let verified = home.grey(&["audit", "verify", "--root", &root, &file]);
     assert!(verified.status == 0 && verified.text.contains("none missing"), "{}", verified.text);
+    let mistaken = home.grey(&["verify", "--root", &root, &file]);
+    assert!(mistaken.status == 1 && mistaken.text.contains("`grey audit verify`"), "{}", mistaken.text);
     // A later export continues the file, also after a restart.
     assert_eq!(home.grey(&["tenant", "suspend", "a"]).status, 0);
     let text = std::fs::read_to_string(&file).unwrap();

@@ -279,6 +279,9 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
     for wrong in ({"retries": "2"}, {"priority": "high"}, {"devices": {"gpu": "1"}}):
         with pytest.raises(grey.ConfigurationError, match="write a whole number"):
             grey.Options(**wrong)
+    for name, number in {"timeout": -1, "retries": -1, "memory": -1, "priority": 300}.items():
+        with pytest.raises(grey.ConfigurationError, match=f"`{name}` is"):
+            grey.Options(**{name: number})
     for wrong, advice in (
         ({"modules": "helpers"}, r"modules=\['helpers'\]"),
         ({"options": {"timeout": "5s"}}, "grey.Options"),

@@ -373,10 +373,16 @@ impl<'a> Builder<'a> {
     fn check_schedule(&mut self, schedule: &ScheduleSettings) {
         // `grey schedule create --cron` can have the expression.
         let cron = schedule.cron.as_deref().unwrap_or("@daily");
-        let Err(problem) = Calendar::of(cron, schedule.zone.as_deref().unwrap_or("UTC")) else { return };
-        let key = problem.field.unwrap_or_default();
-        let hint = problem.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-        self.problems.note(&["schedule".into(), key.as_str().into()], format!("{}{hint}", problem.detail));
+        let first = Calendar::of(cron, schedule.zone.as_deref().unwrap_or("UTC")).err();
+        // A wrong zone hides a wrong expression.
+        let is_zone = first.as_ref().is_some_and(|problem| problem.field.as_deref() == Some("zone"));
+        let second = is_zone.then(|| Calendar::of(cron, "UTC").err()).flatten();
+        for problem in first.into_iter().chain(second) {
+            let key = problem.field.unwrap_or_default();
+            let hint = problem.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            self.problems
+                .note(&["schedule".into(), key.as_str().into()], format!("{}{hint}", problem.detail));
+        }
     }
 
     /// Checks that the file has all tasks that an entry names.

@@ -256,6 +256,7 @@ fn wrong_schedule_is_found_without_a_cluster() {
         ("{ cron: '0 3 * * *', zone: Europe/Berlin }", None),
         ("{ cron: '99 * * * *' }", Some("`schedule.cron`: `99 * * * *` is not a cron expression")),
         ("{ cron: '0 0 3 * * ?' }", Some("it has 6 fields instead of 5")),
+        ("{ cron: '99 * * * *', zone: Europe/Berlim }", Some("is not a cron expression")),
         ("{ zone: Europe/Berlim }", Some("did you mean `Europe/Berlin`")),
     ] {
         let text = format!("version: 1\nschedule: {schedule}\ntask: [{{ command: [x] }}]\n");

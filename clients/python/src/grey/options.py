@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from .types import MountRequest, TaskRequest
 
+MAX_PRIORITY = 255
 SIZES = {
     "B": 1,
     "kB": 10**3,
@@ -92,6 +93,12 @@ class Options:
         for what, count in {**counts, **{f"devices.{name}": count for name, count in self.devices.items()}}.items():
             if count is not None and (not isinstance(count, int) or isinstance(count, bool)):
                 raise ConfigurationError(f"`{what}` is {count!r}; write a whole number")
+        for member, number in {**self.members, **counts}.items():
+            if isinstance(number, int) and number < 0:
+                what = member.removesuffix("_ms").removesuffix("_bytes").removesuffix("_millicores")
+                raise ConfigurationError(f"`{what}` is negative; write 0 or more")
+        if (self.priority or 0) > MAX_PRIORITY:
+            raise ConfigurationError(f"`priority` is {self.priority}; the limit is {MAX_PRIORITY}")
         if self.environment not in (None, "local"):
             raise ConfigurationError(f'`environment` is `{self.environment}`; write "local", or leave it out')
         if self.environment and self.image:
