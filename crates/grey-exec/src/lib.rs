@@ -40,6 +40,7 @@ mod exec;
 pub mod fuzzing;
 mod gateway;
 mod guard;
+mod held_attempt;
 mod image_root;
 mod landlock;
 pub mod launcher;

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
-use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
@@ -16,18 +15,17 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::process::{Pid, Signal};
 
 use crate::clock::{in_ns, monotonic_ns, timespec};
 use crate::datagram::{self, Got, Sent};
 use crate::guard::{self, Owner, Request};
+use crate::held_attempt::{Held, Told};
 use crate::lease::{Lease, boot_timer, set_timer};
 use crate::message::{
     ADDED_TAGS, Clock, End, FromShim, Halted, MESSAGE_BYTES, PROTOCOL, START_DESCRIPTORS, ToShim,
 };
-use crate::plan::{
-    CONTROL_KILL, CONTROL_TERMINATE, Consumed, DESCRIPTORS_VARIABLE, Fence, REPORT_BYTES, Report, Stage,
-};
+use crate::plan::{CONTROL_KILL, CONTROL_TERMINATE, Consumed, DESCRIPTORS_VARIABLE, Fence, Report, Stage};
 use crate::probe::PROBE;
 use crate::record;
 use crate::system::{self, Forked, SingleThread};
@@ -36,6 +34,8 @@ use crate::system::{self, Forked, SingleThread};
 const FAILED: i32 = 125;
 /// The default time between SIGTERM and SIGKILL.
 const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(2);
+/// The time in which a guard kills and reaps the processes of its attempt. The shim kills a guard that takes longer.
+const REAP_TIME: Duration = Duration::from_secs(2);
 /// The shim listens to a guard after this time. It sends only the end of a shorter attempt.
 const REPORT_START_AFTER: Duration = Duration::from_millis(10);
 /// A shim without running attempts and without a connected worker exits after this time. Until then, a worker can fetch
@@ -54,48 +54,6 @@ const SIGNALS: u64 = 2;
 const LEASE: u64 = 3;
 /// The first epoll key of an attempt's channel.
 const FIRST_CHANNEL: u64 = 4;
-
-/// The last update about an attempt that the worker has received.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Told {
-    Nothing,
-    Held,
-    Started,
-    Ended,
-}
-
-/// Descriptors with which the next worker resumes an attempt: its plan, and the reading ends of its streams.
-type Kept = [OwnedFd; crate::message::HELD_DESCRIPTORS];
-
-struct Held {
-    /// The epoll key of `channel`.
-    number: u64,
-    fence: Fence,
-    clock: Clock,
-    /// The guard, until it is reaped.
-    guard: Option<Pid>,
-    /// The socket to the guard, until its final report.
-    channel: Option<OwnedFd>,
-    /// When the shim begins to listen to the guard, in nanoseconds of the monotonic clock; `None` afterwards.
-    listen_ns: Option<u64>,
-    /// Received bytes of an incomplete report.
-    inbox: Vec<u8>,
-    /// `None` if the shim ends with its worker.
-    kept: Option<Kept>,
-    is_started: bool,
-    /// Whether the main process has ended before any stop, so that the timeout does not apply.
-    is_in_time: bool,
-    last: Option<Report>,
-    halted: Option<Halted>,
-    /// When the timeout or the grace period ends, in nanoseconds of the monotonic clock.
-    due_ns: Option<u64>,
-    /// The time between SIGTERM and SIGKILL, in nanoseconds.
-    grace_ns: u64,
-    end: Option<End>,
-    told: Told,
-    /// Whether the worker has released it, so that the shim forgets it at its end.
-    is_released: bool,
-}
 
 /// The connected worker.
 struct Worker {
@@ -439,6 +397,7 @@ impl<'a> Shim<'a> {
             halted: None,
             due_ns: None,
             grace_ns: in_ns(DEFAULT_STOP_GRACE),
+            is_killing: false,
             end: None,
             told: Told::Held,
             is_released: false,
@@ -538,9 +497,10 @@ impl<'a> Shim<'a> {
             if at_ns > monotonic_ns() {
                 return;
             }
-            let being_stopped = self.held.get(&attempt).and_then(|held| held.halted);
             self.set_due(attempt, None);
-            match being_stopped {
+            let Some(held) = self.held.get(&attempt) else { continue };
+            match held.halted {
+                Some(_) if held.is_killing => held.guard.into_iter().for_each(kill),
                 Some(why) => self.halt(attempt, why, false),
                 None => self.halt(attempt, Halted::TimedOut, true),
             }
@@ -566,12 +526,18 @@ impl<'a> Shim<'a> {
             }
             return;
         }
-        // A namespace ends with its first process, the guard. Without a namespace, the guard kills the descendants.
         control(held.channel.as_ref(), CONTROL_KILL);
-        if held.fence != Fence::Subreaper {
-            kill(guard);
+        // Without a namespace, only the guard can kill the descendants.
+        if held.fence == Fence::Subreaper {
+            return self.set_due(attempt, None);
         }
-        self.set_due(attempt, None);
+        // A namespace ends with its first process, the guard, and the kernel then drops the usage of all others.
+        if !matches!(why, Halted::Cancelled | Halted::TimedOut | Halted::OutputLimit) {
+            kill(guard);
+            self.set_due(attempt, None);
+        } else if !std::mem::replace(&mut held.is_killing, true) {
+            self.set_due(attempt, Some(monotonic_ns().saturating_add(in_ns(REAP_TIME))));
+        }
     }
 
     fn release(&mut self, attempt: AttemptId) {
@@ -726,62 +692,6 @@ impl Worker {
             if let Readiness::After(left) = self.ready {
                 self.ready = Readiness::After(left.saturating_sub(1));
             }
-        }
-    }
-}
-
-impl Held {
-    /// Reads reports; false after the last.
-    fn hear(&mut self) -> bool {
-        let Some(channel) = &self.channel else { return false };
-        let mut buffer = [MaybeUninit::uninit(); 8 * REPORT_BYTES];
-        loop {
-            while let Some(bytes) = self.inbox.first_chunk::<REPORT_BYTES>() {
-                let report = Report::decode(bytes);
-                self.inbox.drain(..REPORT_BYTES);
-                match report {
-                    Some(Report::Started) => self.is_started = true,
-                    Some(Report::MainEnded) => self.is_in_time = self.halted.is_none(),
-                    Some(Report::LeaseEnded) => {
-                        self.halted.get_or_insert(Halted::LeaseEnded);
-                        return false;
-                    }
-                    Some(report) => {
-                        self.last = Some(report);
-                        return false;
-                    }
-                    None => return false,
-                }
-            }
-            match rustix::io::read(channel, &mut buffer) {
-                Ok(([], _)) => return false,
-                Ok((bytes, _)) => self.inbox.extend_from_slice(bytes),
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => return true,
-                // A guard that left something unread resets the connection.
-                Err(_) => return false,
-            }
-        }
-    }
-
-    /// The next message for the worker, the value of `told` after it, and its descriptors.
-    fn next_word(&self, attempt: AttemptId) -> Option<(FromShim, Told, Vec<OwnedFd>)> {
-        if self.told < Told::Held {
-            // Send all descriptors or none, because a worker cannot resume an attempt with a part of them.
-            let kept = self.kept.iter().flatten().map(OwnedFd::try_clone).collect::<Result<_, _>>();
-            let kept = kept.unwrap_or_default();
-            return Some((FromShim::Held(attempt, self.fence, self.clock), Told::Held, kept));
-        }
-        match self.end {
-            Some(end) if self.told < Told::Ended => {
-                Some((FromShim::Ended(attempt, end), Told::Ended, Vec::new()))
-            }
-            None if self.is_started && self.told < Told::Started => {
-                let guard =
-                    self.guard.and_then(|guard| rustix::process::pidfd_open(guard, PidfdFlags::empty()).ok());
-                Some((FromShim::Started(attempt), Told::Started, guard.into_iter().collect()))
-            }
-            _ => None,
         }
     }
 }

@@ -18,6 +18,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("task_inherits_no_descriptors_or_signal_handlers", task_inherits_no_descriptors_or_signal_handlers),
     ("pid_namespace_hides_other_processes", pid_namespace_hides_other_processes),
     ("usage_includes_every_reaped_process", usage_includes_every_reaped_process),
+    ("usage_includes_the_processes_of_a_killed_attempt", usage_includes_the_processes_of_a_killed_attempt),
     ("started_event_comes_once_after_program_start", started_event_comes_once_after_program_start),
     ("capabilities_name_enforced_sandbox", capabilities_name_enforced_sandbox),
 ];
@@ -184,6 +185,17 @@ fn usage_includes_every_reaped_process() {
         assert!(usage.started_at_ms > 1_700_000_000_000, "{usage:?}");
         let idle = rig.run(script("sleep 0.2")).usage;
         assert!(idle.duration_us >= 200_000 && idle.cpu_time_us < 150_000, "{idle:?}");
+    }
+}
+
+fn usage_includes_the_processes_of_a_killed_attempt() {
+    for level in LEVELS {
+        let mut spec = script("head -c 64M /dev/zero | tail -c 60M | wc -c; yes");
+        spec.output_limit_bytes = 1 << 20;
+        let executed = Rig::with(level, 4).run(spec);
+        assert_eq!(executed.outcome, Outcome::OutputLimit);
+        let usage = executed.usage;
+        assert!(usage.cpu_time_us > 10_000 && usage.peak_memory_bytes > 40 << 20, "{level:?}: {usage:?}");
     }
 }
 
