@@ -231,25 +231,39 @@ fn expired_records_are_deleted_by_segment_and_live_job_data_stays() {
 }
 
 #[test]
-fn job_expires_in_the_segment_of_a_live_job_that_still_gets_its_files() {
+fn job_expires_in_the_segment_of_a_live_job_that_keeps_its_small_outputs() {
     let home = Home::new();
+    // Given: the rerun j2 takes a small file of j1, a task of j3 has a small log, and j4 has ended.
     let text = order(&home, "gate").replace("cat in/*", "test $GREY_JOB != j1 && cat in/*");
+    let text = text
+        .replace("\ncommand", "\ncpu = '10m'\ncommand")
+        .replace("seq 20000", "seq 20")
+        .replace("seq 9000", "seq 2");
     write(&home, "order.toml", &text.replace("until [", "until [ $GREY_JOB = j1 ] || ["));
     assert_eq!(grey(&home, &[], &["submit", "order.toml", "--wait"]).status, 1);
     done(&home, &[], &["job", "rerun", "j1"]);
-    assert_eq!(done(&home, &[], &["run", "--", "expr", "424241", "+", "1"]), "424242\n");
+    done(&home, &[], &["submit", "order.toml"]);
+    wait_for_completed(&home, "j3", 2);
+    assert_eq!(done(&home, &[], &["run", "--cpu", "1m", "--", "expr", "424241", "+", "1"]), "424242\n");
     assert_eq!(grey(&home, &[], &["down"]).status, 0);
-    wait_until("j1 has expired", || is_gone(&home, SHORT, &["job", "status", "j1"]));
-    assert!(is_gone(&home, SHORT, &["task", "proof", "t1", "--out", "p.json"]));
     let has_output = || {
         let segment = std::fs::read(home.data().join("history-00000000.seg")).unwrap();
-        segment.windows(6).any(|part| part == b"424242")
+        segment.windows(7).any(|part| part == b"424242\n")
     };
-    wait_until("the small output of j3 is removed", || !has_output());
+    assert!(has_output());
+    // When: j1 and j4 expire.
+    wait_until("j1 has expired", || is_gone(&home, SHORT, &["job", "status", "j1"]));
+    assert!(is_gone(&home, SHORT, &["task", "proof", "t1", "--out", "p.json"]));
+    wait_until("the output of j4 is removed", || !has_output());
     assert_eq!(grey(&home, SHORT, &["down"]).status, 0);
+    // Then: the live jobs have all that they need.
     write(&home, "gate", "");
-    done(&home, &[], &["job", "wait", "j2"]);
-    assert_eq!(done(&home, &[], &["task", "logs", "t4"]), "40000\n");
+    for (job, task) in [("j2", "t4"), ("j3", "t7")] {
+        done(&home, &[], &["job", "wait", job]);
+        assert_eq!(done(&home, &[], &["task", "logs", task]), "40\n");
+    }
+    assert_eq!(done(&home, &[], &["task", "logs", "t5"]), "1\n2\n");
+    verify(&home, &[], "t5");
 }
 
 #[test]

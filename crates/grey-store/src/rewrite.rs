@@ -52,7 +52,11 @@ impl HistoryCollector {
         if Arc::strong_count(&snapshots) > 1 {
             return Ok(Rewritten::Busy);
         }
-        self.write_anew(number, change)?;
+        if let Err(error) = self.write_anew(number, change) {
+            // On a full disk, the part that was written would keep the room that the log needs.
+            drop(self.disk.remove(NEW_FILE));
+            return Err(error);
+        }
         drop(snapshots);
         Ok(Rewritten::Done)
     }

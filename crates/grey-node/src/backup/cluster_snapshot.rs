@@ -110,7 +110,8 @@ fn named(
     let Needed { blobs: mut named, mut lists, tasks, .. } = live;
     let needed =
         snapshots.records.jobs_of(&tasks, || Ok(())).map_err(|error: StoreError| error.to_string())?;
-    let (cutoffs, view) = (snapshots.keeping.cutoffs_at(wall_ms()), snapshots.keeping.applied.view());
+    let cutoffs = snapshots.keeping.cutoffs_at(wall_ms()).past_horizon(&snapshots.records);
+    let view = snapshots.keeping.applied.view();
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
         named.insert(kept.blob.digest);
         lists.extend((kept.role == Role::List).then_some(kept.blob.digest));

@@ -175,8 +175,8 @@ struct ExpiredHistory {
     segments: Vec<u32>,
     /// Jobs that ended until this time are refused, also those in a segment that a live job keeps.
     until_ms: u64,
-    /// Segments that other jobs keep, each with its expired jobs.
-    kept: Vec<(u32, BTreeSet<JobId>)>,
+    /// Segments that other jobs keep, each with its ended jobs whose output files no live job uses.
+    kept: Vec<(u32, Vec<u64>)>,
 }
 
 impl Collector {
@@ -269,7 +269,7 @@ impl Collector {
         self.wiring.agreement.release(wall_ms())?;
         self.lacked_history = self.lacks_history();
         let mut sweep = self.wiring.blobs.begin_sweep();
-        let cutoffs = self.wiring.keeping.announce(wall_ms());
+        let cutoffs = self.wiring.keeping.announce(wall_ms()).past_horizon(&self.records);
         let begun = SystemTime::now();
         let (marks, over, oldest_started_ms) = loop {
             let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), BTreeSet::new());
@@ -298,8 +298,10 @@ impl Collector {
         if !self.lacked_history && !self.lacks_history() {
             self.remove_deleted_blobs(&marks, unreported_since)?;
             self.remove_blobs(&cutoffs, &marks, &mut sweep)?;
-            let redacted = self.redact_expired(&over, cutoffs.horizons.history_ms);
-            warned("removing expired output from history failed", redacted)?;
+            for (number, jobs) in &over.kept {
+                let redacted = self.redact_expired(*number, jobs, cutoffs.horizons.history_ms);
+                warned("removing expired output from history failed", redacted)?;
+            }
         }
         self.wiring.keeping.looked(wall_ms(), &sweep.swept, segments);
         Ok(())
@@ -432,9 +434,12 @@ impl Collector {
             }
             // Each removal of content writes the whole segment, so it happens only a few times per retention time.
             let since_ms = self.redacted_until_ms.get(&segment.number).copied().or(note.first_end_ms);
-            let due_ms = cutoff_ms.saturating_sub(self.wiring.keeping.policy().open_ms());
+            let policy = self.wiring.keeping.policy();
+            let was_raised = cutoff_ms > wall_ms().saturating_sub(policy.history_ms);
+            let due_ms = cutoff_ms.saturating_sub(if was_raised { 0 } else { policy.open_ms() });
             if since_ms.is_some_and(|since_ms| since_ms < due_ms) {
-                over.kept.push((segment.number, self.expired_jobs(&note, cutoff_ms, needed)?));
+                let unused = note.ended_jobs().filter(|job| !needed.contains(job));
+                over.kept.push((segment.number, unused.collect()));
             }
             let oldest_ms = note.first_end_ms.map_or(0, |end_ms| wall_ms().saturating_sub(end_ms));
             if !segment.sealed && oldest_ms > self.wiring.keeping.policy().open_ms() {
@@ -469,35 +474,23 @@ impl Collector {
         Ok(over)
     }
 
-    /// The jobs of a segment that ended until `cutoff_ms`, and whose output files no live job uses.
-    fn expired_jobs(
-        &mut self,
-        note: &Note,
-        cutoff_ms: u64,
-        needed: &BTreeSet<u64>,
-    ) -> Result<BTreeSet<JobId>, Stop> {
+    /// Removes the small outputs of the expired ones among `jobs` from a segment. Nobody can delete these jobs any more.
+    fn redact_expired(&mut self, number: u32, jobs: &[u64], cutoff_ms: u64) -> Result<(), Stop> {
         let mut expired = BTreeSet::new();
-        for job in note.ended_jobs().filter(|job| !needed.contains(job)) {
+        for job in jobs {
             // A record that was removed with its segment belongs to an expired job.
-            if self.records.end_of(job)?.is_none_or(|end_ms| end_ms <= cutoff_ms) {
-                expired.insert(JobId(job));
+            if self.records.end_of(*job)?.is_none_or(|end_ms| end_ms <= cutoff_ms) {
+                expired.insert(JobId(*job));
             }
             self.rest()?;
         }
-        Ok(expired)
-    }
-
-    /// Removes the small outputs of expired jobs from the segments that other jobs keep. Nobody can delete these jobs.
-    fn redact_expired(&mut self, over: &ExpiredHistory, cutoff_ms: u64) -> Result<(), Stop> {
-        for (number, jobs) in &over.kept {
-            if self.redact(*number, jobs)? {
-                self.redacted_until_ms.insert(*number, cutoff_ms);
-            } else {
-                self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
-            }
-            self.rest()?;
+        // A failure waits for the next turn, too, because each try can fill the disk for a moment.
+        let before = self.redacted_until_ms.insert(number, cutoff_ms);
+        if !self.redact(number, &expired)? {
+            self.redacted_until_ms.insert(number, before.unwrap_or(0));
+            self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
         }
-        Ok(())
+        self.rest()
     }
 
     /// Removes the content of jobs from a segment. Returns false if the segment cannot be written yet.

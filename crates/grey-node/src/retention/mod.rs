@@ -75,6 +75,13 @@ pub(crate) struct Cutoffs {
 }
 
 impl Cutoffs {
+    /// A job that this server refuses stays expired with all its output when the retention time is raised.
+    pub(crate) fn past_horizon(self, records: &Records) -> Cutoffs {
+        let history_ms = records.horizons().history_ms;
+        let refused = Horizons { logs_ms: history_ms, results_ms: history_ms, history_ms };
+        Cutoffs { horizons: self.horizons.later(refused), ..self }
+    }
+
     /// The cutoffs that the cluster has agreed on, at most `self`. Both the leader's clock and this server's have to say
     /// that a retention has ended.
     fn agreed(self, view: &RetentionView) -> Cutoffs {
@@ -169,7 +176,10 @@ impl RetentionState {
     pub(crate) fn may_be_named(&self, records: &Records, ended_at_ms: u64, are_small: bool) -> bool {
         let cutoffs = self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner).horizons;
         let Horizons { results_ms, history_ms, .. } = cutoffs.later(records.horizons());
-        ended_at_ms > history_ms && (are_small || ended_at_ms > results_ms)
+        // Other servers may have removed what the cluster has released, before this one's next scan.
+        let view = self.applied.view();
+        let released_ms = view.row.as_ref().map_or(0, |row| row.released_until_ms(Retained::History));
+        ended_at_ms > history_ms.max(released_ms) && (are_small || ended_at_ms > results_ms)
     }
 
     /// The retention times, and the amount of data as of the last scan.

@@ -278,6 +278,19 @@ fn rewritten_segment_has_new_records_and_all_others() {
 }
 
 #[test]
+fn rewrite_on_a_full_disk_leaves_no_file() {
+    let disk = ForgetfulDisk::default();
+    let mut storage = open(&disk);
+    append(&mut storage, 1..20, &mut Choices::new(1));
+    checkpoint(&mut storage, 1).unwrap();
+    let (before, files) = (records(&storage), grey_store::Disk::list(&disk).unwrap());
+    disk.set_fault(Some(Fault::Full(0)));
+    let collector = storage.side.history.collector();
+    assert!(collector.rewrite(before[&3].0, |key, value| Ok(redact(key, value))).is_err());
+    assert_eq!((records(&storage), grey_store::Disk::list(&disk).unwrap()), (before, files));
+}
+
+#[test]
 fn power_cut_during_rewrite_leaves_old_or_new_segment() {
     let mut complete = 0;
     for seed in 0..60 {
