@@ -6,6 +6,7 @@ import json
 import os
 import time
 from concurrent import futures
+from pathlib import Path
 
 import pytest
 from conftest import run
@@ -61,6 +62,8 @@ def test_call_that_ends_the_waiting_process_gets_the_reason(client):
 
 def test_earlier_calls_have_a_proof_after_a_crash_that_leaves_a_child(client):
     def crash(is_wanted):
+        # Closing a descriptor must not release the lock of the process.
+        [path.read_bytes() for path in Path().glob("*.lock")]
         if is_wanted:
             if os.fork() == 0:
                 time.sleep(600)

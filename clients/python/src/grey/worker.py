@@ -782,7 +782,7 @@ def hold(out: str) -> int:
     _signal.signal(_signal.SIGTERM, lambda *_: sys.exit(TERMINATED))
     try:
         with open(LOCK, "rb") as lock:  # noqa: PTH123
-            fcntl.lockf(lock, fcntl.LOCK_SH)
+            fcntl.flock(lock, fcntl.LOCK_SH)
             has_crashed = lock.read() == IN_CALL
         # The handler must not interrupt the block below.
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
@@ -798,9 +798,12 @@ def serve(out: str) -> None:
     """Run the calls that standard input has, until its end."""
     import fcntl  # noqa: PLC0415
 
-    # It has its name when it is locked. Children of calls would inherit a lock of `flock`, and keep the task.
+    # It has its name when it is locked.
     lock = os.open(f"{LOCK}.new", os.O_RDWR | os.O_CREAT, 0o600)
-    fcntl.lockf(lock, fcntl.LOCK_EX)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    # A child that outlasts a crash would keep the lock, and the task with it. Its own children must close nothing.
+    inherited = [lock]
+    os.register_at_fork(after_in_child=lambda: os.close(inherited.pop()) if inherited else None)
     source, sink = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     streams = Streams(2)
