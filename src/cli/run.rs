@@ -387,7 +387,9 @@ fn with_options(mut error: CliError) -> CliError {
         let field = field.trim_start_matches('.');
         let option = OPTIONS.iter().find(|(name, _)| *name == field).map_or(field, |(_, option)| option);
         let subject = if option.is_empty() { "the task".to_owned() } else { format!("`{option}`") };
-        let after = after.replace(" name `", " names `").replace("`secret_files`", "`--secret-file`");
+        let after =
+            after.strip_prefix(" name `").map_or_else(|| after.to_owned(), |rest| format!(" names `{rest}"));
+        let after = after.replace("`secret_files`", "`--secret-file`");
         error.message = format!("{before}{subject}{after}");
     }
     error

@@ -164,6 +164,7 @@ fn task_cancelled_in_its_retry_tells_its_attempts_apart() {
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
     assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
     assert!(refusal().contains("attempt 2 of task t1 ended without an accepted result"), "{}", refusal());
+    assert!(refusal().contains("returned to the queue before its start"), "{}", refusal());
     let status = home.json(&["task", "status", "t1", "--json"]);
     assert_eq!(status["reason"], "it was cancelled; attempt 1 had failed: exit code 1");
     // The saved output is the one that the saved proof covers.

@@ -51,7 +51,7 @@ fn row(number: u32, result: Option<&TaskResult>, state: Option<&str>) -> Attempt
         let (icon, outcome) = match state {
             Some("running") => ("run", "In progress"),
             Some("assigned") => ("wait", "Assigned to a worker"),
-            _ => ("off", "No result: it was cancelled, or its worker was lost"),
+            _ => ("off", "No result: it did not start, was cancelled, or lost its worker"),
         };
         let (outcome, message, took) = (outcome.to_owned(), String::new(), String::new());
         let (memory, worker) = (String::new(), String::new());

@@ -659,7 +659,8 @@ pub(crate) async fn ended_attempt(
         return Err(no_such("attempt", format!("{epoch} of task {task}")));
     }
     let detail = format!("attempt {epoch} of task {task} ended without an accepted result");
-    Err(Problem::new(ErrorCode::NotFound, detail).hint("it was cancelled, or its worker was lost"))
+    let causes = "it returned to the queue before its start, it was cancelled, or its worker was lost";
+    Err(Problem::new(ErrorCode::NotFound, detail).hint(causes))
 }
 
 /// An attempt that was stopped, so that it has output and no accepted result; without an epoch, the latest.

@@ -105,9 +105,9 @@ impl Plane {
             let known = self.known.iter().find(|place| place.tls_key == key);
             return match known.filter(|_| directory.nodes().next().is_none()) {
                 Some(place) => Ok(Caller::Server(place.number)),
-                None => {
-                    Err(Status::unauthenticated("the node does not belong to this cluster, or was removed"))
-                }
+                None => Err(Status::unauthenticated(
+                    "this server does not know the node yet, or it does not belong to this cluster, or was removed",
+                )),
             };
         };
         match (row.standing, row.role, row.server) {
