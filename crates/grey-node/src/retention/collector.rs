@@ -129,8 +129,8 @@ struct Collector {
     passing: BTreeMap<u32, (u64, Note)>,
     /// Deleted jobs of which history has no content any more.
     redacted: BTreeSet<JobId>,
-    /// The cutoff of the last removal of expired content from each segment that other jobs keep.
-    redacted_until_ms: BTreeMap<u32, u64>,
+    /// For each segment that other jobs keep, the time before which its ended jobs have no content any more.
+    redacted_before_ms: BTreeMap<u32, u64>,
     /// Logs and output files of deleted jobs as of the present scan, with the time of their latest deletion.
     deleted_blobs: BTreeMap<Digest, SystemTime>,
     /// The admitted servers at the beginning of the latest scan.
@@ -158,7 +158,7 @@ pub(crate) fn collector_thread(
             marks_bytes: 0,
             passing: BTreeMap::new(),
             redacted: BTreeSet::new(),
-            redacted_until_ms: BTreeMap::new(),
+            redacted_before_ms: BTreeMap::new(),
             deleted_blobs: BTreeMap::new(),
             servers: Vec::new(),
             lacked_history: false,
@@ -417,7 +417,7 @@ impl Collector {
         let segments = self.wiring.history.segments();
         let exists = |number: &u32| segments.iter().any(|segment| segment.number == *number);
         self.passing.retain(|number, _| exists(number));
-        self.redacted_until_ms.retain(|number, _| exists(number));
+        self.redacted_before_ms.retain(|number, _| exists(number));
         for segment in segments {
             let note = self.note(&segment)?;
             let cutoff_ms = cutoffs.horizons.history_ms;
@@ -433,11 +433,11 @@ impl Collector {
                 wants_checkpoint = true;
             }
             // Each removal of content writes the whole segment, so it happens only a few times per retention time.
-            let since_ms = self.redacted_until_ms.get(&segment.number).copied().or(note.first_end_ms);
+            let since_ms = self.redacted_before_ms.get(&segment.number).copied().or(note.first_end_ms);
             let policy = self.wiring.keeping.policy();
             let was_raised = cutoff_ms > wall_ms().saturating_sub(policy.history_ms);
             let due_ms = cutoff_ms.saturating_sub(if was_raised { 0 } else { policy.open_ms() });
-            if since_ms.is_some_and(|since_ms| since_ms < due_ms) {
+            if since_ms.is_some_and(|since_ms| since_ms <= due_ms) {
                 let unused = note.ended_jobs().filter(|job| !needed.contains(job));
                 over.kept.push((segment.number, unused.collect()));
             }
@@ -485,9 +485,9 @@ impl Collector {
             self.rest()?;
         }
         // A failure waits for the next turn, too, because each try can fill the disk for a moment.
-        let before = self.redacted_until_ms.insert(number, cutoff_ms);
+        let before = self.redacted_before_ms.insert(number, cutoff_ms.saturating_add(1));
         if !self.redact(number, &expired)? {
-            self.redacted_until_ms.insert(number, before.unwrap_or(0));
+            self.redacted_before_ms.insert(number, before.unwrap_or(0));
             self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
         }
         self.rest()

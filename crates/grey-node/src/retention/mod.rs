@@ -179,6 +179,9 @@ impl RetentionState {
         // Other servers may have removed what the cluster has released, before this one's next scan.
         let view = self.applied.view();
         let released_ms = view.row.as_ref().map_or(0, |row| row.released_until_ms(Retained::History));
+        // A leader whose clock was far ahead has released jobs that have not even begun.
+        let released_ms =
+            released_ms.min(self.policy().cutoffs(wall_ms() + CLOCK_SKEW_MS).horizons.history_ms);
         ended_at_ms > history_ms.max(released_ms) && (are_small || ended_at_ms > results_ms)
     }
 
