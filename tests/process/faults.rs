@@ -306,6 +306,29 @@ fn node_ends_when_its_data_directory_is_moved() {
 }
 
 #[test]
+fn new_data_directory_keeps_the_files_of_its_owner() {
+    let home = Home::new();
+    for (number, file) in
+        ["trees/2026/oak", "reserve", "tree.hashes", "lock", "notes"].into_iter().enumerate()
+    {
+        let data = home.path(&number.to_string());
+        std::fs::create_dir_all(data.join(file).parent().unwrap()).unwrap();
+        std::fs::write(data.join(file), "mine").unwrap();
+        let grey =
+            |arguments: &[&str]| home.grey(&[arguments, &["--data-dir", data.to_str().unwrap()]].concat());
+        let listed = grey(&["job", "list"]);
+        assert_eq!(grey(&["down"]).status, 0);
+        assert_eq!(listed.errors.contains("Grey would overwrite"), file != "notes", "{}", listed.errors);
+        assert_eq!(listed.status == 0, file == "notes", "{}", listed.errors);
+        if number < 3 {
+            let founded = grey(&["cluster", "init", "--name", "a", "--listen", "127.0.0.1:1"]);
+            assert!(founded.errors.contains("Grey would overwrite"), "{}", founded.errors);
+        }
+        assert_eq!(std::fs::read(data.join(file)).unwrap(), b"mine", "{file}");
+    }
+}
+
+#[test]
 fn directory_of_a_local_cluster_becomes_no_server() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "true"]).status, 0);

@@ -107,6 +107,17 @@ pub enum NodeError {
         /// The data directory.
         directory: String,
     },
+    /// A new data directory has a file that a node would destroy.
+    #[error(
+        "{directory} is no data directory yet, and Grey would overwrite its `{name}`. Grey keeps its own state there: \
+         name an empty directory in GREY_DATA or --data-dir"
+    )]
+    ForeignFile {
+        /// The data directory.
+        directory: String,
+        /// The file or directory in it.
+        name: &'static str,
+    },
     /// A server or worker was given the directory of a local cluster.
     #[error(
         "{directory} is the data directory of a local cluster; name another one with --data-dir. GREY_DATA overrides \

@@ -1,7 +1,7 @@
 //! The format of a data directory's records.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -20,13 +20,37 @@ const FORMAT: &str = "5";
 /// Refuses the data directory of a server or worker, in which a local cluster would create another root key.
 ///
 /// # Errors
-/// [`NodeError::NotLocal`].
+/// [`NodeError::NotLocal`], or [`NodeError::ForeignFile`].
 pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
     // Only a local cluster has `FIRST_FILE`.
     if data_dir.join(NODE_FILE).exists() && !data_dir.join(FIRST_FILE).exists() {
         return Err(NodeError::NotLocal { directory: data_dir.display().to_string() });
     }
-    Ok(())
+    check_foreign_files(data_dir)
+}
+
+/// Refuses a new data directory with a file of somebody else that a node would overwrite or remove. Other files may stay,
+/// such as a configuration.
+fn check_foreign_files(data_dir: &Path) -> Result<(), NodeError> {
+    let has_other_byte = |name: &str, is_own: fn(&u8) -> bool| {
+        let mut beginning = Vec::new();
+        let read =
+            File::open(data_dir.join(name)).and_then(|file| file.take(4_096).read_to_end(&mut beginning));
+        read.is_ok() && !beginning.iter().all(is_own)
+    };
+    let mut trees = std::fs::read_dir(data_dir.join("trees")).into_iter().flatten().flatten();
+    let found = [
+        ("trees", trees.any(|entry| entry.file_name() != "lost+found")),
+        ("reserve", has_other_byte("reserve", |byte| *byte == 0)),
+        ("tree.hashes", has_other_byte("tree.hashes", |_| false)),
+        ("lock", has_other_byte("lock", |byte| byte.is_ascii_digit() || *byte == b'\n')),
+    ];
+    // Read these last, because a node that starts meanwhile writes its mark first.
+    let is_new = [FORMAT_FILE, FIRST_FILE, RESTORING_FILE].iter().all(|name| !data_dir.join(name).exists());
+    match found.into_iter().find(|(_, is_foreign)| *is_foreign && is_new) {
+        Some((name, _)) => Err(NodeError::ForeignFile { directory: data_dir.display().to_string(), name }),
+        None => Ok(()),
+    }
 }
 
 /// Returns when a data directory was removed or moved. Writes to its open files would succeed, and be lost.
@@ -67,6 +91,7 @@ pub(crate) fn check_format(data_dir: &Path) -> Result<(), NodeError> {
         // A directory with keys and without a format file has format 1.
         Err(_) if data_dir.join(FIRST_FILE).exists() => "1".to_owned(),
         Err(_) => {
+            check_foreign_files(data_dir)?;
             let written = File::create(&path)
                 .and_then(|mut file| writeln!(file, "{FORMAT}").and_then(|()| file.sync_all()))
                 .and_then(|()| File::open(data_dir)?.sync_all());
