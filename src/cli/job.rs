@@ -187,6 +187,15 @@ fn state(job: &JobStatus) -> &'static str {
     }
 }
 
+/// Explains a job that makes progress while none of its tasks runs.
+fn only_assigned(assigned: u64, running: u64) -> Option<String> {
+    (assigned > 0 && running == 0).then(|| {
+        format!(
+            "{assigned} waiting task(s) are on workers; very short tasks end before they count as running"
+        )
+    })
+}
+
 /// Whether a job has only cancelled tasks left, which still run on their workers.
 pub fn is_stopping(job: &JobStatus) -> bool {
     !job.ended && state(job) != "active"
@@ -303,6 +312,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     table + &verdicts(&status) + &webhook(&status)
                 })?;
                 note_stopping(core::slice::from_ref(&status), output);
+                if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
+                    output.note(&note);
+                }
                 Ok(0)
             }
             JobCommand::List(arguments) => {
@@ -617,4 +629,15 @@ async fn wait_and_show(
         }
     }
     Ok(Some(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_explains_assigned_tasks_only_while_none_runs() {
+        assert!(only_assigned(29, 0).unwrap().starts_with("29 waiting task(s) are on workers"));
+        assert_eq!([only_assigned(29, 1), only_assigned(0, 0)], [None, None]);
+    }
 }

@@ -86,6 +86,9 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
     let place = subcommand_place(command, arguments)?;
     let option = unknown.split('=').next().unwrap_or_default();
     Some(match (arguments.get(place)?.to_str()?, option) {
+        ("submit", word) if [".toml", ".yaml", ".yml", ".json"].iter().any(|end| word.ends_with(end)) => {
+            "`grey submit` takes one task file; submit each file by itself".to_owned()
+        }
         ("submit", word) if !word.starts_with('-') => {
             let words = arguments.get(place + 1..)?.iter().filter(|word| *word != "--");
             let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();

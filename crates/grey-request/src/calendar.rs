@@ -49,6 +49,7 @@ fn wrong_field(parser: &CronParser, cron: &str) -> Option<String> {
             (0..FIELDS.len()).map(|other| if other == place { text } else { "*" }).collect();
         parser.parse(&alone.join(" ")).err()?;
         let ranges = match (text.contains('-'), text.contains('/')) {
+            _ if text.ends_with("/0") => ", and a step is at least 1",
             (true, _) => ", and a range must ascend: `22-23,0-2` for `22-2`",
             (_, true) => ", and a step needs `*` or a range before it: `5-59/15` for `5/15`",
             _ => "",
@@ -149,6 +150,7 @@ mod tests {
     fn refusal_names_the_wrong_field() {
         for (cron, said) in [
             ("61 * * * *", "the minute `61` is wrong; its values are 0-59"),
+            ("*/0 * * * *", "a step is at least 1"),
             ("0 22-2 * * *", "the hour `22-2` is wrong; its values are 0-23, and a range must ascend"),
             ("5/15 * * * *", "a step needs `*` or a range"),
             ("0 0 * * fri-mon", "the day of the week `fri-mon` is wrong"),
