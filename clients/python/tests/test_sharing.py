@@ -201,6 +201,16 @@ def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch
     client.cancel_task(task)
 
 
+def test_slow_call_lowers_the_size_of_tasks_once(client, monkeypatch):
+    lowered = []
+    monkeypatch.setattr("grey.packing.Packing.slow", lambda _, seconds: lowered.append(seconds))
+    with grey.Executor(client) as executor:
+        learn(executor, nap, 0)
+        calls = executor.map_futures(nap, [0, 6])
+    assert len(lowered) <= 1
+    assert [task["id"] for task in client.ended_tasks(calls[1].task)["ended"]] == [calls[1].task]
+
+
 def test_calls_behind_a_slow_one_share_tasks_again(executor):
     def call(number):
         import time

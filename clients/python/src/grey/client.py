@@ -298,7 +298,7 @@ class Client(Operations):
 
         `tasks` are such as `t7` and `t9..t12`. With `wait` the response comes when the first one has ended.
         """
-        body = {"tasks": list(tasks), "with_content": with_content}
+        body = {"tasks": [tasks] if isinstance(tasks, str) else list(tasks), "with_content": with_content}
         ended = self._transport.json("POST", "/v1/tasks/ended", query=waiting(wait), json_body=body, repeatable=True)
         return cast("EndedTasks", ended)
 

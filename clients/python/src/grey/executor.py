@@ -693,8 +693,10 @@ class Executor(futures.Executor):
                 # The call after those that have ended can be running.
                 rest = task.calls[len(outcomes) + 1 :]
                 del task.calls[len(outcomes) + 1 :]
+                # The same call must not make the tasks of the others small again.
+                if not task.is_split:
+                    packing.slow(SPLIT_SECONDS)
                 task.is_split = True
-                packing.slow(SPLIT_SECONDS)
                 self._give_back(task, rest)
         for call, outcome in early:
             pickled = content[outcome.begin : outcome.begin + outcome.size]
