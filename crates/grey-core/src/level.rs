@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = FREE_ROOM_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = EXPIRED_CHARGE_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -190,6 +190,9 @@ pub(crate) const BACKFILL_CREDIT_LEVEL: u16 = 32;
 
 /// A submission that must not wait for its quota needs room only for the tasks that its job runs at once.
 pub(crate) const PARALLEL_QUOTA_LEVEL: u16 = 32;
+
+/// A deletion ends the charge for content that has expired, because its retention time was lowered.
+pub(crate) const EXPIRED_CHARGE_LEVEL: u16 = 33;
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use crate::attempt::AttemptResult;
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TaskId, TaskRange, TenantId};
-use crate::level::{DELETED_CHARGE_LEVEL, STORAGE_LEVEL};
+use crate::level::{DELETED_CHARGE_LEVEL, EXPIRED_CHARGE_LEVEL, STORAGE_LEVEL};
 use crate::limits;
 use crate::rejection::Rejection;
 use crate::storage::{
@@ -161,7 +161,15 @@ impl Application<'_> {
         if self.rows.meta.feature_level < DELETED_CHARGE_LEVEL {
             return;
         }
-        let mut rest = rest.only(|retained| retention.released_until_ms(retained) < body.ended_at_ms);
+        let is_expired = |retained| retention.released_until_ms(retained) >= body.ended_at_ms;
+        if self.rows.meta.feature_level >= EXPIRED_CHARGE_LEVEL {
+            // A row of the default times outlasts the content. The search below would take the charges of later jobs.
+            let usual = StorageExpiry::new(RetentionRow::default().expiry_s(body.ended_at_ms), body.tenant);
+            if usual != key {
+                self.release_from(usual, rest.only(is_expired));
+            }
+        }
+        let mut rest = rest.only(|retained| !is_expired(retained));
         let ended_s = u32::try_from(body.ended_at_ms.div_ceil(1_000)).unwrap_or(u32::MAX);
         // A job of a level without charges has no row, and must not take the charges of much later jobs.
         let width_ms = retention.width_s().max(RetentionRow::default().width_s()).saturating_mul(1_000);

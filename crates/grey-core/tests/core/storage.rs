@@ -211,6 +211,21 @@ fn deletion_ends_the_charge_after_a_change_of_retention_times() {
 }
 
 #[test]
+fn deletion_ends_the_charge_for_content_that_a_lower_time_has_expired() {
+    let (mut state, _) = founded_at_newest();
+    applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
+    let job = submitted(&mut state, vec![(spec("a"), 1)]).unwrap();
+    place(&mut state);
+    end(&mut state, 1, 9_000, 800);
+    applied(&mut state, retention(1_000, 1_000, DAY_MS)).answer.unwrap();
+    applied(&mut state, release(&[Retained::Logs, Retained::Results], 60_000)).answer.unwrap();
+    let (tasks, stored) = (TaskRange::single(TaskId(1)), state.stored_by(TENANT));
+    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
+    assert_eq!((stored.total(), state.stored_by(TENANT).total()), (9_800, 0));
+}
+
+#[test]
 fn deletion_of_a_job_without_a_charge_leaves_those_of_later_jobs() {
     let mut state = cluster();
     let job = submitted(&mut state, vec![(spec("early"), 1)]).unwrap();
