@@ -321,7 +321,9 @@ pub async fn fairness(
     let report: FairnessReport = client.get(&format!("/v1/fairness?over_ms={}", arguments.over)).await?;
     warn_if_incomplete(report.incomplete_before_ms, output);
     output.result(&report, || fair(&report))?;
-    output.note("the owed amounts assume the present workers and weights, and ignore quotas and devices");
+    output.note(
+        "the owed amounts assume the present workers and weights, and ignore quotas, devices and constraints",
+    );
     Ok(0)
 }
 

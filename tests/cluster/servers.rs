@@ -249,4 +249,8 @@ fn whatif_takes_the_successor_of_a_lost_worker() {
     let tenants = |more: &[&str]| cluster.json(&[&["whatif"], more].concat()).unwrap()["tenants"][0].clone();
     let without = tenants(&["--without", "w1"]);
     assert!(without["then"]["waiting"].as_u64() > without["now"]["waiting"].as_u64(), "{without}");
+    cluster.kill_9("w1");
+    wait_until("the successor is lost", || cluster.workers() == 0);
+    let replaced = tenants(&["--without", "w1", "--more", "w1=1"]);
+    assert!(replaced["then"]["started"].as_u64() > Some(0), "{replaced}");
 }

@@ -107,6 +107,8 @@ impl State {
             node: Digest::of(&number.to_be_bytes()),
             charged: Resources::default(),
             held: 0,
+            // A worker that drains, or whose disk is full, asks for no attempts.
+            slots: if row.slots == 0 { limits::WORKER_SLOTS } else { row.slots },
             devices,
             cordoned: false,
             presence: crate::rows::Presence::Present,

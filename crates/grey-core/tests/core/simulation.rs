@@ -53,6 +53,11 @@ fn another_worker_halves_the_time_and_a_cordoned_one_starts_nothing() {
     applied(&mut replaced, Command::LoseWorker(lose)).answer.unwrap();
     replaced.add_worker_like(WorkerId(1)).unwrap();
     assert!(last(replaced) < 45_000, "the new worker is not lost");
+    let mut drained = state.clone();
+    let report = grey_core::Report { slots: 0, ..report(&drained, WorkerId(1), Vec::new(), Vec::new()) };
+    applied(&mut drained, Command::Report(report)).answer.unwrap();
+    drained.add_worker_like(WorkerId(1)).unwrap();
+    assert!(last(drained) < 45_000, "the new worker does not drain");
     let mut smaller = state.clone();
     smaller.cordon_worker(WorkerId(1)).unwrap();
     let outlook = simulate(smaller, 3_600_000, &|_| false);

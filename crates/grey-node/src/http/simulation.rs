@@ -80,15 +80,16 @@ fn change(state: &mut CoreState, request: &WhatIfRequest) -> Result<(), Problem>
         let (term, index) = (state.applied_term(), state.applied_index().saturating_add(1));
         apply_entry(state, term, index, entry).answer.map_err(|rejection| rejected(&rejection))?;
     }
+    // These come first, because an added worker has the name of its model.
+    for name in &request.without_workers {
+        let worker = worker_named(state, name)?;
+        state.cordon_worker(worker);
+    }
     for (name, count) in &request.more_workers {
         let like = worker_named(state, name)?;
         for _ in 0..*count {
             state.add_worker_like(like);
         }
-    }
-    for name in &request.without_workers {
-        let worker = worker_named(state, name)?;
-        state.cordon_worker(worker);
     }
     Ok(())
 }
