@@ -360,6 +360,36 @@ def test_ctrl_c_cancels_the_calls_of_a_program(client, tmp_path):
     assert {client.wait_job(job["id"], 60)["state"] for job in client.jobs(name="interrupted")} == {"cancelled"}
 
 
+def test_ctrl_c_at_the_end_of_with_cancels_the_calls_of_a_program_that_goes_on(tmp_path):
+    process = program(
+        tmp_path,
+        """
+        import os, signal, threading
+        def interrupt():
+            while not executor._is_shut:
+                time.sleep(0.01)
+            os.kill(os.getpid(), signal.SIGINT)
+
+        try:
+            with grey.Executor() as executor:
+                call = executor.submit(time.sleep, 600)
+                threading.Thread(target=interrupt).start()
+        except KeyboardInterrupt:
+            print(call.cancelled())
+        """,
+    )
+    assert process.communicate(timeout=60)[0] == "True\n"
+
+
+def test_map_takes_each_item_as_its_generator_yields_it(executor):
+    def refilled():
+        buffer = [0]
+        for buffer[0] in range(4):
+            yield buffer
+
+    assert list(executor.map(sum, refilled())) == [0, 1, 2, 3]
+
+
 @pytest.mark.parametrize(
     ("method", "owner", "step"),
     [

@@ -202,30 +202,34 @@ class Executor(futures.Executor):
         """Run `fn` for each item. The first calls run while this pickles the others."""
         chunksize = max(1, whole_number("chunksize", chunksize))
         function = self._function(fn, chunksize if chunksize > 1 else None)
-        listed = deque(zip(*iterables))  # noqa: B905 - as `map` does
+        # Each item is pickled before the next one is made, because a generator can reuse its object.
+        items = zip(*iterables)  # noqa: B905 - as `map` does
+        # A generator can run for long, and leave garbage.
+        is_listed = all(type(one) in (list, tuple, range) for one in iterables)
         accepted: list[F] = []
         # A block has whole tasks, if the caller has chosen their size.
         size = max(1, FIRST_BLOCK // chunksize) * chunksize
         try:
-            while listed:
+            while True:
                 calls = []
-                with without_collection():
-                    for _ in range(min(size, len(listed))):
-                        arguments, dependencies = pickling.dump_arguments(function.name, listed.popleft(), {}, Future)
+                with without_collection() if is_listed else contextlib.nullcontext():
+                    for item in itertools.islice(items, size):
+                        arguments, dependencies = pickling.dump_arguments(function.name, item, {}, Future)
                         future = new(function.name)
                         calls.append(Call(future, function, arguments, dependencies, bool(dependencies)))
                         accepted.append(future)
                 before = self._submissions
-                self._accept(calls)
+                if calls:
+                    self._accept(calls)
+                if len(calls) < size:
+                    return accepted
                 size *= 2
-                if listed:
-                    # Python changes threads every 5 ms, so that the submission would take longer than all of this.
-                    with self._changed:
-                        self._changed.wait_for(lambda: self._submissions != before, SUBMIT_SECONDS)  # noqa: B023
+                # Python changes threads every 5 ms, so that the submission would take longer than all of this.
+                with self._changed:
+                    self._changed.wait_for(lambda: self._submissions != before, SUBMIT_SECONDS)  # noqa: B023
         except BaseException:
             self.cancel(accepted)
             raise
-        return accepted
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, also while they run. Returns how many had not ended."""
@@ -314,9 +318,17 @@ class Executor(futures.Executor):
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Wait for all calls, or cancel them after Ctrl-C."""
-        if kind is None or issubclass(kind, Exception):
-            self.shutdown()
+        if kind is not None and not issubclass(kind, Exception):
+            self._abort_after_interrupt()
             return
+        try:
+            self.shutdown()
+        except KeyboardInterrupt:
+            self._abort_after_interrupt()
+            raise
+
+    def _abort_after_interrupt(self) -> None:
+        """Cancel all calls. A second Ctrl-C ends the wait for the cluster."""
         try:
             self.abort()
         except KeyboardInterrupt:
