@@ -128,7 +128,7 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     submit(2);
     submit(1);
     let explained = cluster.grey(&["task", "explain", "t3"]).text;
-    assert!(explained.contains("reserved for an earlier task"), "{explained}");
+    assert!(explained.contains("get the free room, or it is reserved for an earlier task"), "{explained}");
     assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
     // The worker has room for 2 of these trees.
     for name in ["a", "b", "c"] {

@@ -20,6 +20,8 @@ const MAX_PAIRS_CHECKED: usize = 20_000;
 struct Forecast<'a> {
     state: &'a State,
     totals: [u64; 3],
+    /// The processors and the memory of the workers that take tasks. `totals` includes cordoned ones.
+    usable: [u64; 2],
     /// The time for which these tasks use the whole cluster, in units of 1 / [`PARTS`] microseconds: by processors and
     /// by memory.
     needed: [u128; 2],
@@ -77,7 +79,7 @@ impl<'a> Forecast<'a> {
         self.longest_us = self.longest_us.max(waiting.duration_us);
         let resources = &waiting.spec.resources;
         let amounts = [resources.cpu_millicores, resources.memory_bytes];
-        for ((needed, amount), total) in self.needed.iter_mut().zip(amounts).zip(self.totals) {
+        for ((needed, amount), total) in self.needed.iter_mut().zip(amounts).zip(self.usable) {
             // Below 2^48 * 2^42 * 2^20, before the count.
             let one =
                 u128::from(amount.min(limits::RESOURCE_TOTAL)) * u128::from(waiting.duration_us) * PARTS;
@@ -156,8 +158,8 @@ enum Until {
 
 /// Whether a tenant's waiting tasks can reach its quota before they fill the cluster. Storage fills up as tasks end.
 fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
-    let [cpu_millicores, memory_bytes, disk_bytes] = state.totals.divisors();
-    let cluster = Resources { cpu_millicores, memory_bytes, disk_bytes };
+    let [cpu_millicores, memory_bytes, _] = state.totals.divisors();
+    let cluster = Resources { cpu_millicores, memory_bytes, disk_bytes: u64::MAX };
     state.limits_of(tenant).iter().any(|usage| {
         let exceeds = |spec: &TaskSpec| {
             let count = times_fitting(&spec.resources, &cluster);
@@ -186,7 +188,10 @@ pub fn expected_wait_us(state: &State, task: TaskId) -> Option<u64> {
         longest_us = longest_us.max(service.known_duration_us()?);
     }
     let totals = state.totals.divisors();
-    let mut forecast = Forecast { state, totals, needed: [0; 2], longest_us, looked_at: 0 };
+    let workers = state.workers.values().filter(|worker| worker.usable_slots() > 0);
+    let usable = workers.fold(Resources::default(), |sum, worker| sum.saturating_add(&worker.capacity));
+    let usable = [usable.cpu_millicores, usable.memory_bytes].map(|amount| amount.max(1));
+    let mut forecast = Forecast { state, totals, usable, needed: [0; 2], longest_us, looked_at: 0 };
     let level = forecast.pass(tenant, Until::Task(task))?;
     for other in state.ready.keys().filter(|other| **other != tenant) {
         forecast.pass(*other, Until::Service(level))?;

@@ -610,6 +610,19 @@ fn expected_wait_ignores_a_quota_that_the_cluster_cannot_fill() {
 }
 
 #[test]
+fn expected_wait_leaves_out_cordoned_workers() {
+    let mut cluster = Cluster::new(&[2, 2]);
+    let (one, other) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, 1_000));
+    let first = cluster.submit(one, task(1), 20_000);
+    cluster.submit(other, task(1), 20_000);
+    cluster.run(20_000);
+    let wait_s = |state: &State| expected_wait_us(state, TaskId(first.0 + 1_000)).unwrap() / 1_000_000;
+    let before_s = wait_s(&cluster.state);
+    cluster.state.cordon_worker(WorkerId(1)).unwrap();
+    assert_near(wait_s(&cluster.state), 2 * before_s, 2);
+}
+
+#[test]
 fn expected_wait_counts_short_backlog_only_while_it_lasts() {
     let mut cluster = Cluster::new(&[4]);
     let (long, short) = (cluster.add_tenant(1, 500), cluster.add_tenant(1, 500));

@@ -107,7 +107,8 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         return "every worker is lost; `grey node list` shows them".to_owned();
     }
     if any(&|worker| worker.suits(spec) && has_room(worker, spec)) {
-        return "every worker that could run it is full, or is reserved for an earlier task that needs more room"
+        // A task has just ended, or a worker has a reservation. Only a plan could tell which.
+        return "earlier tasks get the free room, or it is reserved for an earlier task that needs more room"
             .to_owned();
     }
     if any(&|worker| worker.suits(spec) && has_free_devices(worker, spec)) {
