@@ -51,6 +51,16 @@ def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, tenant, quo
     assert sum(job["tasks"] for job in own.jobs(tenant=tenant)) == 12
 
 
+def test_refusal_by_a_storage_quota_names_the_option_of_the_output_limit(own):
+    own.create_tenant({"name": "stores"})
+    own.set_tenant_quota("stores", {"max_storage_bytes": 1 << 30})
+    own.tenant = "stores"
+    with grey.Executor(own) as executor:
+        assert "grey.Options(output_limit=" in str(executor.submit(abs, 1).exception(30))
+    with grey.Executor(own, options=grey.Options(output_limit="64MiB")) as executor:
+        assert executor.submit(abs, -1).result(30) == 1
+
+
 def test_calls_fail_after_few_requests_if_no_job_is_small_enough(own, monkeypatch):
     errors = iter([refused("queue_full", limit=1_000_000)] * 100)
     refuse(monkeypatch, own, "submit", errors)

@@ -76,6 +76,8 @@ class Submitter:
                 with retried_by_caller(QUOTA_CODES):
                     return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
             except RefusedError as error:
+                if error.code == "quota_exceeded" and (error.problem.get("field") or "").endswith("output_limit_bytes"):
+                    error.hint = 'each task reserves its output limit; lower it: grey.Options(output_limit="64MiB")'
                 if not (resends_left and error.message.endswith("was not sent")):
                     raise
             resends_left -= 1
