@@ -236,8 +236,8 @@ fn killed_worker_tasks_run_elsewhere_and_blocked_worker_can_return() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    let submitted =
-        cluster.json(&["submit", cluster.task_file("long", "sleep 1; echo done").to_str().unwrap()]);
+    let script = "test $GREY_ATTEMPT != 1 || sleep 600";
+    let submitted = cluster.json(&["submit", cluster.task_file("long", script).to_str().unwrap()]);
     let job = submitted.unwrap()["job"].as_str().unwrap().to_owned();
     wait_until("the task runs", || {
         cluster.json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == 1)
