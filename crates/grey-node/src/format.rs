@@ -32,6 +32,11 @@ pub fn check_local_directory(data_dir: &Path) -> Result<(), NodeError> {
 /// Refuses a new data directory with a file of somebody else that a node would overwrite or remove. Other files may stay,
 /// such as a configuration.
 fn check_foreign_files(data_dir: &Path) -> Result<(), NodeError> {
+    let is_new =
+        || [FORMAT_FILE, FIRST_FILE, RESTORING_FILE].iter().all(|name| !data_dir.join(name).exists());
+    if !is_new() {
+        return Ok(());
+    }
     let has_other_byte = |name: &str, is_own: fn(&u8) -> bool| {
         let mut beginning = Vec::new();
         let read =
@@ -45,9 +50,8 @@ fn check_foreign_files(data_dir: &Path) -> Result<(), NodeError> {
         ("tree.hashes", has_other_byte("tree.hashes", |_| false)),
         ("lock", has_other_byte("lock", |byte| byte.is_ascii_digit() || *byte == b'\n')),
     ];
-    // Read these last, because a node that starts meanwhile writes its mark first.
-    let is_new = [FORMAT_FILE, FIRST_FILE, RESTORING_FILE].iter().all(|name| !data_dir.join(name).exists());
-    match found.into_iter().find(|(_, is_foreign)| *is_foreign && is_new) {
+    // A node that has started meanwhile wrote its mark before these files.
+    match found.into_iter().find(|(_, is_foreign)| *is_foreign && is_new()) {
         Some((name, _)) => Err(NodeError::ForeignFile { directory: data_dir.display().to_string(), name }),
         None => Ok(()),
     }
