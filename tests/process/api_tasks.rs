@@ -277,7 +277,7 @@ fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
 }
 
 #[test]
-fn rerun_takes_each_named_task_once_and_refuses_too_many_large_ones() {
+fn rerun_takes_each_named_task_once() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
     let task = json!({ "executor": "noop", "count": 2_500, "env": { "A": "a".repeat(2_000) } });
@@ -287,8 +287,8 @@ fn rerun_takes_each_named_task_once_and_refuses_too_many_large_ones() {
         home.post::<JobCreated>(&format!("/v1/jobs/{job}/rerun{query}"), JSON, String::new(), None)
     };
     assert_eq!(rerun("?tasks=t2501,t2..t1101,t900..t1201").unwrap().tasks, 1_201);
+    assert_eq!(rerun("?tasks=t2..t2501").unwrap().tasks, 2_500);
     for (query, expected) in [
-        ("?tasks=t2..t2501", ErrorCode::TooLarge),
         ("?tasks=t1..t2", ErrorCode::InvalidRequest),
         ("?tasks=t2501..t2502", ErrorCode::InvalidRequest),
         ("", ErrorCode::NotFound),

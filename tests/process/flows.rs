@@ -386,11 +386,46 @@ fn equal_tasks_with_a_first_item_each_get_that_item() {
 #[test]
 fn rerun_of_too_many_large_tasks_advises_fewer_of_them() {
     let home = Home::new();
-    let task = serde_json::json!({ "count": 600, "command": ["sh", "-c", "sleep 600", "x".repeat(10_000)] });
+    let task =
+        serde_json::json!({ "count": 1_200, "command": ["sh", "-c", "sleep 600", "x".repeat(10_000)] });
     std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
     assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
-    let refused = home.grey(&["job", "rerun", "j1"]);
+    let scattered: Vec<String> = (1..=600).map(|half| format!("t{}", 2 * half)).collect();
+    let refused = home.grey(&["job", "rerun", "j1", "--task", &scattered.join(",")]);
     assert!(refused.errors.contains("or rerun the whole job"), "{}", refused.errors);
+}
+
+#[test]
+fn rerun_resumes_an_array_with_more_tasks_than_a_submission_can_list() {
+    let home = Home::new();
+    let items: Vec<String> = (0..20_000).map(|index| format!("item{index}")).collect();
+    // Each run stops at a failure: the first at item 2, and the second, which has the file `go`, at item 4.
+    let go = home.path("go");
+    let script = format!(
+        "echo $GREY_INDEX $GREY_ITEM; [ $GREY_INDEX -lt 2 ] || {{ [ -e {} ] && [ $GREY_INDEX -lt 4 ]; }}",
+        go.display()
+    );
+    let task = serde_json::json!({ "each": items, "command": ["sh", "-c", script] });
+    let job = serde_json::json!({ "version": 1, "parallel": 1, "max_failures": 0, "task": [task] });
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 1);
+    std::fs::write(go, "").unwrap();
+    assert_eq!(home.json(&["job", "rerun", "j1", "--json"])["tasks"], 19_998);
+    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 1);
+    assert_eq!(home.grey(&["task", "logs", "t20002"]).text, "3 item3\n");
+    let status = home.json(&["task", "status", "t39998", "--json"]);
+    assert_eq!((status["index"].as_u64(), status["item"].as_str()), (Some(19_999), Some("item19999")));
+    let key = |task: &str| home.json(&["task", "exec-key", task, "--json"])["exec_key"].clone();
+    assert!(key("t3").is_string() && key("t3") == key("t20001") && key("t3") != key("t20002"));
+    // Reruns of the rerun: 2 parts, a task alone, and the whole job.
+    for (selection, task, expected) in [
+        (&["--task", "t20001,t20003..t39998"][..], "t40000", "4 item4\n"),
+        (&["--task", "t20002"], "t59996", "3 item3\n"),
+        (&["--all"], "t59997", "2 item2\n"),
+    ] {
+        home.grey(&[&["job", "rerun", "j2", "--wait"], selection].concat());
+        assert_eq!(home.grey(&["task", "logs", task]).text, expected, "{selection:?}");
+    }
 }

@@ -118,12 +118,11 @@ impl Agent {
         self.running = self.running.checked_add(&context.spec.resources).unwrap_or(self.running);
         self.running_count += 1;
         self.free_devices.take_these(&recovered.devices);
-        let index = attempt.task.0.saturating_sub(context.group.0);
         self.outputs.push_back(Output::Adopt(Start {
             attempt,
             tenant: context.tenant.clone(),
             job: context.job.to_string(),
-            index: u32::try_from(index).unwrap_or(u32::MAX),
+            index: context.spec.index_of(context.group, attempt.task),
             spec: context.spec.clone(),
             stage: context.stage.clone(),
             timeout_ms,

@@ -275,7 +275,10 @@ fn runs(ended: Vec<(AttemptId, Ended)>) -> Vec<ReportedRun> {
                     tenant: one.context.tenant.clone(),
                     executor: one.context.spec.executor,
                     exec_key: one.context.exec_key,
-                    first_item: RunContext::first_item_of(one.context.stage.as_deref(), attempt.task),
+                    first_item: RunContext::first_item_of(
+                        one.context.stage.as_deref(),
+                        one.context.spec.index_of(one.context.group, attempt.task),
+                    ),
                     assigned: vec![one.assigned],
                 }),
                 finished: Finished {

@@ -21,7 +21,7 @@ pub struct Assignment {
     /// Worker, tasks and epoch.
     pub placement: Placement,
     pub job: JobId,
-    /// First task of the group. The index of a task is its distance from this one.
+    /// First task of the group. The index of a task follows from its distance from this one.
     pub group: TaskId,
     pub tenant: Arc<str>,
     pub spec: Arc<TaskSpec>,

@@ -8,6 +8,7 @@ use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+use crate::command::GroupSubmission;
 use crate::constraint::Items;
 use crate::ids::{JobId, TaskRange};
 use crate::limits;
@@ -39,7 +40,7 @@ pub struct StageSubmission {
     pub after: Vec<u32>,
     /// Output files of other tasks that are placed into the working directory.
     pub inputs: Vec<StageInput>,
-    /// The items of the stage, which is then a single array. Each task gets its item in `GREY_ITEM`.
+    /// The items of the stage, which is then 1 array or parts of it. Each task gets its item in `GREY_ITEM`.
     pub items: Option<Items>,
 }
 
@@ -141,8 +142,8 @@ fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
     Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
 }
 
-/// Checks the limits of a flow over this many groups.
-pub(crate) fn check(flow: &FlowSubmission, groups: usize) -> Result<(), Rejection> {
+/// Checks the limits of a flow over these groups.
+pub(crate) fn check(flow: &FlowSubmission, groups: &[GroupSubmission]) -> Result<(), Rejection> {
     if flow.parallel == Some(0) {
         return refuse("parallel", "is zero", 1);
     }
@@ -153,8 +154,8 @@ pub(crate) fn check(flow: &FlowSubmission, groups: usize) -> Result<(), Rejectio
         return refuse("after", "makes too many stages", limits::STAGES as u64);
     }
     let covered = flow.stages.iter().map(|stage| u64::from(stage.groups)).sum::<u64>();
-    if covered != groups as u64 || flow.stages.iter().any(|stage| stage.groups == 0) {
-        return refuse("after", "has stages that do not cover the tasks", groups as u64);
+    if covered != groups.len() as u64 || flow.stages.iter().any(|stage| stage.groups == 0) {
+        return refuse("after", "has stages that do not cover the tasks", groups.len() as u64);
     }
     let links: usize = flow
         .stages
@@ -166,8 +167,11 @@ pub(crate) fn check(flow: &FlowSubmission, groups: usize) -> Result<(), Rejectio
     if links > limits::STAGE_LINKS {
         return refuse("after", "names too many tasks altogether", limits::STAGE_LINKS as u64);
     }
+    let mut groups = groups.iter();
     for stage in &flow.stages {
-        if stage.items.is_some() && stage.groups != 1 {
+        let own = groups.by_ref().take(stage.groups as usize);
+        let whole_arrays = own.filter(|group| group.spec.options.first_index.is_none()).count();
+        if stage.items.is_some() && stage.groups != 1 && whole_arrays > 0 {
             return refuse("items", "belong to one array", 1);
         }
         if let Some(Items::Listed(blob)) = stage.items

@@ -133,10 +133,9 @@ impl RunContext {
         hash.finish()
     }
 
-    /// The item of a run's first task, if its stage has items.
-    pub fn first_item_of(stage: Option<&Stage>, first: TaskId) -> Option<u32> {
-        let stage = stage.filter(|stage| stage.items.is_some())?;
-        u32::try_from(first.0.checked_sub(stage.tasks.first.0)?).ok()
+    /// The position of the item of a run's first task, which has this index, if its stage has items.
+    pub fn first_item_of(stage: Option<&Stage>, index: u32) -> Option<u32> {
+        stage?.items.map(|_| index)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::state::State;
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = EXPIRED_CHARGE_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = ARRAY_PART_LEVEL;
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;
@@ -193,6 +193,9 @@ pub(crate) const PARALLEL_QUOTA_LEVEL: u16 = 32;
 
 /// A deletion ends the charge for content that has expired, because its retention time was lowered.
 pub(crate) const EXPIRED_CHARGE_LEVEL: u16 = 33;
+
+/// Introduces parts of arrays, with which a rerun selects more tasks than a submission can list.
+pub const ARRAY_PART_LEVEL: u16 = 34;
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

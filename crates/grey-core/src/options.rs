@@ -16,8 +16,9 @@ use crate::after_jobs::AfterJob;
 use crate::ids::JobId;
 use crate::isolation::TaskLimits;
 use crate::level::{
-    AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL,
-    OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL, VERIFICATION_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
+    NETWORK_LEVEL, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL,
+    VERIFICATION_LEVEL,
 };
 use crate::mounts::TaskMounts;
 use crate::secret::TaskSecrets;
@@ -113,6 +114,8 @@ task_options! {
         internet: () = 13, since NETWORK_LEVEL;
         /// Gives a task at the isolation level `full` the network of its worker. Below that level it has it anyway.
         host_network: () = 14, since NETWORK_LEVEL;
+        /// Makes the group a part of an array: its first task has this index, and the item at this position.
+        first_index: u32 = 20, since ARRAY_PART_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
@@ -203,6 +206,9 @@ impl TaskOptions {
 
     /// The tag of [`TaskOptions::trees`].
     pub const TREES_TAG: u16 = 9;
+
+    /// The tag of [`TaskOptions::first_index`].
+    pub const FIRST_INDEX_TAG: u16 = 20;
 
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {

@@ -221,7 +221,7 @@ fn context(
         unhashed.runs.push(position);
         Digest::ZERO
     });
-    let first_item = RunContext::first_item_of(stage.map(Arc::as_ref), first);
+    let first_item = RunContext::first_item_of(stage.map(Arc::as_ref), spec.index_of(held.group, first));
     Some(RunContext { job, tenant, executor: spec.executor, exec_key, first_item, assigned: held.assigned })
 }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::constraint::{Constraints, Devices};
 use crate::flow::Stage;
+use crate::ids::TaskId;
 use crate::options::SpecOptions;
 
 /// Resources in integers, as a task requires, a worker has or a tenant uses them.
@@ -181,6 +182,12 @@ impl TaskSpec {
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
         self.stdin.into_iter().chain(self.inputs.iter().map(|input| input.blob)).chain(trees)
+    }
+
+    /// The position of a task in its array. `group` is the first task of its group.
+    pub fn index_of(&self, group: TaskId, task: TaskId) -> u32 {
+        let distance = u32::try_from(task.0.saturating_sub(group.0)).unwrap_or(u32::MAX);
+        distance.saturating_add(self.options.first_index.unwrap_or(0))
     }
 
     /// The digest of everything that a task executes. Apart from it, a task only sees its identity: `GREY_TASK`,

@@ -63,7 +63,7 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
     }
     let webhook = body.groups.first().and_then(|group| group.spec.options.webhook.as_ref());
     webhook.map_or(Ok(()), JobWebhook::check)?;
-    flow::check(&body.flow, body.groups.len())?;
+    flow::check(&body.flow, &body.groups)?;
     after_jobs::check(&body.groups)?;
     Ok(total)
 }
@@ -83,6 +83,14 @@ fn group(submitted: &GroupSubmission) -> Result<(), Rejection> {
     }
     if submitted.count > 1 && submitted.spec.options.avoided_nodes.is_some() {
         return refuse("count", "is above 1, and the task avoids nodes", 1);
+    }
+    if submitted
+        .spec
+        .options
+        .first_index
+        .is_some_and(|first| first.saturating_add(submitted.count) > limits::ARRAY_TASKS)
+    {
+        return refuse("count", "reaches past the end of an array", u64::from(limits::ARRAY_TASKS));
     }
     spec(&submitted.spec)
 }

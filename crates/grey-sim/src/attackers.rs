@@ -68,7 +68,7 @@ fn claimed(state: &State, (task, live): (&TaskId, &LiveTask), epoch: Epoch) -> O
         tenant,
         executor: spec.executor,
         exec_key: spec.exec_key(stage),
-        first_item: RunContext::first_item_of(stage, *task),
+        first_item: RunContext::first_item_of(stage, spec.index_of(live.group, *task)),
         assigned: vec![(live.assigned_term, live.assigned_index)],
     };
     let result = grey_core::AttemptResult { outcome: Outcome::Exited(0), ..grey_fixtures::attempt_result() };

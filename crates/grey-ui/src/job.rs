@@ -20,9 +20,6 @@ const TASKS_SHOWN: usize = 50;
 /// Output files on a page.
 const FILES_SHOWN: usize = 12;
 
-/// The most tasks that a rerun selects.
-const MAX_RERUN_TASKS: u64 = 10_000;
-
 /// States of tasks to choose from: the API's word, and the name.
 const STATES: [(&str, &str); 7] = [
     ("", "All"),
@@ -122,7 +119,7 @@ impl JobPage {
     }
 
     fn may_rerun_unsuccessful(&self) -> bool {
-        (1..=MAX_RERUN_TASKS).contains(&self.unsuccessful()) && self.may_rerun_part
+        self.unsuccessful() > 0 && self.may_rerun_part
     }
 }
 

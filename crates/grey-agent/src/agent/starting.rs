@@ -74,12 +74,11 @@ impl Agent {
             Some(_) => adoption::record(&held.context, held.assigned, &held.devices),
             None => Vec::new(),
         };
-        let index = attempt.task.0.saturating_sub(held.context.group.0);
         self.outputs.push_back(Output::Execute(Start {
             attempt,
             tenant: held.context.tenant.clone(),
             job: held.context.job.to_string(),
-            index: u32::try_from(index).unwrap_or(u32::MAX),
+            index: spec.index_of(held.context.group, attempt.task),
             spec: spec.clone(),
             stage: held.context.stage.clone(),
             timeout_ms: held.timeout_ms,

@@ -240,7 +240,7 @@ impl Application<'_> {
             tenant: tenant.name.clone(),
             executor: spec.executor,
             exec_key: spec.exec_key(stage.as_deref()),
-            first_item: RunContext::first_item_of(stage.as_deref(), first),
+            first_item: RunContext::first_item_of(stage.as_deref(), spec.index_of(group, first)),
             assigned: Vec::new(),
         })
     }

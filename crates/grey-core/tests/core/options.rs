@@ -20,6 +20,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     internet: None,
     host_network: None,
     trees: None,
+    first_index: None,
     avoided_nodes: None,
     reexecutions: None,
     after_jobs: None,
@@ -191,10 +192,31 @@ fn listed_options_round_trip_to_their_specs() {
     assert_eq!(listed.put_into(specs.iter_mut().take(2)), None);
 }
 
+#[test]
+fn stage_with_items_has_1_array_or_parts_of_it() {
+    let part = |first_index| TaskSpec {
+        options: TaskOptions { first_index, ..TaskOptions::default() }.into(),
+        ..spec("a")
+    };
+    let checked = |first_indexes: [Option<u32>; 2]| {
+        let mut body = submit(first_indexes.map(|first| (part(first), 5)).to_vec());
+        let items = Some(grey_core::Items::Numbers(1));
+        body.flow.stages =
+            vec![grey_core::StageSubmission { groups: 2, after: vec![], inputs: vec![], items }];
+        grey_core::validate::submission(&body).ok()
+    };
+    assert_eq!(checked([Some(0), Some(70)]), Some(10));
+    assert_eq!(checked([None, Some(70)]), None);
+    assert_eq!(checked([Some(0), Some(grey_core::limits::ARRAY_TASKS - 4)]), None);
+    assert_eq!(part(Some(70)).index_of(grey_core::TaskId(6), grey_core::TaskId(8)), 72);
+    assert_eq!(postcard::to_allocvec(&part(Some(70)).options).unwrap(), [1, 20, 1, 70]);
+    assert_eq!(part(Some(70)).options.feature_level(), 34);
+}
+
 /// A published option keeps its tag, its type and its level.
 #[test]
 fn published_options_keep_their_form() {
-    assert_eq!(TaskOptions::KNOWN_TAGS, [1, 2, 5, 6, 8, 9, 13, 14]);
+    assert_eq!(TaskOptions::KNOWN_TAGS, [1, 2, 5, 6, 8, 9, 13, 14, 20]);
     assert_eq!(OPTIONS.named().collect::<Vec<_>>(), [("stop_grace_ms", 1)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
     assert!(OPTIONS.feature_level() == OPTIONS_LEVEL && OPTIONS_LEVEL <= NEWEST_FEATURE_LEVEL);

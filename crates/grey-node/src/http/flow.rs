@@ -3,14 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use grey_core::{Flow, FlowSubmission, Source, StageInput, StageSubmission, TaskId, TaskRange};
+use grey_core::{Flow, FlowSubmission, Source, StageInput, StageSubmission, TaskRange};
+
+/// The form in which tasks of arrays run again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// Each task is a group, with its index and its item as variables. Workers of all versions run such tasks.
+    Alone,
+    /// Neighbouring tasks are a part of their array, so that their number does not add to the submission's size.
+    Parts,
+}
 
 /// The flow of a job that runs some tasks of another job again. They keep the dependencies on one another,
-/// and use the outputs of the tasks that are not run again. `again` has the tasks, ascending, each a group of its own.
-pub(super) fn again(flow: &Flow, again: &[TaskId]) -> FlowSubmission {
-    let again: BTreeSet<TaskId> = again.iter().copied().collect();
+/// and use the outputs of the tasks that are not run again. `again` has the tasks of each new group, ascending.
+pub(super) fn again(flow: &Flow, again: &[TaskRange], form: Form) -> FlowSubmission {
     let rerun_of = |stage: &Arc<grey_core::Stage>| {
-        again.range(stage.tasks.first..stage.tasks.end()).copied().collect::<Vec<TaskId>>()
+        let place = |task| again.partition_point(|group| group.first < task);
+        again.get(place(stage.tasks.first)..place(stage.tasks.end())).unwrap_or_default()
     };
     let mut numbers: BTreeMap<usize, u32> = BTreeMap::new();
     for (number, stage) in flow.stages.iter().enumerate() {
@@ -23,7 +32,7 @@ pub(super) fn again(flow: &Flow, again: &[TaskId]) -> FlowSubmission {
         let inside = flow.stage_of(range.first).filter(|(_, stage)| stage.tasks == *range);
         let Some((number, stage)) = inside else { return vec![Source::Tasks(*range)] };
         let mut sources: Vec<Source> =
-            without(*range, &rerun_of(stage)).into_iter().map(Source::Tasks).collect();
+            without(*range, rerun_of(stage)).into_iter().map(Source::Tasks).collect();
         sources.extend(numbers.get(&(number as usize)).map(|number| Source::Stage(*number)));
         sources
     };
@@ -38,7 +47,7 @@ pub(super) fn again(flow: &Flow, again: &[TaskId]) -> FlowSubmission {
                 sources: input.tasks.iter().flat_map(sources).collect(),
             })
             .collect(),
-        items: None,
+        items: stage.items.filter(|_| form == Form::Parts),
     });
     let stages = stages.collect();
     FlowSubmission { parallel: flow.parallel, max_failures: flow.max_failures, stages }
@@ -86,13 +95,13 @@ pub(super) fn as_submitted(flow: &Flow, groups: &[TaskRange]) -> FlowSubmission 
 }
 
 /// The parts of a range that remain without `tasks`, which are ascending.
-fn without(range: TaskRange, tasks: &[TaskId]) -> Vec<TaskRange> {
+fn without(range: TaskRange, tasks: &[TaskRange]) -> Vec<TaskRange> {
     let (mut left, mut first) = (Vec::new(), range.first);
-    for end in tasks.iter().copied().chain([range.end()]) {
-        if let Some(count) = end.0.checked_sub(first.0).filter(|count| *count > 0) {
+    for taken in tasks.iter().copied().chain([TaskRange::single(range.end())]) {
+        if let Some(count) = taken.first.0.checked_sub(first.0).filter(|count| *count > 0) {
             left.push(TaskRange { first, count: u32::try_from(count).unwrap_or(u32::MAX) });
         }
-        first = TaskId(end.0.saturating_add(1));
+        first = taken.end();
     }
     left
 }
@@ -100,7 +109,7 @@ fn without(range: TaskRange, tasks: &[TaskId]) -> Vec<TaskRange> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use grey_core::{OutputsOf, Stage};
+    use grey_core::{OutputsOf, Stage, TaskId};
 
     fn range(first: u64, count: u32) -> TaskRange {
         TaskRange { first: TaskId(first), count }
@@ -114,7 +123,7 @@ mod tests {
         let stages = vec![stage(range(1, 10), vec![], vec![]), stage(range(11, 1), vec![0], inputs)];
         let flow = Flow { parallel: Some(4), max_failures: None, stages };
         // When both are run again.
-        let again = again(&flow, &[TaskId(3), TaskId(11)]);
+        let again = again(&flow, &[range(3, 1), range(11, 1)], Form::Alone);
         // Then the reduce waits for the one task, and takes the nine others as they are.
         assert_eq!((again.parallel, again.stages.len()), (Some(4), 2));
         assert_eq!(again.stages[1].after, [0]);
@@ -127,7 +136,11 @@ mod tests {
         let stage =
             |task, after| Arc::new(Stage { tasks: range(task, 1), after, inputs: vec![], items: None });
         let stages = vec![stage(1, vec![]), stage(2, vec![0]), stage(3, vec![0, 1]), stage(4, vec![1, 2])];
-        let again = again(&Flow { parallel: None, max_failures: None, stages }, &[TaskId(1), TaskId(4)]);
+        let again = again(
+            &Flow { parallel: None, max_failures: None, stages },
+            &[range(1, 1), range(4, 1)],
+            Form::Alone,
+        );
         assert_eq!(again.stages.iter().map(|stage| &stage.after[..]).collect::<Vec<_>>(), [&[][..], &[0]]);
     }
 
@@ -137,7 +150,7 @@ mod tests {
         let first = Stage { tasks: range(1, 2), after: vec![], inputs: vec![], items: None };
         let last = Stage { tasks: range(3, 1), after: vec![0], inputs, items: None };
         let flow = Flow { parallel: None, max_failures: None, stages: vec![Arc::new(first), Arc::new(last)] };
-        let again = again(&flow, &[TaskId(3)]);
+        let again = again(&flow, &[range(3, 1)], Form::Alone);
         assert_eq!(again.stages.len(), 1);
         assert!(again.stages[0].after.is_empty());
         assert_eq!(again.stages[0].inputs[0].sources, [Source::Tasks(range(1, 2))]);

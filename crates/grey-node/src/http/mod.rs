@@ -32,6 +32,7 @@ mod quota;
 mod reply;
 mod request_id;
 mod rerun;
+mod rerun_selection;
 mod retention;
 mod root_login;
 mod schedules;

@@ -8,76 +8,20 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit, TaskId, TaskRange, TaskSpec, limits,
+    ARRAY_PART_LEVEL, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit, TaskRange,
+    TaskSpec, limits,
 };
 use grey_proof::Digest;
-use grey_request::ranges;
 
+use super::flow::Form;
 use super::reply::{Refusal, value};
-use super::submit::{created, given_key, key, keyed_behalf, propose, refuse};
-use super::{flow, task_filter, task_ranges, views};
+use super::rerun_selection::{FEWER_TASKS, PAGE_TASKS, Which, count, select, too_scattered};
+use super::submit::{created, given_key, key, keyed_behalf, propose};
+use super::{flow, quota, views};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
 use crate::node::Node;
-use crate::reports::LastReport;
 use crate::retention::Class;
-
-/// Tasks that are read at once.
-const PAGE_TASKS: u32 = 1_000;
-/// The advice for a selection that is too large: each of its tasks has a copy of the spec.
-const FEWER_TASKS: &str =
-    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
-
-/// The tasks of a job that are run again.
-enum Which {
-    /// Tasks that failed or were cancelled.
-    Failed,
-    /// All tasks, as they were submitted.
-    All,
-    /// Tasks in these ranges, which ascend and do not overlap.
-    Only(Vec<TaskRange>),
-}
-
-impl Which {
-    fn of(query: &HashMap<String, String>) -> Result<Which, Refusal> {
-        match (query.get("which").map(String::as_str), query.get("tasks")) {
-            (None | Some("failed"), None) => Ok(Which::Failed),
-            (Some("all"), None) => Ok(Which::All),
-            (None, Some(tasks)) => Ok(Which::Only(task_ranges::disjoint(ranges(tasks)?))),
-            (Some(_), Some(_)) => Err(refuse("which", "`which` and `tasks` exclude one another")),
-            (Some(_), None) => Err(refuse("which", "`which` must be `failed` or `all`")),
-        }
-    }
-
-    /// The tasks of a job that may run again, from `from` on, and the task at which the next page begins.
-    async fn page(
-        &self,
-        node: &Node,
-        job: TaskRange,
-        from: TaskId,
-    ) -> Result<(Vec<TaskId>, TaskId), Problem> {
-        if let Which::Only(ranges) = self {
-            let rest = ranges.iter().skip(ranges.partition_point(|range| range.end() <= from));
-            let tasks = rest.flat_map(|range| range.first.max(from).0..range.end().min(job.end()).0);
-            let tasks: Vec<TaskId> = tasks.take(PAGE_TASKS as usize).map(TaskId).collect();
-            let next = tasks.last().map_or(job.end(), |last| TaskId(last.0.saturating_add(1)));
-            return Ok((tasks, next));
-        }
-        let left = u32::try_from(job.end().0.saturating_sub(from.0)).unwrap_or(u32::MAX);
-        let part = TaskRange { first: from, count: left.min(PAGE_TASKS) };
-        Ok((task_filter::candidates(node, part, "failed").await?, part.end()))
-    }
-
-    /// Whether a task of a page runs again. Named tasks must have ended, with any result.
-    fn takes(&self, task: TaskId, state: &str) -> Result<bool, Refusal> {
-        let Which::Only(_) = self else { return Ok(matches!(state, "failed" | "cancelled")) };
-        if !matches!(state, "completed" | "failed" | "cancelled") {
-            let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} is {state}"));
-            return Err(Refusal(problem.hint(format!("`grey task wait {task}` waits for it"))));
-        }
-        Ok(true)
-    }
-}
 
 /// `POST /v1/jobs/{id}/rerun`: a new job of tasks of another.
 pub(crate) async fn rerun(
@@ -90,27 +34,42 @@ pub(crate) async fn rerun(
     let id: JobId = value("id", &id)?;
     let which = Which::of(&query)?;
     let job = views::job(&node, id).await?;
-    let (info, groups, flow) = match &which {
-        Which::All => whole(&node, id).await?,
-        which => part(&node, id, &job, which).await?,
+    let selected = match &which {
+        Which::All => None,
+        which => Some(Selected::of(&node, id, &job, which).await?),
     };
     let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
     selection.sort_unstable();
     let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
     let behalf = keyed_behalf(&node, &principal, named, given_key(&headers)?).await?;
-    let submission = Submit {
-        tenant: info.tenant,
-        submitter: behalf.submitter.clone(),
-        name: job.name.clone(),
-        labels: info.labels.clone(),
-        key: key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?,
-        groups,
-        flow,
-        wall_ms: wall_ms(),
-        within_quota: false,
+    let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
+    let submit = async |again: Result<Again, Refusal>| {
+        let (info, groups, flow) = again?;
+        let submission = Submit {
+            tenant: info.tenant,
+            submitter: behalf.submitter.clone(),
+            name: job.name.clone(),
+            labels: info.labels.clone(),
+            key: key.clone(),
+            groups,
+            flow,
+            wall_ms: wall_ms(),
+            within_quota: false,
+        };
+        propose(&node, behalf.scope, submission, &[], Some(id)).await
     };
-    let proposed = propose(&node, behalf.scope, submission, &[], Some(id)).await;
+    let proposed = match &selected {
+        None => submit(whole(&node, id).await).await,
+        Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
+            Err(Refusal(problem))
+                if is_too_long(&problem) && quota::feature_level(&node).await? >= ARRAY_PART_LEVEL =>
+            {
+                submit(selected.again(&node, Form::Parts).await).await
+            }
+            other => other,
+        },
+    };
     let advised = |Refusal(problem)| {
         match problem.code {
         ErrorCode::TooLarge => Refusal(problem.hint(FEWER_TASKS)),
@@ -138,68 +97,110 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
     Ok((info, groups.into_iter().map(group).collect(), flow))
 }
 
-/// Some tasks, each as a group of its own.
-async fn part(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Again, Refusal> {
-    let (mut groups, mut again, mut reports) = (Vec::new(), Vec::new(), LastReport::default());
-    let flow = views::flow(node, id).await?;
-    // `flow::again` takes the stages that do not run again for finished.
-    let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
-    if has_dependencies && !job.ended {
-        let problem = Problem::new(
-            ErrorCode::NotEnded,
-            format!("{id} has not ended, and the rerun of a job with dependencies needs its end"),
-        );
-        return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
-    }
-    let (tasks, _) = views::tasks_of_job(node, id).await?;
-    let head = views::facts(node, tasks.first).await?;
-    let (mut from, mut size_bytes) = (tasks.first, 0);
-    while from < tasks.end() {
-        let page;
-        (page, from) = which.page(node, tasks, from).await?;
-        if page.is_empty() {
-            continue;
+/// Whether a refusal is about the size of a submission, or its number of groups.
+fn is_too_long(problem: &Problem) -> bool {
+    problem.code == ErrorCode::TooLarge
+        || (problem.code == ErrorCode::OutOfBounds && problem.limit == Some(limits::BATCH_TASKS as u64))
+}
+
+/// Some tasks of a job.
+struct Selected {
+    id: JobId,
+    flow: Option<Flow>,
+    /// Ascending.
+    tasks: Vec<TaskRange>,
+}
+
+impl Selected {
+    async fn of(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
+        let flow = views::flow(node, id).await?;
+        // `flow::again` takes the stages that do not run again for finished.
+        let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
+        if has_dependencies && !job.ended {
+            let problem = Problem::new(
+                ErrorCode::NotEnded,
+                format!("{id} has not ended, and the rerun of a job with dependencies needs its end"),
+            );
+            return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
         }
-        for facts in &views::facts_of_tasks(node, id, page).await? {
-            let state = views::task_status(node, facts, &mut reports)?.state;
-            if !which.takes(facts.task, &state)? {
-                continue;
+        Ok(Selected { id, flow, tasks: select(node, id, job, which).await? })
+    }
+
+    async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
+        let mut groups = Groups { id: self.id, submitted: Vec::new(), tasks: Vec::new(), size_bytes: 0 };
+        match form {
+            Form::Alone => self.add_alone(node, &mut groups).await?,
+            Form::Parts => self.add_parts(node, &mut groups).await?,
+        }
+        let head = views::facts(node, views::tasks_of_job(node, self.id).await?.0.first).await?;
+        if let Some(first) = groups.submitted.first_mut() {
+            first.spec.options.webhook = head.spec.options.webhook.clone();
+        }
+        let flow = self.flow.as_ref().map(|flow| flow::again(flow, &groups.tasks, form));
+        Ok((head.info, groups.submitted, flow.unwrap_or_default()))
+    }
+
+    async fn add_alone(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        let limit = limits::BATCH_TASKS as u64;
+        if count(&self.tasks) > limit {
+            let detail = format!("the request selects more than {limit} tasks of {}", self.id);
+            let hint =
+                format!("{FEWER_TASKS}; `grey cluster upgrade` to level {ARRAY_PART_LEVEL} allows more");
+            return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limit).hint(hint)));
+        }
+        let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
+        for page in tasks.chunks(PAGE_TASKS as usize) {
+            for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
+                groups.add(TaskRange::single(facts.task), alone(node, facts, self.flow.as_ref()).await?)?;
             }
-            size_bytes += least_bytes(&facts.spec);
-            if size_bytes > limits::SUBMISSION_BYTES {
-                let limit = limits::SUBMISSION_BYTES;
-                let detail = format!("the selected tasks of {id} take more than {limit} bytes");
-                return Err(Refusal(
-                    Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64).hint(FEWER_TASKS),
-                ));
+        }
+        Ok(())
+    }
+
+    async fn add_parts(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        for (array, spec) in views::groups(node, self.id).await?.1 {
+            let later =
+                self.tasks.iter().skip(self.tasks.partition_point(|range| range.end() <= array.first));
+            for range in later.take_while(|range| range.first < array.end()) {
+                let first = range.first.max(array.first);
+                let count = u32::try_from(range.end().min(array.end()).0 - first.0).unwrap_or(u32::MAX);
+                let mut part = anywhere(spec.clone());
+                part.options.webhook = None;
+                if array.count > 1 {
+                    part.options.first_index = Some(spec.index_of(array.first, first));
+                }
+                groups.add(TaskRange { first, count }, part)?;
             }
-            groups.push(GroupSubmission { spec: alone(node, facts, flow.as_ref()).await?, count: 1 });
-            again.push(facts.task);
         }
-        if groups.len() > limits::BATCH_TASKS {
-            let detail = format!("the request selects more than {} tasks of {id}", limits::BATCH_TASKS);
-            let problem = Problem::new(ErrorCode::OutOfBounds, detail).limit(limits::BATCH_TASKS as u64);
-            return Err(Refusal(problem.hint(FEWER_TASKS)));
-        }
+        Ok(())
     }
-    if let Which::Only(ranges) = which {
-        let named: u64 = ranges.iter().map(|range| u64::from(range.count)).sum();
-        if named != again.len() as u64 {
-            let detail =
-                format!("`tasks` names {named} task(s), but only {} of them belong to {id}", again.len());
-            return Err(refuse("tasks", detail));
+}
+
+/// The groups of a new job, within the limits of a submission.
+struct Groups {
+    /// The job that runs again.
+    id: JobId,
+    submitted: Vec<GroupSubmission>,
+    /// The tasks that each group repeats.
+    tasks: Vec<TaskRange>,
+    size_bytes: usize,
+}
+
+impl Groups {
+    fn add(&mut self, tasks: TaskRange, spec: TaskSpec) -> Result<(), Refusal> {
+        self.size_bytes += least_bytes(&spec);
+        if self.size_bytes > limits::SUBMISSION_BYTES {
+            let limit = limits::SUBMISSION_BYTES;
+            let detail = format!("the selected tasks of {} take more than {limit} bytes", self.id);
+            return Err(Refusal(Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64)));
         }
+        if self.submitted.len() == limits::BATCH_TASKS {
+            return Err(too_scattered(self.id));
+        }
+        self.submitted.push(GroupSubmission { spec, count: tasks.count });
+        self.tasks.push(tasks);
+        Ok(())
     }
-    let Some(first) = groups.first_mut() else {
-        let problem =
-            Problem::new(ErrorCode::NotFound, format!("no task of {id} has failed or was cancelled"));
-        return Err(Refusal(
-            problem.hint(format!("`grey job rerun {id} --all` runs all of its tasks again")),
-        ));
-    };
-    first.spec.options.webhook = head.spec.options.webhook.clone();
-    let flow = flow.map_or_else(FlowSubmission::default, |flow| flow::again(&flow, &again));
-    Ok((head.info, groups, flow))
 }
 
 /// A lower bound for the size of a spec in a submission. It stops the copying of specs that no submission can hold.
@@ -227,6 +228,7 @@ pub(super) async fn alone(
     let mut spec = anywhere(facts.spec.as_ref().clone());
     // The webhook belongs to the job.
     spec.options.webhook = None;
+    spec.options.first_index = None;
     let mut set = |name: &str, value: String| {
         // The item replaces a variable of its name, as on the worker.
         spec.environment.retain(|(other, _)| name != "GREY_ITEM" || other != name);
@@ -238,14 +240,13 @@ pub(super) async fn alone(
         set("GREY_INDEX", index.to_string());
     }
     let stage = flow.and_then(|flow| flow.stage_of(facts.task));
-    let position = facts.task.0.saturating_sub(stage.map_or(facts.task.0, |(_, stage)| stage.tasks.first.0));
+    let index = facts.index.unwrap_or(0);
     match stage.and_then(|(_, stage)| stage.items) {
         None => {}
         Some(Items::Numbers(first)) => {
-            set("GREY_ITEM", first.saturating_add(i64::try_from(position).unwrap_or(i64::MAX)).to_string());
+            set("GREY_ITEM", first.saturating_add(index.into()).to_string());
         }
         Some(Items::Listed(list)) => {
-            let index = u32::try_from(position).unwrap_or(u32::MAX);
             drop(node.blobs.ensure(&list.digest).await);
             let item = node.items.item(&node.blobs.local, list, index).await;
             let item = match item {

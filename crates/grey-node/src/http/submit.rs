@@ -28,6 +28,7 @@ use crate::node::Node;
 use crate::problems::unreadable;
 use crate::reports::LastReport;
 use crate::retention::Class;
+use crate::worker::items::UsedLines;
 use crate::worker::{ListProblem, items};
 
 /// The most tasks of earlier jobs whose output files a submission can use.
@@ -403,11 +404,11 @@ async fn lists(
         let Some(Items::Listed(list)) = stage.items else { continue };
         let field = format!("tasks[{}].items", at(first));
         blobs::check(node, scope, &field, &list.digest, list.size_bytes, again).await?;
-        let count = submission.groups.get(first).map_or(0, |group| group.count);
+        let used = UsedLines::of(submission.groups.get(first..group).unwrap_or_default());
         let until = node.keeping.promised_until();
         if again.is_some() {
             // Only a majority of the servers has each file, and nobody can send it again.
-            let missing = stream::iter(items::missing(&node.blobs.local, list).await).map(Ok);
+            let missing = stream::iter(items::missing(&node.blobs.local, list, used.clone()).await).map(Ok);
             let field = &field;
             let fetch = |file: BlobReference| async move {
                 blobs::check(node, scope, field, &file.digest, file.size_bytes, again).await
@@ -416,7 +417,7 @@ async fn lists(
         }
         let claims = node.claims.clone();
         let may_name = move |digest: &Digest| again.is_some() || claims.may_name(scope, digest);
-        let problem = match items::check(&node.blobs.local, list, count, until, may_name).await {
+        let problem = match items::check(&node.blobs.local, list, used, until, may_name).await {
             Ok(files) => {
                 listed.extend(files.iter().map(|file| (file.digest, file.size_bytes)));
                 continue;
@@ -424,8 +425,8 @@ async fn lists(
             Err(ListProblem::Line(line, what)) => {
                 Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
             }
-            Err(ListProblem::Count(lines)) => {
-                let detail = format!("`count` is {count}, but the list has {lines} line(s)");
+            Err(ListProblem::Count { tasks, lines }) => {
+                let detail = format!("`count` is {tasks}, but the list has {lines} line(s)");
                 Problem::new(ErrorCode::InvalidRequest, detail).limit(u64::from(lines))
             }
             Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),

@@ -22,13 +22,12 @@ impl TaskItems {
             self.0 = Some((facts.job, views::flow(node, facts.job).await.ok()?));
         }
         let stage = self.0.as_ref()?.1.as_ref().and_then(|flow| flow.stage_of(facts.task));
-        let Some((items, first)) = stage.and_then(|(_, stage)| Some((stage.items?, stage.tasks.first)))
-        else {
+        let Some(items) = stage.and_then(|(_, stage)| stage.items) else {
             // A task of a rerun has its item as a variable.
             let variable = facts.spec.environment.iter().find(|(name, _)| name == "GREY_ITEM");
             return variable.map(|(_, item)| item.clone());
         };
-        let position = u32::try_from(facts.task.0.checked_sub(first.0)?).ok()?;
+        let position = facts.index.unwrap_or(0);
         match items {
             Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
             Items::Listed(list) => Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text),

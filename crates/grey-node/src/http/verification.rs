@@ -357,7 +357,9 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
         labels: labels.into_iter().collect(),
         key: None,
         groups: vec![GroupSubmission { spec, count: 1 }],
-        flow: flow.map(|flow| flow::again(&flow, &[task])).unwrap_or_default(),
+        flow: flow
+            .map(|flow| flow::again(&flow, &[grey_core::TaskRange::single(task)], flow::Form::Alone))
+            .unwrap_or_default(),
         wall_ms: wall_ms(),
         within_quota: false,
     })

@@ -303,7 +303,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
             Some(LiveFacts { state: name, reason, attempt: live.epoch.0, worker, node })
         })
     };
-    let index = position(group.tasks, task);
+    let index = position(group.tasks, &spec, task);
     let cancelled_because = state.flow(group.job).filter(|_| live.is_none()).and_then(|flow| {
         let progress = |number: u32| {
             let stage = flow.stages.get(number as usize)?;
@@ -329,9 +329,8 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
     })
 }
 
-fn position(tasks: TaskRange, task: TaskId) -> Option<u32> {
-    let index = u32::try_from(task.0.saturating_sub(tasks.first.0)).ok();
-    index.filter(|_| tasks.count > 1)
+fn position(tasks: TaskRange, spec: &TaskSpec, task: TaskId) -> Option<u32> {
+    (tasks.count > 1 || spec.options.first_index.is_some()).then(|| spec.index_of(tasks.first, task))
 }
 
 /// An ended job, whose tasks share its specs.
@@ -371,7 +370,7 @@ impl EndedJob {
             job: self.id,
             info: self.info.clone(),
             spec: spec.clone(),
-            index: position(*tasks, task),
+            index: position(*tasks, spec, task),
             counts: self.counts,
             ended_at_ms: Some(self.ended_at_ms),
             cancelled_because: unmet.or(because_of_flow),
@@ -708,7 +707,7 @@ pub(super) fn status_and_attempt(
             (end.state(), ended_reason(facts, end, result.as_ref()), reached)
         }
     };
-    // A task of a rerun is no part of an array, and has its index as a variable.
+    // A task of a small rerun is no part of an array, and has its index as a variable.
     let kept_index = || facts.spec.environment.iter().find(|(name, _)| name == "GREY_INDEX")?.1.parse().ok();
     let status = TaskStatus {
         id: facts.task.to_string(),

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +11,7 @@ use std::time::SystemTime;
 
 use grey_api::InputRequest;
 use grey_blob::BlobStore;
-use grey_core::{BlobReference, InputFile, limits, validate};
+use grey_core::{BlobReference, GroupSubmission, InputFile, limits, validate};
 use grey_proof::Digest;
 use serde::Deserialize;
 
@@ -110,13 +111,45 @@ pub(crate) fn files(path: &Path, mut each: impl FnMut(Digest)) -> std::io::Resul
     }
 }
 
-/// The files that a list names and that this node lacks. [`check`] reports a list that cannot be read.
-pub(crate) async fn missing(blobs: &Arc<BlobStore>, list: BlobReference) -> Vec<BlobReference> {
+/// The lines of a list that have tasks.
+#[derive(Clone)]
+pub(crate) enum UsedLines {
+    /// All lines, of which there must be this many.
+    All(u32),
+    /// The lines of parts of an array, ascending. The list was counted for the whole array.
+    Parts(Vec<Range<u32>>),
+}
+
+impl UsedLines {
+    /// The lines of the groups of a stage.
+    pub(crate) fn of(groups: &[GroupSubmission]) -> UsedLines {
+        let part = |group: &GroupSubmission| {
+            group.spec.options.first_index.map(|first| first..first.saturating_add(group.count))
+        };
+        let whole = || UsedLines::All(groups.first().map_or(0, |group| group.count));
+        groups.iter().map(part).collect::<Option<_>>().map_or_else(whole, UsedLines::Parts)
+    }
+
+    fn contains(&self, line: u32) -> bool {
+        let UsedLines::Parts(parts) = self else { return true };
+        parts.get(parts.partition_point(|part| part.end <= line)).is_some_and(|part| part.contains(&line))
+    }
+}
+
+/// The files that the used lines of a list name and that this node lacks. [`check`] reports a list that cannot be read.
+pub(crate) async fn missing(
+    blobs: &Arc<BlobStore>,
+    list: BlobReference,
+    used: UsedLines,
+) -> Vec<BlobReference> {
     let blobs = blobs.clone();
     let found = tokio::task::spawn_blocking(move || {
         let mut missing = Vec::new();
-        let walked = walk(&File::open(blobs.path_of(&list.digest)).ok()?, |_, line| {
-            let file = parse(line).ok().and_then(|item| item.file).map(|file| file.blob);
+        let walked = walk(&File::open(blobs.path_of(&list.digest)).ok()?, |number, line| {
+            let file = parse(line)
+                .ok()
+                .and_then(|item| item.file.filter(|_| used.contains(number)))
+                .map(|file| file.blob);
             missing.extend(file.filter(|file| !blobs.path_of(&file.digest).exists()));
             Ok::<(), core::convert::Infallible>(())
         });
@@ -130,17 +163,17 @@ pub(crate) enum ListProblem {
     /// A line is invalid. Lines are counted from 1.
     Line(u32, String),
     /// The number of lines differs from that of the tasks.
-    Count(u32),
+    Count { tasks: u32, lines: u32 },
     /// It cannot be read.
     Unreadable(String),
 }
 
-/// Checks that a list has `count` valid items. The files that it names must be stored, `may_name` must allow them, and
+/// Checks that a list has valid items. The files of the used lines must be stored, `may_name` must allow them, and
 /// they stay until `counted_on_until`. Returns these files.
 pub(crate) async fn check(
     blobs: &Arc<BlobStore>,
     list: BlobReference,
-    count: u32,
+    used: UsedLines,
     counted_on_until: SystemTime,
     may_name: impl Fn(&Digest) -> bool + Send + 'static,
 ) -> Result<Vec<BlobReference>, ListProblem> {
@@ -153,7 +186,7 @@ pub(crate) async fn check(
         let lines = walk(&file, |number, line| {
             let wrong = |what: String| (number.saturating_add(1), what);
             let item = parse(line).map_err(wrong)?;
-            let Some(file) = item.file else { return Ok(()) };
+            let Some(file) = item.file.filter(|_| used.contains(number)) else { return Ok(()) };
             files.push(file.blob);
             let found = blobs.count_on_now(&file.blob.digest, counted_on_until).ok().flatten();
             let found = found.filter(|size_bytes| *size_bytes == file.blob.size_bytes);
@@ -163,8 +196,10 @@ pub(crate) async fn check(
             }
         });
         match lines {
-            Ok(lines) if lines == count => Ok(files),
-            Ok(lines) => Err(ListProblem::Count(lines)),
+            Ok(lines) => match used {
+                UsedLines::All(tasks) if tasks != lines => Err(ListProblem::Count { tasks, lines }),
+                _ => Ok(files),
+            },
             Err(WalkError::Said((line, what))) => Err(ListProblem::Line(line, what)),
             Err(WalkError::Io(error)) => Err(ListProblem::Unreadable(error.to_string())),
         }
@@ -273,9 +308,9 @@ mod tests {
                 assert_eq!(item.text, expected);
             }
             assert!(matches!(lists.item(&blobs, list, 3).await, Err(GatherError::Refused(_))));
-            assert!(check(&blobs, list, 3, SystemTime::now(), |_| true).await.is_ok());
-            let counted = check(&blobs, list, 4, SystemTime::now(), |_| true).await;
-            assert!(matches!(counted, Err(ListProblem::Count(3))));
+            assert!(check(&blobs, list, UsedLines::All(3), SystemTime::now(), |_| true).await.is_ok());
+            let counted = check(&blobs, list, UsedLines::All(4), SystemTime::now(), |_| true).await;
+            assert!(matches!(counted, Err(ListProblem::Count { tasks: 4, lines: 3 })));
         }
     }
 
@@ -285,7 +320,7 @@ mod tests {
         let outside = format!(r#"{{"path":"../a","digest":"{}","size_bytes":1}}"#, Digest::of(b"absent"));
         for wrong in ["7", "{}", "\"a", "", "\"a\\u0000b\"", absent.as_str(), outside.as_str()] {
             let (_directory, blobs, list) = kept(&format!("\"right\"\n{wrong}\n\"right\"\n")).await;
-            let checked = check(&blobs, list, 3, SystemTime::now(), |_| true).await;
+            let checked = check(&blobs, list, UsedLines::All(3), SystemTime::now(), |_| true).await;
             assert!(matches!(checked, Err(ListProblem::Line(2, _))), "{wrong} was taken for an item");
         }
     }
@@ -296,10 +331,24 @@ mod tests {
         let line = format!(r#"{{"path":"a","digest":"{}","size_bytes":{}}}"#, list.digest, list.size_bytes);
         let digest = blobs.put(line.clone().into(), None).await.unwrap();
         let items = BlobReference { digest, size_bytes: line.len() as u64 };
-        assert!(check(&blobs, items, 1, SystemTime::now(), |_| true).await.is_ok());
-        let checked = check(&blobs, items, 1, SystemTime::now(), |_| false).await;
+        assert!(check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| true).await.is_ok());
+        let checked = check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| false).await;
         let Err(ListProblem::Line(1, what)) = checked else { panic!("it was named") };
         assert!(what.ends_with("was not sent"), "{what}");
+    }
+
+    #[tokio::test]
+    async fn item_list_check_returns_only_the_files_of_used_lines() {
+        let (_directory, blobs, file) = kept("content").await;
+        let line = |digest| format!(r#"{{"path":"a","digest":"{digest}","size_bytes":7}}"#);
+        let absent = line(Digest::of(b"absent"));
+        let lines = [absent.clone(), line(file.digest), absent, line(file.digest)].join("\n");
+        let digest = blobs.put(lines.clone().into(), None).await.unwrap();
+        let (list, used) =
+            (BlobReference { digest, size_bytes: lines.len() as u64 }, UsedLines::Parts(vec![1..2, 3..4]));
+        assert_eq!(missing(&blobs, list, used.clone()).await, []);
+        assert_eq!(missing(&blobs, list, UsedLines::All(4)).await.len(), 2);
+        assert_eq!(check(&blobs, list, used, SystemTime::now(), |_| true).await.ok(), Some(vec![file, file]));
     }
 
     #[tokio::test]
