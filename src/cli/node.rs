@@ -127,7 +127,7 @@ pub fn doing(node: &NodeStatus) -> String {
     };
     match (node.standing.as_str(), node.cordoned) {
         ("admitted", false) if node.slots == Some(0) && node.presence.as_deref() == Some("present") => {
-            format!("{does}, disk full or leaving")
+            format!("{does}, {}", super::status::closed(node.closure.as_deref()).0)
         }
         ("admitted", false) => does,
         ("admitted", true) => format!("{does}, cordoned"),
@@ -390,6 +390,7 @@ mod tests {
             health: None,
             held: None,
             slots: None,
+            closure: None,
             shut_executors: Vec::new(),
             replication: None,
             sandbox: None,
@@ -410,7 +411,7 @@ mod tests {
             ),
             (
                 NodeStatus { slots: Some(0), ..status("admitted", Some("present"), None, false) },
-                "present, disk full or leaving",
+                "present, disk full or stopping",
             ),
             (NodeStatus { cordoned: true, ..status("blocked", Some("lost"), None, false) }, "blocked"),
             (status("admitted", None, Some(1), true), "leads"),

@@ -210,6 +210,15 @@ pub fn faded(half_life_ms: Option<u64>) -> String {
     }
 }
 
+/// Words for the `closure` of a worker without slots, and whether that may be a fault.
+pub fn closed(closure: Option<&str>) -> (&'static str, bool) {
+    match closure {
+        Some("stopping") => ("stopping", false),
+        Some("disk_full") => ("disk full", true),
+        _ => ("disk full or stopping", true),
+    }
+}
+
 /// The reason why a present worker gets no tasks, and whether that is a fault. A cordon is an operator's order, and a
 /// quarantine ends by itself.
 pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, bool)> {
@@ -217,7 +226,7 @@ pub fn takes_no_tasks(worker: &grey_api::WorkerStatus) -> Option<(&'static str, 
         _ if worker.presence != "present" => None,
         _ if worker.tier == "none" => Some(("refused by the trust policy", true)),
         _ if worker.tier == "blocked" && !worker.blocked => Some(("leaving", false)),
-        _ if worker.slots == 0 => Some(("disk full or leaving", true)),
+        _ if worker.slots == 0 => Some(closed(worker.closure.as_deref())),
         _ if worker.cordoned => Some(("cordoned", false)),
         _ => worker.quarantined.then_some(("quarantined", false)),
     }

@@ -112,6 +112,7 @@ fn worker_that_drains_on_sigterm_lets_tasks_end_and_returns_the_others() {
     kill(cluster.process_id("w1"), "TERM");
     wait_until("it drains", || cluster.said("w1").contains("draining before the end"));
     std::fs::write(&go, "").unwrap();
+    wait_until("the list says so", || cluster.grey(&["node", "list"]).text.contains(", stopping"));
     assert_eq!(cluster.status_of("w1"), Some(0));
     assert_eq!(
         (counts("completed"), counts("failed"), counts("pending")),

@@ -80,7 +80,7 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
         cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
     });
     let doctor = cluster.grey(&["doctor"]);
-    let finding = "1 without new tasks: disk full or leaving (w1)";
+    let finding = "1 without new tasks: disk full (w1)";
     assert!(doctor.status == 1 && doctor.text.contains(finding), "{}", doctor.text);
     cluster.start_worker("w2");
     let waited = cluster.grey(&["job", "wait", "j1"]);
@@ -97,9 +97,7 @@ fn worker_without_inodes_takes_no_tasks() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = on_small_disk(&cluster) else { return };
     disk.use_up_inodes();
-    wait_until("the doctor names the worker", || {
-        cluster.grey(&["doctor"]).text.contains("disk full or leaving (w1)")
-    });
+    wait_until("the doctor names the worker", || cluster.grey(&["doctor"]).text.contains("disk full (w1)"));
     cluster.kill_9("w1");
 }
 

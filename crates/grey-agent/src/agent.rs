@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Devices, Finished, FromWorker, Heartbeat, JobId,
-    Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SandboxLevel, Signer,
-    Stage, StatementVersion, TaskSpec, ToWorker, Usage, WorkerId, WorkerMessage, limits,
+    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Devices, Finished, FromWorker, Heartbeat,
+    JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SandboxLevel,
+    Signer, Stage, StatementVersion, TaskSpec, ToWorker, Usage, WorkerId, WorkerMessage, limits,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -458,6 +458,7 @@ impl Agent {
         holding.sort_unstable();
         holding.dedup();
         holding.truncate(limits::WORKER_SLOTS as usize);
+        let closure = self.drain.as_ref().and_then(|drain| drain.closure);
         self.outputs.push_back(Output::Send(FromWorker::Register(RegisterWorker {
             node: self.options.signer.node,
             name: self.options.name.clone(),
@@ -471,7 +472,14 @@ impl Agent {
             devices: self.options.devices.clone(),
             certificate: self.options.signer.certificate,
             holding,
-            options: self.options.task_options.iter().copied().chain([SIGNS_V2_TAG]).collect(),
+            options: self
+                .options
+                .task_options
+                .iter()
+                .copied()
+                .chain([SIGNS_V2_TAG])
+                .chain(closure.map(Closure::tag))
+                .collect(),
         })));
     }
 

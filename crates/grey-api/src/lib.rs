@@ -99,8 +99,8 @@ pub use types_usage::{
 pub use types_verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
 pub use types_webhooks::WebhookStatus;
 pub use words::{
-    AttemptOutcome, AuditOutcomeName, EstimateSource, EventName, ExecutorName, HealthName, JobState,
-    MissedRunsRule, NetworkName, NodeRoleName, OverlapRule, PresenceName, PressureLevel, ReplicationName,
-    RequiredTier, RerunChoice, RootClassName, SandboxName, StageState, StandingName, TaskState, TierName,
-    VerdictName, VerifyPolicy, WebhookStateName,
+    AttemptOutcome, AuditOutcomeName, ClosureName, EstimateSource, EventName, ExecutorName, HealthName,
+    JobState, MissedRunsRule, NetworkName, NodeRoleName, OverlapRule, PresenceName, PressureLevel,
+    ReplicationName, RequiredTier, RerunChoice, RootClassName, SandboxName, StageState, StandingName,
+    TaskState, TierName, VerdictName, VerifyPolicy, WebhookStateName,
 };

@@ -9,7 +9,7 @@ use crate::types_retention::StoredContent;
 use crate::types_servers::ReplicationStatus;
 use crate::types_trust::NodeAppraisalStatus;
 use crate::words::{
-    HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
+    ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
 };
 
 /// A tenant's defaults for omitted fields of its tasks.
@@ -321,6 +321,10 @@ pub struct NodeStatus {
     /// Number of attempts that its worker asks for; 0 while it drains or its disk is full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
+    /// The reason why `slots` is 0, if the worker names one: `stopping` or `disk_full`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<ClosureName>)]
+    pub closure: Option<String>,
     /// Executors of the worker that failed too often recently, such as `process`. They get no work for about 30 s, and
     /// then a little as a test.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

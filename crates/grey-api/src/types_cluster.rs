@@ -11,7 +11,9 @@ use crate::types_page::CommitTimes;
 use crate::types_retention::RetentionStatus;
 use crate::types_secrets::SecretsKeyStatus;
 use crate::types_servers::ServerStatus;
-use crate::words::{NetworkName, PresenceName, PressureLevel, RootClassName, SandboxName, TierName};
+use crate::words::{
+    ClosureName, NetworkName, PresenceName, PressureLevel, RootClassName, SandboxName, TierName,
+};
 
 /// A worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -48,6 +50,10 @@ pub struct WorkerStatus {
     pub running: Option<u32>,
     /// Number of attempts that the worker asks for.
     pub slots: u32,
+    /// The reason why `slots` is 0, if the worker names one: `stopping` or `disk_full`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<ClosureName>)]
+    pub closure: Option<String>,
     /// Thousandths of processor cores.
     pub cpu_millicores: u64,
     /// Memory in bytes.

@@ -113,6 +113,8 @@ words! {
     StandingName = "admitted" | "leaving" | "blocked";
     /// Whether a worker can be reached.
     PresenceName = "present" | "lost";
+    /// The reason why a worker asks for no tasks.
+    ClosureName = "stopping" | "disk_full";
     /// Health of a worker.
     HealthName = "active" | "suspect" | "quarantined" | "probation";
     /// Pressure level of admission control.

@@ -160,4 +160,4 @@ pub use waiting::{InOrder, Waiting};
 pub use webhook::{
     JobWebhook, RecordWebhooks, WebhookOutcome, WebhookResult, WebhookRow, WebhookState, WebhookUrl,
 };
-pub use worker_message::{FromWorker, Heartbeat, ReportAnswer, ToWorker, WorkerMessage};
+pub use worker_message::{Closure, FromWorker, Heartbeat, ReportAnswer, ToWorker, WorkerMessage};

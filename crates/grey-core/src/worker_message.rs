@@ -10,6 +10,37 @@ use crate::command::{RegisterWorker, Report, Revoked};
 use crate::effect::Assignment;
 use crate::ids::WorkerId;
 
+/// The reason why a worker offers no slots. It stands among the tags of the worker's task options.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Closure {
+    /// The worker's process ends soon.
+    Stopping,
+    DiskFull,
+}
+
+impl Closure {
+    /// The announced tag. It never changes.
+    pub fn tag(self) -> u16 {
+        match self {
+            Closure::Stopping => 0xf401,
+            Closure::DiskFull => 0xf402,
+        }
+    }
+
+    /// The reason among the tags that a worker has announced. Workers of earlier versions announce none.
+    pub fn among(tags: &[u16]) -> Option<Closure> {
+        [Closure::Stopping, Closure::DiskFull].into_iter().find(|closure| tags.contains(&closure.tag()))
+    }
+
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Closure::Stopping => "stopping",
+            Closure::DiskFull => "disk_full",
+        }
+    }
+}
+
 /// A heartbeat. Its answer extends the worker's lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {

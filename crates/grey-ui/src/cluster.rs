@@ -129,6 +129,8 @@ fn worker_row(worker: &WorkerStatus, node: Option<&NodeStatus>) -> WorkerRow {
     let (icon, state) = match (worker.presence.as_str(), health) {
         _ if worker.blocked => ("off", "Blocked"),
         ("lost", _) => ("bad", "Lost"),
+        _ if worker.closure.as_deref() == Some("disk_full") => ("bad", "Disk full"),
+        _ if worker.closure.as_deref() == Some("stopping") => ("off", "Stopping"),
         (_, "quarantined") => ("warn", "In quarantine"),
         (_, "suspect") => ("warn", "Suspect"),
         (_, "probation") => ("warn", "On probation"),
@@ -230,6 +232,9 @@ mod tests {
         });
         let blocked: WorkerStatus = serde_json::from_value(worker).unwrap();
         assert_eq!(worker_row(&blocked, None).state, "Blocked");
+        let (presence, closure) = ("present".to_owned(), Some("disk_full".to_owned()));
+        let full = WorkerStatus { blocked: false, presence, closure, ..blocked.clone() };
+        assert_eq!(worker_row(&full, None).state, "Disk full");
         assert_eq!(worker_row(&WorkerStatus { blocked: false, ..blocked }, None).state, "Lost");
     }
 }

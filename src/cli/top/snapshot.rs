@@ -315,6 +315,7 @@ mod tests {
             health: None,
             held: None,
             slots: None,
+            closure: None,
             shut_executors: Vec::new(),
             replication: None,
             sandbox: None,

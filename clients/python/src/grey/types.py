@@ -15,6 +15,10 @@ AttemptOutcome: TypeAlias = str
 AuditOutcomeName: TypeAlias = str
 
 
+# The reason why a worker asks for no tasks.
+ClosureName: TypeAlias = str
+
+
 # A SHA-256 digest.
 DigestText: TypeAlias = str
 
@@ -839,6 +843,7 @@ class NodeStatus(_NodeStatus, total=False):
     # Address of a server.
     address: str | None
     appraisal: NodeAppraisalStatus | None
+    closure: ClosureName | None
     # Whether an operator cordoned this worker, so that it gets no new work.
     cordoned: bool
     # The newest feature level that the node understands.
@@ -1931,6 +1936,7 @@ class WorkerStatus(_WorkerStatus, total=False):
     asked_memory_bytes: int
     # Whether an operator has blocked its node. Servers refuse it, so it counts as `lost`.
     blocked: bool
+    closure: ClosureName | None
     # Whether an operator has cordoned or drained it, so that it gets no new tasks.
     cordoned: bool
     # Its devices by kind.

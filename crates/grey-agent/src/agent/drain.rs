@@ -1,7 +1,7 @@
 //! The end of a worker whose machine goes away: it takes no more tasks, and returns those that it cannot finish.
 //! A pause does the same for a time.
 
-use grey_core::{AttemptId, FromWorker, Revoked, WorkerId};
+use grey_core::{AttemptId, Closure, FromWorker, Revoked, WorkerId};
 
 use super::{Agent, HeldPhase, Link, Output};
 use crate::executor::StopReason;
@@ -14,14 +14,21 @@ pub(super) struct Drain {
     /// Whether a heartbeat was answered since the last announcement. Attempts that the cluster had assigned before the
     /// announcement arrive earlier.
     pub(super) is_heard: bool,
+    /// Unset for a pause without a reason that the cluster shows.
+    pub(super) closure: Option<Closure>,
+}
+
+impl Drain {
     /// Whether the worker stays, and takes tasks again after [`Agent::resume`].
-    is_pause: bool,
+    fn is_pause(&self) -> bool {
+        self.closure != Some(Closure::Stopping)
+    }
 }
 
 impl Agent {
     /// Takes no more tasks, and returns those that have not started. Running attempts continue.
     pub fn drain(&mut self) {
-        self.drain.get_or_insert_default().is_pause = false;
+        self.drain.get_or_insert_default().closure = Some(Closure::Stopping);
         // The next announcement offers no slots.
         self.announced_slots = 0;
         self.link = Link::Down;
@@ -49,10 +56,10 @@ impl Agent {
     }
 
     /// Takes no tasks until [`Agent::resume`]. Returns the waiting attempts, and those that the executor cannot start.
-    pub fn pause(&mut self, is_stuck: impl Fn(&AttemptId) -> bool) {
+    pub fn pause(&mut self, closure: Option<Closure>, is_stuck: impl Fn(&AttemptId) -> bool) {
         if self.drain.is_none() {
             self.drain();
-            self.drain.get_or_insert_default().is_pause = true;
+            self.drain.get_or_insert_default().closure = closure;
         }
         self.give_back_where(is_stuck);
     }
@@ -60,7 +67,7 @@ impl Agent {
     /// Ends a pause, once all its attempts are returned. Returns whether the worker takes tasks.
     pub fn resume(&mut self) -> bool {
         let has_returned =
-            self.drain.as_ref().is_some_and(|drain| drain.is_pause && drain.ended_early.is_empty());
+            self.drain.as_ref().is_some_and(|drain| drain.is_pause() && drain.ended_early.is_empty());
         if has_returned && self.held.values().all(|held| held.phase != HeldPhase::GivenBack) {
             self.drain = None;
             self.announced_slots = self.slots();

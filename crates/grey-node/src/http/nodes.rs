@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, NodeList, NodeStatus, Problem};
 use grey_core::{
-    Command, CordonNode, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding, NodeVersion,
+    Closure, Command, CordonNode, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding, NodeVersion,
     Presence, SetNodeStanding, SetQuarantine, SetSpare, WorkerId,
 };
 use grey_proof::Digest;
@@ -29,6 +29,7 @@ struct Announced {
     health: &'static str,
     held: u32,
     slots: u32,
+    closure: Option<Closure>,
     shut_executors: Vec<String>,
     sandbox: &'static str,
     limits_missing: Option<&'static str>,
@@ -59,6 +60,7 @@ fn status(
         health: announced.map(|announced| announced.health.to_owned()),
         held: announced.map(|announced| announced.held),
         slots: announced.map(|announced| announced.slots),
+        closure: announced.and_then(|announced| announced.closure).map(|closure| closure.name().to_owned()),
         shut_executors: announced.map(|announced| announced.shut_executors.clone()).unwrap_or_default(),
         replication: None,
         sandbox: announced.map(|announced| announced.sandbox.to_owned()),
@@ -83,6 +85,7 @@ pub(super) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
                 worker: *id,
                 presence,
                 health,
+                closure: Closure::among(&worker.options),
                 held: worker.held,
                 slots: worker.slots,
                 shut_executors,
@@ -376,6 +379,7 @@ mod tests {
     #[test]
     fn node_status_includes_worker_announcement() {
         let announced = Announced {
+            closure: None,
             worker: WorkerId(7),
             presence: "present",
             health: "suspect",

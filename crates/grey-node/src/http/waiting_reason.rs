@@ -68,11 +68,20 @@ fn quota_reserved(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String
     })
 }
 
+/// Why a worker offers no slots: words that follow a number of workers, and words that follow 1 worker.
+fn closure_words(worker: &Worker) -> (&'static str, &'static str) {
+    match grey_core::Closure::among(&worker.options) {
+        Some(grey_core::Closure::Stopping) => ("stopping", "is stopping"),
+        Some(grey_core::Closure::DiskFull) => ("with a full disk", "has a full disk"),
+        None => ("with a full disk or stopping", "has a full disk or is stopping"),
+    }
+}
+
 /// Why an assigned task has not started, if its worker is the reason.
 pub(super) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
     let row = state.workers().get(&worker)?;
     if row.slots == 0 {
-        return Some(format!("worker {worker} ({}) has a full disk or is leaving", row.name));
+        return Some(format!("worker {worker} ({}) {}", row.name, closure_words(row).1));
     }
     if !state.is_prefetched(task) {
         let (first, group) = state.group_of(task)?;
@@ -185,14 +194,18 @@ fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
 
 /// Why no worker that could run a task takes any; `None` if one does, or if there is no such worker.
 pub(super) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let (mut counts, mut closed) = (BTreeMap::<&str, usize>::new(), None);
     for (id, worker) in state.workers().iter().filter(|(_, worker)| worker.suits(spec)) {
         let is_quarantined = matches!(worker.quarantine.standing, WorkerHealth::Quarantined { .. });
         let why = match worker.presence {
             Presence::Lost => "lost",
             _ if worker.cordoned => "cordoned",
             _ if is_quarantined => "quarantined",
-            _ if worker.slots == 0 => "with a full disk or leaving",
+            _ if worker.slots == 0 => {
+                let (of_many, of_one) = closure_words(worker);
+                closed = Some(of_one);
+                of_many
+            }
             _ if state.executor_room(*id, spec.executor) != u32::MAX => "with a failing executor",
             _ => return None,
         };
@@ -205,8 +218,8 @@ pub(super) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
         Some("quarantined") => {
             "every worker that could run it is quarantined; `grey node release` ends that".to_owned()
         }
-        Some("with a full disk or leaving") => {
-            "every worker that could run it has a full disk, or is leaving the cluster".to_owned()
+        Some(_) if closed.is_some() => {
+            format!("every worker that could run it {}", closed.unwrap_or_default())
         }
         Some(_) => format!(
             "the executor `{}` failed too often on every worker that could run it; Grey tries it again within 1 min",

@@ -54,7 +54,7 @@ impl DiskPause {
             }
         } else if !self.is_paused && self.had_room.elapsed() >= FULL_TIMEOUT {
             self.is_paused = true;
-            agent.pause(|attempt| self.starting.contains(attempt));
+            agent.pause(Some(grey_core::Closure::DiskFull), |attempt| self.starting.contains(attempt));
             tracing::warn!(
                 "the disk is full; this worker returns the tasks that have not started, and takes no others"
             );

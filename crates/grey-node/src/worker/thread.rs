@@ -143,7 +143,7 @@ impl Worker {
 
     fn turns(&mut self, messages: &Receiver<WorkerMessage>) -> Result<(), NodeError> {
         if self.wiring.is_appraised.is_some() {
-            self.agent.pause(|_| false);
+            self.agent.pause(None, |_| false);
         }
         loop {
             self.end_drain();
