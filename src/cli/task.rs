@@ -294,7 +294,10 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
             None if explanation.feasible == Some(false) => {
                 "estimate  none: it starts when a worker joins that can run it\n".to_owned()
             }
-            None => "estimate  unknown\n".to_owned(),
+            None => {
+                "estimate  unknown: no similar task has ended, or other tenants, a quota or workers decide\n"
+                    .to_owned()
+            }
         });
     }
     text

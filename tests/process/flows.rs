@@ -320,6 +320,18 @@ fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
 }
 
 #[test]
+fn explain_takes_no_rate_from_tasks_that_ended_before_the_queue_began() {
+    let home = Home::new();
+    std::fs::write(home.path("short.yaml"), "version: 1\ntask:\n- { executor: noop, count: 300 }").unwrap();
+    assert_eq!(home.grey(&["submit", "short.yaml", "--wait"]).status, 0);
+    let long = "version: 1\ntask:\n- { command: [sleep, '600'], cpu: 1, count: 1000 }";
+    std::fs::write(home.path("long.yaml"), long).unwrap();
+    assert_eq!(home.grey(&["submit", "long.yaml"]).status, 0);
+    let explained = home.json(&["task", "explain", "t1300", "--json"]);
+    assert!(explained["ahead"].is_u64() && explained["estimated_from"] != "rate", "{explained}");
+}
+
+#[test]
 fn rerun_takes_the_failed_items_of_a_running_sweep() {
     let home = Home::new();
     let job = "version = 1\nparallel = 1\n[[task]]\neach = { items = ['bad', '600'] }\ncpu = '100m'\n\

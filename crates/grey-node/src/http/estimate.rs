@@ -6,6 +6,7 @@ use grey_store::StoreError;
 
 use super::quota::waits_for_removal;
 use super::waiting_reason::closed_reason;
+use crate::clock::wall_ms;
 use crate::records::Records;
 use crate::server::EndRate;
 
@@ -27,6 +28,9 @@ pub(crate) struct Peers {
     pub(crate) running: Vec<AttemptId>,
     /// Whether the end of any attempt makes room for the task. Otherwise the rate of ends says nothing about its wait.
     pub(crate) follows_any: bool,
+    /// The submission of the first task of the queue; wall clock, milliseconds since 1970. Attempts that ended earlier
+    /// say nothing about the tasks that run now.
+    pub(crate) queued_at_ms: u64,
 }
 
 /// An estimate and its source.
@@ -68,26 +72,31 @@ pub(crate) fn basis(state: &State, task: TaskId) -> Option<Basis> {
 fn peers(state: &State, task: TaskId) -> Option<Peers> {
     let (first, group) = state.group_of(task)?;
     let spec = state.spec(first)?;
-    let follows_any = state.live().values().take(RUNNING).all(|live| {
-        let Some(worker) = live.phase.worker().and_then(|worker| state.workers().get(&worker)) else {
-            return true;
-        };
-        let leaves_enough = |ending: &TaskSpec| {
-            let has = |needed: &Devices| {
-                ending.devices.iter().any(|held| held.name == needed.name && held.count >= needed.count)
+    let (parallel, counts) =
+        (state.flow(group.job).and_then(|flow| flow.parallel), state.jobs().get(&group.job)?.counts);
+    let is_held_back = state.lacking_quota(task).is_some()
+        || parallel.is_some_and(|most| counts.assigned + counts.running >= u64::from(most));
+    let follows_any = !is_held_back
+        && state.live().values().take(RUNNING).all(|live| {
+            let Some(worker) = live.phase.worker().and_then(|worker| state.workers().get(&worker)) else {
+                return true;
             };
-            let or_free = |of: fn(&Resources) -> u64| {
-                of(&ending.resources).max(of(&worker.capacity).saturating_sub(of(&worker.charged)))
+            let leaves_enough = |ending: &TaskSpec| {
+                let has = |needed: &Devices| {
+                    ending.devices.iter().any(|held| held.name == needed.name && held.count >= needed.count)
+                };
+                let or_free = |of: fn(&Resources) -> u64| {
+                    of(&ending.resources).max(of(&worker.capacity).saturating_sub(of(&worker.charged)))
+                };
+                let room = Resources {
+                    cpu_millicores: ending.resources.cpu_millicores,
+                    memory_bytes: or_free(|resources| resources.memory_bytes),
+                    disk_bytes: or_free(|resources| resources.disk_bytes),
+                };
+                spec.resources.fits(&room) && spec.devices.iter().all(has)
             };
-            let room = Resources {
-                cpu_millicores: ending.resources.cpu_millicores,
-                memory_bytes: or_free(|resources| resources.memory_bytes),
-                disk_bytes: or_free(|resources| resources.disk_bytes),
-            };
-            spec.resources.fits(&room) && spec.devices.iter().all(has)
-        };
-        worker.suits(spec) && state.spec(live.group).is_some_and(|ending| leaves_enough(ending))
-    });
+            worker.suits(spec) && state.spec(live.group).is_some_and(|ending| leaves_enough(ending))
+        });
     let job = state.jobs().get(&group.job)?.info.tasks;
     let live = state.live().range(job.first..job.end()).take(MAX_TASKS_SCANNED);
     // An assigned task starts within moments, unless it is prefetched.
@@ -98,7 +107,9 @@ fn peers(state: &State, task: TaskId) -> Option<Peers> {
     };
     let running = live.filter(|(task, live)| runs(**task, live.phase)).take(RUNNING);
     let running = running.map(|(task, live)| AttemptId { task: *task, epoch: live.epoch }).collect();
-    Some(Peers { group: group.tasks, job, running, follows_any })
+    let head = state.ready().values().flatten().next().and_then(|key| state.groups().get(&key.group));
+    let queued_at_ms = state.jobs().get(&head.unwrap_or(group).job)?.info.created_at_ms;
+    Some(Peers { group: group.tasks, job, running, follows_any, queued_at_ms })
 }
 
 /// Estimates the wait of a task that has `ahead` tasks before it. The best data are the durations of its own group.
@@ -119,7 +130,8 @@ pub(crate) fn estimate(
     if let Some(wait_ms) = of_durations {
         return Ok(Some(Estimate { wait_ms, from: "durations" }));
     }
-    if let Some(wait_ms) = rate.time_for_ms(ahead.saturating_add(1)).filter(|_| peers.follows_any) {
+    let queued_s = wall_ms().saturating_sub(peers.queued_at_ms) / 1_000;
+    if let Some(wait_ms) = rate.time_for_ms(ahead.saturating_add(1), queued_s).filter(|_| peers.follows_any) {
         return Ok(Some(Estimate { wait_ms, from: "rate" }));
     }
     let so_far = at_least(ahead, running_ms);

@@ -106,15 +106,19 @@ impl EndRate {
         buckets.ended.iter().sum()
     }
 
-    /// The time in which so many attempts end at the rate of the last minute, in milliseconds; `None` when none ended.
-    pub(crate) fn time_for_ms(&self, attempts: u64) -> Option<u64> {
-        self.time_at(self.begun.elapsed().as_secs(), attempts)
+    /// The time in which so many attempts end at the rate of the last `period_s` seconds, at most a minute, in
+    /// milliseconds; `None` when none ended.
+    pub(crate) fn time_for_ms(&self, attempts: u64, period_s: u64) -> Option<u64> {
+        self.time_at(self.begun.elapsed().as_secs(), attempts, period_s)
     }
 
-    fn time_at(&self, now_s: u64, attempts: u64) -> Option<u64> {
-        let ended = self.ended_at(now_s);
-        let window_ms = (now_s + 1).min(WINDOW_S as u64) * 1_000;
-        attempts.saturating_mul(window_ms).checked_div(ended)
+    fn time_at(&self, now_s: u64, attempts: u64, period_s: u64) -> Option<u64> {
+        let period_s = period_s.min(now_s + 1).min(WINDOW_S as u64);
+        let mut buckets = self.buckets.lock().ok()?;
+        buckets.advance(now_s);
+        let of_second = |age_s: u64| buckets.ended.get(((now_s - age_s) % WINDOW_S as u64) as usize);
+        let ended = (0..period_s).filter_map(of_second).sum();
+        attempts.saturating_mul(period_s * 1_000).checked_div(ended)
     }
 }
 
@@ -125,15 +129,16 @@ mod tests {
     #[test]
     fn end_rate_covers_last_minute_and_is_none_without_ended_attempts() {
         let rate = EndRate::new();
-        assert_eq!(rate.time_at(0, 10), None);
+        assert_eq!(rate.time_at(0, 10, 60), None);
         (0..20).for_each(|second| rate.count_at(second, 5));
         // 100 attempts ended in 20 s, so 10 more take 2 s.
-        assert_eq!(rate.time_at(19, 10), Some(2_000));
+        assert_eq!(rate.time_at(19, 10, 60), Some(2_000));
         assert_eq!((rate.ended_at(19), rate.ended_at(59)), (100, 100));
-        assert_eq!(rate.time_at(59, 10), Some(6_000));
-        assert_eq!(rate.time_at(69, 10), Some(12_000), "half of them are out of the window");
-        assert_eq!((rate.time_at(500, 10), rate.ended_at(500)), (None, 0));
+        assert_eq!((rate.time_at(24, 10, 5), rate.time_at(24, 10, 6)), (None, Some(12_000)));
+        assert_eq!(rate.time_at(59, 10, 60), Some(6_000));
+        assert_eq!(rate.time_at(69, 10, 60), Some(12_000), "half of them are out of the window");
+        assert_eq!((rate.time_at(500, 10, 60), rate.ended_at(500)), (None, 0));
         rate.count_at(500, 1);
-        assert_eq!(rate.time_at(500, 1), Some(60_000));
+        assert_eq!(rate.time_at(500, 1, 60), Some(60_000));
     }
 }
