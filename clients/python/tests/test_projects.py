@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import zipfile
 
 import pytest
 
@@ -40,6 +41,24 @@ print(executor.submit(pooled, "fork", local).exception())
 """)
     assert lines[:3] == ["[2, 4]"] * 3
     assert lines[3].endswith("move it into a module")
+
+
+def test_modules_from_a_zip_file_travel_and_function_needs_no_parentheses(run_program, tmp_path):
+    with zipfile.ZipFile(tmp_path / "packed.zip", "w") as writer:
+        writer.writestr("lib/alone.py", "def one(): return 1")
+        writer.writestr("lib/packed/__init__.py", "")
+        writer.writestr("lib/packed/first.py", "def two():\n    from .late import TWO\n    return TWO")
+        writer.writestr("lib/packed/late.py", "import pkgutil\nTWO = int(pkgutil.get_data('packed', 'data.txt'))")
+        writer.writestr("lib/packed/data.txt", "2")
+    lines = run_program(f"""
+import sys
+sys.path.append("{tmp_path}/packed.zip/lib")
+import alone, packed.first
+@grey.function
+def both(): return alone.one(), packed.first.two()
+print(executor.submit(both).result())
+""")
+    assert lines == ["(1, 2)"]
 
 
 def test_thread_of_a_call_does_not_delay_its_result(run_program):

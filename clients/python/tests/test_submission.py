@@ -9,7 +9,7 @@ import time
 import pytest
 
 import grey
-from grey import submission
+from grey import bundle, submission
 
 # A call with retries has a task of its own.
 SINGLY = grey.Options(cpu="1m", retries=1)
@@ -49,6 +49,10 @@ def test_calls_run_under_a_quota_that_is_smaller_than_their_job(own, tenant, quo
     with grey.Executor(own, options=SINGLY) as executor:
         assert list(executor.map(abs, range(12), timeout=40)) == list(range(12))
     assert sum(job["tasks"] for job in own.jobs(tenant=tenant)) == 12
+
+
+def test_runtime_of_a_job_counts_less_than_700_kb_against_the_storage():
+    assert len(bundle.launcher({}, {})) + len(bundle.archive({}, {})) < 700_000
 
 
 def test_refusal_by_a_storage_quota_names_the_option_of_the_output_limit(own):

@@ -18,7 +18,7 @@ from grey import transport
 
 
 class Server(ThreadingHTTPServer):
-    """Answers with the next of `answers`: a status, headers and a body, or None to break the connection."""
+    """Answers with the next of `answers`: a status, headers and a body, raw bytes, or None to break the connection."""
 
     daemon_threads = True
 
@@ -37,6 +37,10 @@ class Handler(BaseHTTPRequestHandler):
         self.server.connections.add(self.client_address)
         answer = self.server.answers.pop(0)
         if answer is None:
+            self.close_connection = True
+            return
+        if isinstance(answer, bytes):
+            self.wfile.write(answer)
             self.close_connection = True
             return
         status, headers, body = answer
@@ -97,6 +101,12 @@ def test_write_without_a_key_is_not_repeated_when_it_may_have_had_an_effect(serv
     with pytest.raises(grey.BrokenConnectionError):
         client.create_token("ci", "viewer")
     assert len(server.requests) == 1
+
+
+def test_server_that_expects_tls_is_named_without_retries(server, client):
+    server.answers = [b"\x15\x03\x03\x00\x02\x022"]
+    with pytest.raises(grey.ConfigurationError, match=r"https://127\.0\.0\.1:"):
+        client.cluster()
 
 
 def test_refusal_becomes_an_exception_with_code_message_and_hint(server, client):

@@ -4,6 +4,7 @@ from __future__ import annotations
 import __future__
 
 import ast
+import contextlib
 import importlib
 import io
 import marshal
@@ -14,6 +15,7 @@ import sys
 import sysconfig
 import threading
 import zipfile
+import zipimport
 from importlib.util import MAGIC_NUMBER, source_hash
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -55,11 +57,11 @@ def load(archive):
     import marshal
 
     worker = {{"__name__": "grey_worker"}}
-    exec(marshal.loads({code!r}), worker)
+    exec(marshal.loads(bytes.fromhex("{code}")), worker)
     partial = {partial!r}
     if partial:
         finder = {{"__name__": "grey_complete_packages"}}
-        exec(marshal.loads({finder!r}), finder)
+        exec(marshal.loads(bytes.fromhex("{finder}")), finder)
         sys.meta_path.insert(0, finder["CompletePackages"](partial, archive))
     return worker["main"]
 
@@ -148,6 +150,7 @@ class Bundle:
         self._lock = threading.Lock()
         self._seen: set[str] = set()
         self._found: dict[str, Path] = {}
+        self._zipped: dict[str, bytes] = {}
         self._state: dict[str, int] | None = None
         self._specs: list[object] = []
         self._files: list[BundleFile] = []
@@ -167,6 +170,8 @@ class Bundle:
                 self._seen = set(sys.modules)
                 if (found := dict(project_modules(self._names))) != self._found:
                     self._found, self._state = found, None
+                if (zipped := zipped_sources(self._names)) != self._zipped:
+                    self._zipped, self._state = zipped, None
             is_reloaded = any(map(operator.is_not, self._specs, specs_of(self._found)))
             if self._state is None or is_reloaded or self._state != modification_times(self._state):
                 self._found = {name: path for name, path in self._found.items() if path.exists()}
@@ -177,7 +182,7 @@ class Bundle:
                 directories = {file.parent for name, file in sources.items() if "/" in name}
                 state = modification_times(map(str, {*sources.values(), *directories}))
                 self.partial = partial_packages(self._found)
-                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(sources)}
+                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(sources, self._zipped)}
                 self._files = [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
                 self._state = state
             return self._files
@@ -205,6 +210,31 @@ def project_modules(names: Sequence[str] = ()) -> Iterator[tuple[str, Path]]:
         path = Path(file).absolute()
         if (top in names or not str(path).startswith(installed)) and path.is_file():
             yield name, path
+
+
+def zipped_sources(names: Sequence[str] = ()) -> dict[str, bytes]:
+    """The files of the modules and packages that were imported from zip files, by their names in the archive."""
+    installed = installation()
+    wanted: set[tuple[str, str, str]] = set()
+    for name, module in list(sys.modules.items()):
+        loader = getattr(getattr(module, "__spec__", None), "loader", None)
+        top = name.partition(".")[0]
+        if not isinstance(loader, zipimport.zipimporter) or top in NEVER_SENT or top in sys.stdlib_module_names:
+            continue
+        if top in names or not os.path.abspath(loader.archive).startswith(installed):  # noqa: PTH100
+            # The prefix of a submodule's loader ends with its packages.
+            root = loader.prefix.removesuffix("".join(f"{part}/" for part in name.split(".")[:-1]))
+            wanted.add((loader.archive, root, top))
+    sources = {}
+    for file, root, top in sorted(wanted):
+        with contextlib.suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(file) as reader:
+            members = set(reader.namelist())
+            for member in members:
+                is_own = member == f"{root}{top}.py" or member.startswith(f"{root}{top}/")
+                # Data files travel, too: the archive hides a complete copy of the package on the worker.
+                if is_own and not member.endswith("/") and not (member.endswith(".pyc") and member[:-1] in members):
+                    sources[member.removeprefix(root)] = reader.read(member)
+    return sources
 
 
 def installation() -> tuple[str, ...]:
@@ -256,8 +286,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         packages=PACKAGES,
         is_first=is_first,
         partial=partial,
-        code=embedded("worker.py"),
-        finder=embedded("complete_packages.py") if partial else b"",
+        code=embedded("worker.py").hex(),
+        finder=embedded("complete_packages.py").hex() if partial else "",
     ).encode()
 
 
@@ -274,22 +304,24 @@ def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
     return files
 
 
-def archive(sources: dict[str, Path]) -> bytes:
+def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
     """An archive with these files, and with the packages that every call needs."""
     own = Path(__file__).parent
     files = sources | {f"grey/{file.name}": file for file in own.glob("*.py")}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
+    contents = zipped | {name: source_of(file) for name, file in files.items()}
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as writer:
         # Packages without `__init__.py` are found by their directory.
-        directories = {f"{parent.as_posix()}/" for name in files for parent in Path(name).parents} - {"./"}
+        directories = {f"{parent.as_posix()}/" for name in contents for parent in Path(name).parents} - {"./"}
         for directory in sorted(directories):
             add(writer, directory, b"")
-        for name, file in sorted(files.items()):
-            source = source_of(file)
+        for name, source in sorted(contents.items()):
             add(writer, name, source)
+            if not name.endswith(".py"):
+                continue
             try:
-                code = compile(source, str(file), "exec", dont_inherit=True)
+                code = compile(source, str(files.get(name, name)), "exec", dont_inherit=True)
             except (SyntaxError, ValueError):
                 continue  # Such a file cannot be imported here either.
             head = MAGIC_NUMBER + UNCHECKED_HASH.to_bytes(4, "little") + source_hash(source)
@@ -299,4 +331,6 @@ def archive(sources: dict[str, Path]) -> bytes:
 
 def add(writer: zipfile.ZipFile, name: str, content: bytes) -> None:
     """Add a file without its time, so that equal modules make equal archives."""
-    writer.writestr(zipfile.ZipInfo(name), content)
+    # Each job counts the archive against a quota of storage. Only the files that every task loads stay uncompressed.
+    is_hot = name.startswith("cloudpickle/") and name.endswith(".pyc")
+    writer.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_STORED if is_hot else zipfile.ZIP_DEFLATED)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import operator
 import threading
-from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, TypeVar, overload
 
 from .executor import Executor
 from .options import Options
@@ -63,6 +63,9 @@ class Function(Generic[P, T]):
         return operator.itemgetter(0), ((self.function,),)
 
 
+@overload
+def function(plain: Callable[P, T], /) -> Function[P, T]: ...
+@overload
 def function(
     *,
     cpu: float | str | None = None,
@@ -87,11 +90,15 @@ def function(
     processes: int | None = None,
     open_files: int | None = None,
     stop_grace: float | str | None = None,
-) -> Callable[[Callable[P, T]], Function[P, T]]:
+) -> Callable[[Callable[P, T]], Function[P, T]]: ...
+def function(plain: Callable[P, T] | None = None, /, **given: Any) -> Any:
     """Give a function the options of its tasks, such as `@grey.function(cpu=1, memory="2GiB")`.
 
-    `Options` describes them.
+    `Options` describes them. Without options the parentheses can be left out.
     """
-    given: dict[str, Any] = {name: value for name, value in locals().items() if value is not None}
-    options = Options(**given)
-    return lambda plain: Function(plain, options)
+    options = Options(**{name: value for name, value in given.items() if value is not None})
+    if plain is None:
+        return lambda plain: Function(plain, options)
+    if not callable(plain):
+        raise TypeError(f"the argument {plain!r} is no function; options have names: `@grey.function(cpu=1)`")
+    return Function(plain, options)

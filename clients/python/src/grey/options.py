@@ -139,7 +139,9 @@ class Options:
         if self.disk is not None:
             task["disk_bytes"] = size_bytes("disk", self.disk)
         if self.timeout is not None:
-            task["timeout_ms"] = time_ms("timeout", self.timeout)
+            task["timeout_ms"] = timeout_ms = time_ms("timeout", self.timeout)
+            if timeout_ms < 1:
+                raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
         if self.retries:
             task["retries"] = {"failure": self.retries}
         if self.priority is not None:

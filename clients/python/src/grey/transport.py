@@ -46,6 +46,8 @@ PIECE_BYTES = 256 * 1024
 MAX_SOCKET_PATH_BYTES = 107
 MAX_IDLE = 8
 BROKEN = (http.client.HTTPException, OSError)
+# A server that expects TLS begins its answer to plain HTTP so.
+TLS_ALERT = "\x15\x03"
 # A write fails so if the server has closed the connection.
 CLOSED_BY_SERVER = (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
 # A proxy answers so while a server restarts, and after its own time limit.
@@ -425,6 +427,9 @@ class Transport:
             cancellation.check()
             address = self.address_of(connection)
             self._leave(address)
+            if isinstance(error, http.client.BadStatusLine) and str(error).startswith(TLS_ALERT):
+                hint = f"a server with a certificate has the address https://{address.host}:{address.port}"
+                raise ConfigurationError(f"{address} expects TLS", hint) from error
             raise BrokenConnectionError(
                 f"the connection to {address} broke: {error or type(error).__name__}"
             ) from error
