@@ -47,6 +47,8 @@ type JobStatus struct {
 	// CreatedAtMS and EndedAtMS are milliseconds since 1970.
 	CreatedAtMS int64  `json:"created_at_ms"`
 	EndedAtMS   *int64 `json:"ended_at_ms"`
+	// ContentDeleted tells whether a user has deleted its logs, output files and inputs.
+	ContentDeleted bool `json:"content_deleted"`
 }
 
 // JobCounts has the number of tasks in each state.

@@ -30,6 +30,7 @@ use super::units;
 #[derive(clap::Subcommand)]
 pub enum JobCommand {
     /// Show a job and the state of its tasks
+    #[command(alias = "show")]
     Status {
         /// The job, such as j17
         job: String,
@@ -309,7 +310,12 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 let status: JobStatus = client.get(&format!("/v1/jobs/{}", segment(job)?)).await?;
                 output.result(&status, || {
                     let table = jobs_table(core::slice::from_ref(&status), output);
-                    table + &verdicts(&status) + &webhook(&status)
+                    let deleted = if status.content_deleted {
+                        "its logs, output files and inputs are deleted\n"
+                    } else {
+                        ""
+                    };
+                    table + deleted + &verdicts(&status) + &webhook(&status)
                 })?;
                 note_stopping(core::slice::from_ref(&status), output);
                 if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {

@@ -29,6 +29,7 @@ use super::units;
 #[derive(clap::Subcommand)]
 pub enum TaskCommand {
     /// Show a task's state and its reason
+    #[command(alias = "show")]
     Status {
         /// The task, such as t42
         task: String,

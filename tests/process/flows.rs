@@ -357,6 +357,8 @@ fn status_names_the_item_also_after_a_rerun_but_not_after_a_deletion() {
     assert!(home.grey(&["job", "result", "j1", "--state", "failed"]).text.contains("GREY_ITEM=b false"));
     assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
     assert!(item("t2").is_null());
+    assert!(home.grey(&["job", "show", "j1"]).text.contains("are deleted"));
+    assert!(home.json(&["job", "status", "j2", "--json"])["content_deleted"].is_null());
 }
 
 #[test]

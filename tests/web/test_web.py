@@ -517,3 +517,20 @@ def test_job_of_short_tasks_is_running(local: Cluster, page: Page) -> None:
         expect(page.get_by_text("Nothing runs now")).to_have_count(0)
     finally:
         local.grey("job", "cancel", job)
+
+
+def test_job_shows_a_failed_task_and_no_deleted_files(
+    local: Cluster, page: Page
+) -> None:
+    """A link to a deleted file would lead to an error."""
+    script = 'echo "task $GREY_INDEX" | tee "$GREY_OUT/kept.txt"; [ $GREY_INDEX = 0 ]'
+    job = local.submit({"task": [{"command": ["sh", "-c", script], "count": 2}]})
+    page.goto(local.link(job))
+    expect(page.locator(".state")).to_have_text("Failed")
+    page.reload()
+    expect(page.locator(".log")).to_contain_text("task 1")
+    expect(page.locator("#results")).to_contain_text("kept.txt")
+    local.grey("job", "delete", job)
+    page.reload()
+    expect(page.get_by_text("inputs of this job are deleted")).to_be_visible()
+    expect(page.locator("#results")).to_have_count(0)

@@ -373,6 +373,9 @@ pub struct JobStatus {
     /// When its last task ended, by the worker's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at_ms: Option<u64>,
+    /// Whether a user has deleted its logs, output files and inputs.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub content_deleted: bool,
     /// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerdictCounts>,

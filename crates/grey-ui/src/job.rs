@@ -160,10 +160,16 @@ async fn waits(session: &Session, job: &JobStatus) -> Result<Option<String>, Fai
     Ok(list.tasks.into_iter().find_map(|task| task.reason))
 }
 
-/// The task whose output says most about the job now: a running one, else the first one.
+/// The task whose output says most about the job now: a running one, else a failed one, else the first one.
 async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Failure> {
-    if job.counts.running > 0 && job.tasks > 1 {
-        let list: TaskList = session.get(&format!("/v1/jobs/{}/tasks?state=running&limit=1", job.id)).await?;
+    if job.content_deleted {
+        return Ok(None);
+    }
+    for (state, count) in [("running", job.counts.running), ("failed", job.counts.failed)] {
+        if count == 0 || job.tasks == 1 {
+            continue;
+        }
+        let list: TaskList = session.get(&format!("/v1/jobs/{}/tasks?state={state}&limit=1", job.id)).await?;
         if let Some(task) = list.tasks.first() {
             return Ok(Some(Shown::new(task)));
         }
@@ -189,7 +195,7 @@ async fn last_tasks(session: &Session, job: &JobStatus) -> Result<Vec<TaskStatus
 fn files(job: &JobStatus, listed: &[TaskStatus], last: &[TaskStatus]) -> (Vec<File>, Option<String>) {
     let unlisted = last.iter().filter(|task| listed.iter().all(|other| other.id != task.id));
     let known: Vec<&TaskStatus> = listed.iter().chain(unlisted).collect();
-    let results = known.iter().filter_map(|task| task.result.as_ref());
+    let results = known.iter().filter_map(|task| task.result.as_ref()).filter(|_| !job.content_deleted);
     let mut all: Vec<File> = results.flat_map(File::all_of).collect();
     let further = tasks::further(all.len().saturating_sub(FILES_SHOWN));
     all.truncate(FILES_SHOWN);

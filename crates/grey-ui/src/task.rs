@@ -116,7 +116,8 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
     let result = task.result.as_ref().filter(|_| task.ended());
-    let mut files: Vec<File> = result.into_iter().flat_map(File::all_of).collect();
+    let mut files: Vec<File> =
+        result.into_iter().filter(|_| !job.content_deleted).flat_map(File::all_of).collect();
     let more_files = files.len().saturating_sub(FILES_SHOWN);
     files.truncate(FILES_SHOWN);
     let (asked, item) = (task.resources.as_ref(), task.item.clone().map(|item| ("Item", item)));

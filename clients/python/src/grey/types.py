@@ -663,6 +663,8 @@ class _JobStatus(TypedDict):
 class JobStatus(_JobStatus, total=False):
     """A job."""
 
+    # Whether a user has deleted its logs, output files and inputs.
+    content_deleted: bool
     # When its last task ended, by the worker's clock.
     ended_at_ms: int | None
     # Its state. Older servers do not send it.

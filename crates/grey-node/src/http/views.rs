@@ -106,6 +106,7 @@ pub(super) fn job_status(
         tasks: info.tasks.count,
         created_at_ms: info.created_at_ms,
         ended_at_ms,
+        content_deleted: ended_at_ms.is_some() && node.keeping.applied.is_deleted(id),
         verification: None,
         webhook: None,
     }
