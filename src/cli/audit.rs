@@ -303,7 +303,7 @@ fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output)
     output.result(&report, || match &refusal {
         Some((path, reason)) => format!("REFUSED  {}: {}\n", path.display(), harmless(reason)),
         None => format!(
-            "holds  {} record(s), number {} to {}, none missing; at least {} server(s) signed each checkpoint\n",
+            "holds  {} record(s), number {} to {}, none missing between them; at least {} server(s) signed each checkpoint\n",
             summary.records, summary.first, summary.last, summary.signatures
         ),
     })?;

@@ -132,6 +132,11 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             }
         }
         (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
+        (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => finding(
+            "cluster",
+            true,
+            "it answers and knows the token; its health needs the token of an operator",
+        ),
         (Err(error), _) => finding("cluster", false, error.to_string()),
     });
     Ok(())

@@ -101,15 +101,19 @@ pub enum JobCommand {
         wait: bool,
     },
     /// Delete the logs, output files and inputs of ended jobs. Their records, hashes and proofs remain
+    #[command(
+        after_help = "An uploaded input stays on the servers for the retention time of inputs, because other jobs may name it."
+    )]
     Delete {
         /// The jobs
         #[arg(required = true)]
         jobs: Vec<String>,
     },
-    /// Cancel the remaining tasks of a job
+    /// Cancel the remaining tasks of jobs; exits with 1 when none remained
     Cancel {
-        /// The job
-        job: String,
+        /// The jobs
+        #[arg(required = true, value_name = "JOB")]
+        jobs: Vec<String>,
     },
     /// Change the timeout of the remaining tasks of a job, also of running ones
     Timeout {
@@ -192,7 +196,7 @@ fn state(job: &JobStatus) -> &'static str {
 fn only_assigned(assigned: u64, running: u64) -> Option<String> {
     (assigned > 0 && running == 0).then(|| {
         format!(
-            "{assigned} waiting task(s) are on workers; very short tasks end before they count as running"
+            "{assigned} waiting task(s) are on workers: they get their inputs, or end too soon to count as running"
         )
     })
 }
@@ -431,10 +435,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(0)
             }
-            JobCommand::Cancel { job } => {
-                let path = format!("/v1/jobs/{}/cancel", segment(job)?);
-                cancel(&client, &path, job, output).await
-            }
+            JobCommand::Cancel { jobs } => cancel(&client, "jobs", jobs, output).await,
             JobCommand::Timeout { job, time } => change_timeout(&client, "jobs", job, *time, output).await,
         }
     })

@@ -34,7 +34,10 @@ pub async fn save_results(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
         );
     }
-    output.note(&format!("results of {} task(s) in {to}", saved.with_result));
+    output.note(&match saved.with_result {
+        0 => format!("no task has a result, so nothing is written to {to}"),
+        tasks => format!("results of {tasks} task(s) in {to}"),
+    });
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use super::tenant::path_of;
 use super::units;
 
 /// Number of digits of a node's identity in a table, enough to name it.
-const SHOWN_DIGITS: usize = 12;
+pub const SHOWN_DIGITS: usize = 12;
 /// Poll interval for a worker that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time after `--wait` for the last request, which may meet an election.
@@ -54,6 +54,7 @@ pub enum NodeCommand {
     /// List nodes, servers first
     List,
     /// Show a node
+    #[command(alias = "status")]
     Show {
         /// Name or identity of the node; its first digits are enough
         node: String,

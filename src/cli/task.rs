@@ -15,6 +15,7 @@ use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::expired::Expired;
 use super::listing;
 use super::logs::{self, Route};
+use super::node::SHOWN_DIGITS;
 use super::object_storage::must_be_local;
 use super::output::{About, Output, harmless};
 use super::retry::get_patiently;
@@ -105,10 +106,11 @@ pub enum TaskCommand {
         /// The task
         task: String,
     },
-    /// Cancel a task
+    /// Cancel tasks
     Cancel {
-        /// The task
-        task: String,
+        /// The tasks
+        #[arg(required = true, value_name = "TASK")]
+        tasks: Vec<String>,
     },
     /// Change a task's timeout, also while it runs
     Timeout {
@@ -195,7 +197,11 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
         if wide {
             row.push(harmless(&task.name));
             row.push(harmless(&task.tenant));
-            row.push(harmless(task.node.as_ref().or(task.worker.as_ref()).map_or("", String::as_str)));
+            // A result names its worker by the identity, whose beginning `grey node list` shows.
+            let ran_on = result.and_then(|result| result.worker.get(..SHOWN_DIGITS));
+            row.push(harmless(
+                task.node.as_deref().or(task.worker.as_deref()).or(ran_on).unwrap_or_default(),
+            ));
             row.push(result.map_or_else(String::new, |result| units::shown_size(result.peak_memory_bytes)));
             row.push(harmless(task.reason.as_deref().unwrap_or_default()));
         }
@@ -383,10 +389,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Exec(arguments) => exec(&client, segment(&arguments.task)?, arguments, output).await,
             TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
             TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
-            TaskCommand::Cancel { task } => {
-                let path = format!("/v1/tasks/{}/cancel", segment(task)?);
-                cancel(&client, &path, task, output).await
-            }
+            TaskCommand::Cancel { tasks } => cancel(&client, "tasks", tasks, output).await,
             TaskCommand::Timeout { task, time } => {
                 change_timeout(&client, "tasks", task, *time, output).await
             }
@@ -414,21 +417,53 @@ pub async fn change_timeout(
     Ok(0)
 }
 
-/// Cancels a job or task, and prints the result. Returns exit status 1 if there was nothing to cancel.
-pub async fn cancel(client: &Client, path: &str, id: &str, output: &Output) -> Result<u8, CliError> {
+/// Cancels `jobs` or `tasks`, and prints the results. Returns exit status 1 if there was nothing to cancel.
+pub async fn cancel(client: &Client, kind: &str, ids: &[String], output: &Output) -> Result<u8, CliError> {
+    ids.iter().try_for_each(|id| segment(id).map(drop))?;
+    let (mut has_cancelled, mut failure) = (false, None::<CliError>);
+    for (place, id) in ids.iter().enumerate() {
+        let mut others = ids.get(place..).filter(|_| ids.len() > 1);
+        let printed = match cancel_one(client, &format!("/v1/{kind}/{id}/cancel")).await {
+            Ok((response, is_repeated)) => {
+                // The first request may have cancelled the tasks.
+                has_cancelled |= response.cancelled > 0 || is_repeated;
+                let text = format!(
+                    "{} cancelled, {} had ended before\n",
+                    response.cancelled, response.already_ended
+                );
+                match others.take() {
+                    None => output.result(&About::new(id, &response), || text),
+                    Some(_) => output.item(&About::new(id, &response), || format!("{id}: {text}")),
+                }
+            }
+            Err(error) => {
+                // A wrong id must not keep the others running, but an outage would delay each of them.
+                others = others.filter(|_| error.problem().is_none_or(|problem| problem.status >= 500));
+                Err(error.into())
+            }
+        };
+        if let Some(earlier) = printed.err().and_then(|error| failure.replace(error)) {
+            output.line_on_stderr(&format!("error: {}", earlier.message));
+        }
+        if let Some(others) = others {
+            output.note(&format!("these may not be cancelled: {}", others.join(" ")));
+            break;
+        }
+    }
+    failure.map_or(Ok(if has_cancelled { 0 } else { ANSWER_IS_NO }), Err)
+}
+
+/// Also returns whether the request was repeated.
+async fn cancel_one(client: &Client, path: &str) -> Result<(CancelResponse, bool), grey_api::ClientError> {
     let nothing = serde_json::json!({});
     let is_unknown = |error: &grey_api::ClientError| match error.problem() {
         Some(problem) => problem.code == grey_api::ErrorCode::OutcomeUnknown,
         None => matches!(error, grey_api::ClientError::Broken { .. }),
     };
-    let (response, is_repeated): (CancelResponse, bool) = match client.post(path, &nothing, None).await {
-        Err(error) if is_unknown(&error) => (client.post_repeatable(path, &nothing).await?, true),
-        answer => (answer?, false),
-    };
-    let text = format!("{} cancelled, {} had ended before\n", response.cancelled, response.already_ended);
-    output.result(&About::new(id, &response), || text)?;
-    // The first request may have cancelled the tasks.
-    Ok(if response.cancelled == 0 && !is_repeated { ANSWER_IS_NO } else { 0 })
+    match client.post(path, &nothing, None).await {
+        Err(error) if is_unknown(&error) => Ok((client.post_repeatable(path, &nothing).await?, true)),
+        answer => Ok((answer?, false)),
+    }
 }
 
 async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {

@@ -299,7 +299,8 @@ fn fair(report: &FairnessReport) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = report.tenants.iter().map(row).collect();
-    let header = ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT", "", "OWED GiB h", "GOT"];
+    let header =
+        ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT CPU h", "", "OWED GiB h", "GOT GiB h"];
     let index = match report.fairness_index {
         Some(index) => format!("Jain's index: {index:.3}"),
         None if report.tenants.iter().any(|tenant| tenant.owed_cpu_ms > 0) => {

@@ -454,3 +454,16 @@ fn node_warns_of_the_token_of_another_cluster() {
     cluster.start_worker_with("w1", &other.token("worker"));
     wait_until("it warns", || cluster.said("w1").contains("the join token is of another cluster"));
 }
+
+#[test]
+fn number_of_a_worker_selects_no_node_and_names_its_name() {
+    let cluster = TestCluster::founded(1);
+    cluster.start_worker("w7");
+    wait_until("the worker is there", || cluster.workers() == 1);
+    let refused = cluster.grey(&["node", "cordon", "w1"]);
+    assert!(
+        refused.status != 0 && refused.errors.contains("number of the worker `w7`"),
+        "{}",
+        refused.errors
+    );
+}

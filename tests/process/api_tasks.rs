@@ -296,3 +296,13 @@ fn rerun_takes_each_named_task_once() {
         assert_eq!(code(&rerun(query).unwrap_err()), expected, "{query}");
     }
 }
+
+#[test]
+fn cancel_of_several_jobs_goes_on_after_an_unknown_one() {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    submit(&home, &json!({ "tasks": [{ "command": ["sleep", "600"], "count": 3 }] }));
+    let cancelled = home.grey(&["job", "cancel", "j1", "j9", "j2"]);
+    assert_eq!(cancelled.text, "j1: 0 cancelled, 1 had ended before\nj2: 3 cancelled, 0 had ended before\n");
+    assert!(cancelled.status == 1 && cancelled.errors.contains("no job j9"), "{cancelled:?}");
+}

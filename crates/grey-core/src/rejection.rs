@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::gcra::{RateLimit, RateRefusal};
 use crate::ids::{JobId, TaskId, TenantId, WorkerId};
-use crate::resource_quota::Limited;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Rejection {
@@ -137,9 +136,7 @@ pub enum Rejection {
         limit: u64,
     },
     /// The tasks of a submission that must not wait do not all fit into the tenant's quota now.
-    #[error(
-        "the job needs {needed} of the tenant's quota `{quota}`, which is {limit}; {} {used}", users_text(.quota)
-    )]
+    #[error("the job needs {needed} of the tenant's quota `{quota}`, which is {limit}; {used} are in use")]
     QuotaInUse {
         /// The name of the limit.
         quota: String,
@@ -204,15 +201,6 @@ fn in_use_text(job: JobId, by: JobId) -> String {
         format!("job {job} has not ended")
     } else {
         format!("job {by} uses output files of job {job}")
-    }
-}
-
-/// The beginning of a sentence that ends with the used amount.
-fn users_text(quota: &str) -> &'static str {
-    if quota == Limited::Storage.name() {
-        "stored content and the output limits of running tasks need"
-    } else {
-        "running and waiting tasks need"
     }
 }
 

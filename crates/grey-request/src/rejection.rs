@@ -87,8 +87,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .hint("an operator can raise the limit: `grey tenant quota`")
         }
         Rejection::AboveQuota { field, needed, quota, limit } => {
-            let unit = if *quota == Limited::Cpu.name() { "cpu_millicores" } else { quota };
-            let [needed, most] = [*needed, *limit].map(|value| amount::of_field(unit, value));
+            let [needed, most] = [*needed, *limit].map(|value| of_quota(quota, value));
             // Rounded amounts can be equal.
             let shown = format!("`{field}` is {needed}; the tenant's quota `{quota}` is {most}");
             Problem::new(ErrorCode::QuotaExceeded, if needed == most { detail } else { shown })
@@ -110,7 +109,15 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 "submit it again once tasks of the tenant have ended; without `within_quota` it waits"
                     .to_owned()
             };
-            let detail = if *quota == Limited::Cpu.name() { format!("{detail} (millicores)") } else { detail };
+            let [needed_text, limit_text, used_text] = [*needed, *limit, *used].map(|value| of_quota(quota, value));
+            let users = if *quota == Limited::Storage.name() {
+                "stored content and the output limits of running tasks"
+            } else {
+                "running and waiting tasks"
+            };
+            let detail = format!(
+                "the job needs {needed_text} of the tenant's quota `{quota}`, which is {limit_text}; {users} need {used_text}"
+            );
             let problem = Problem::new(ErrorCode::QuotaInUse, detail).limit(*limit).usage(*used).hint(hint);
             match retry_after_ms {
                 // Clients wait for this time before they retry.
@@ -146,6 +153,11 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::NotFounded => Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200),
         _ => Problem::new(ErrorCode::Internal, detail),
     }
+}
+
+/// An amount in the unit of a quota.
+fn of_quota(quota: &str, value: u64) -> String {
+    amount::of_field(if quota == Limited::Cpu.name() { "cpu_millicores" } else { quota }, value)
 }
 
 /// Whether a limit is that of a task's whole command or environment, in bytes.
@@ -243,7 +255,11 @@ mod tests {
         assert!(hint(5).contains("never fit at once"));
         let (quota, retry_after_ms) = (Limited::Cpu.name(), None);
         let rejection = Rejection::QuotaInUse { quota, needed: 5_000, used: 0, limit: 2_000, retry_after_ms };
-        assert!(rejected(&rejection).detail.ends_with("(millicores)"));
+        assert!(rejected(&rejection).detail.starts_with("the job needs 5 processor(s) of"));
+        let quota = Limited::Storage.name();
+        let rejection =
+            Rejection::QuotaInUse { quota, needed: 2 << 20, used: 1 << 30, limit: 1 << 30, retry_after_ms };
+        assert!(rejected(&rejection).detail.ends_with("output limits of running tasks need 1 GiB"));
     }
 
     #[test]

@@ -174,9 +174,13 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
 /// Writes a backup, or checks an existing one.
 pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let file = &arguments.file;
+    let replaces = !arguments.check && file.is_file();
     let summary =
         if arguments.check { check(file)? } else { runtime()?.block_on(fetch(target, output, file))? };
     warn_of_missing_parts(&summary, output);
+    if replaces {
+        output.note("the backup has replaced an earlier file of this name");
+    }
     let summary = Summary::new(&arguments.file, &summary);
     output.result(&summary, || summary.text())?;
     Ok(0)

@@ -132,6 +132,13 @@ pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result
             first.display()
         ));
     }
+    let plain_end = pattern.find(['*', '?', '[', '{']).unwrap_or(pattern.len());
+    if let Some((folder, _)) = pattern.get(..plain_end).and_then(|plain| plain.rsplit_once('/'))
+        && search.files.is_empty()
+        && !directory.join(folder).exists()
+    {
+        notes.push(format!("there is no directory `{}`", shown(folder)));
+    }
     if search.files.is_empty() && pattern.contains('{') {
         notes.push("braces in `files` match only themselves; write a task for each pattern".to_owned());
     }
@@ -141,6 +148,20 @@ pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn search_without_files_names_a_missing_directory() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("in")).unwrap();
+        for (pattern, expected) in
+            [("typo/*.csv", &["there is no directory `typo`"][..]), ("in/*/a", &[]), ("*", &[])]
+        {
+            let mut notes = Vec::new();
+            assert!(files(pattern, folder.path(), &mut notes).unwrap().is_empty());
+            notes.retain(|note| note.starts_with("there is"));
+            assert_eq!(notes, expected, "{pattern}");
+        }
+    }
 
     #[test]
     fn search_follows_links_but_not_in_a_circle() {

@@ -132,7 +132,14 @@ pub(super) fn find<'a>(
             let detail = format!("`{shown}` is the name of several nodes");
             Err(Problem::new(ErrorCode::InvalidRequest, detail).field("id").hint("give the node's identity"))
         }
-        (None, _) => one_of(all, text, ("node", "node list"), |(digest, _)| *digest),
+        // Numbers such as `w2` look like names. They select no node, because a wrong name would then stop another one.
+        (None, _) => one_of(all, text, ("node", "node list"), |(digest, _)| *digest).map_err(|problem| {
+            match all.iter().find(|(_, status)| status.worker.as_deref() == Some(text)) {
+                Some((_, status)) => problem
+                    .hint(format!("{text} is the number of the worker `{}`; give its name", status.name)),
+                None => problem,
+            }
+        }),
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct TaskFacts {
     pub(crate) job: JobId,
     pub(crate) info: Arc<JobInfo>,
     pub(crate) spec: Arc<TaskSpec>,
-    /// Its position in its group of equal tasks; `None` if it is alone.
+    /// Its position in its array; `None` if it is alone.
     pub(crate) index: Option<u32>,
     pub(super) counts: Counts,
     /// When its job ended, wall clock; `None` while the job is live.
