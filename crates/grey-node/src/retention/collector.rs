@@ -11,27 +11,28 @@
 //!
 //! Each step has small parts. After each part the thread rests for longer than it worked.
 
+mod redaction;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
-use grey_blob::{BlobError, BlobStore, Deletion, FOLDERS, Sweep};
+use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
 use grey_core::{JobId, limits};
 use grey_proof::Digest;
-use grey_store::{HistoryCollector, Horizons, Rewritten, SegmentFacts, StoreError};
+use grey_store::{HistoryCollector, Horizons, SegmentFacts, StoreError};
 use tokio::sync::{oneshot, watch};
 
 use super::agreement::Agreement;
 use super::audit::remove_expired;
-use super::deletion::redact_segment;
 use super::live::LiveReferences;
 use super::marks::Marks;
 use super::note::{Gathered, Named, Note, Role};
 use super::stopwatch::Stopwatch;
 use super::{Cutoffs, RetentionState};
-use crate::blobs::{Blobs, BlobsError, UPLOAD_GRACE};
+use crate::blobs::{Blobs, BlobsError};
 use crate::clock::wall_ms;
 use crate::error::NodeError;
 use crate::membership::MembershipView;
@@ -233,11 +234,6 @@ impl Collector {
         self.wiring.directory.borrow().admitted_servers()
     }
 
-    /// Whether history may have content of deleted jobs.
-    fn has_deleted_content(&self) -> bool {
-        !self.wiring.keeping.applied.view().deleted.is_subset(&self.redacted)
-    }
-
     /// With other servers, a missing copy of a blob has to be found soon.
     fn pause(&self) -> Duration {
         let pause = self.wiring.keeping.policy().pause();
@@ -304,37 +300,6 @@ impl Collector {
             }
         }
         self.wiring.keeping.looked(wall_ms(), &sweep.swept, segments);
-        Ok(())
-    }
-
-    /// Removes the content of deleted jobs from the records of their reports. It does not rest, because a user waits for
-    /// the removal.
-    fn redact_deleted(&mut self) -> Result<(), Stop> {
-        let deleted = self.wiring.keeping.applied.view().deleted.clone();
-        self.redacted.retain(|job| deleted.contains(job));
-        let new: BTreeSet<JobId> = deleted.difference(&self.redacted).copied().collect();
-        if new.is_empty() || self.lacks_history() {
-            return Ok(());
-        }
-        let mut waits = false;
-        for segment in self.wiring.history.segments() {
-            let note = self.note(&segment)?;
-            let is_concerned = new.iter().any(|job| note.is_about(job.0));
-            self.keep_note(&segment, note);
-            if !is_concerned {
-                continue;
-            }
-            if !segment.sealed {
-                let seal = HistoryRequest::Seal(segment.number);
-                self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
-            }
-            waits |= !self.redact(segment.number, &new)?;
-        }
-        if waits {
-            self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
-        } else {
-            self.redacted.extend(new);
-        }
         Ok(())
     }
 
@@ -474,40 +439,6 @@ impl Collector {
         Ok(over)
     }
 
-    /// Removes the small outputs of the expired ones among `jobs` from a segment. Nobody can delete these jobs any more.
-    fn redact_expired(&mut self, number: u32, jobs: &[u64], cutoff_ms: u64) -> Result<(), Stop> {
-        let mut expired = BTreeSet::new();
-        for job in jobs {
-            // A record that was removed with its segment belongs to an expired job.
-            if self.records.end_of(*job)?.is_none_or(|end_ms| end_ms <= cutoff_ms) {
-                expired.insert(JobId(*job));
-            }
-            self.rest()?;
-        }
-        // A failure waits for the next turn, too, because each try can fill the disk for a moment.
-        let before = self.redacted_before_ms.insert(number, cutoff_ms.saturating_add(1));
-        if !self.redact(number, &expired)? {
-            self.redacted_before_ms.insert(number, before.unwrap_or(0));
-            self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
-        }
-        self.rest()
-    }
-
-    /// Removes the content of jobs from a segment. Returns false if the segment cannot be written yet.
-    fn redact(&mut self, number: u32, jobs: &BTreeSet<JobId>) -> Result<bool, Stop> {
-        match redact_segment(&self.wiring.history, number, jobs)? {
-            Rewritten::Busy => return Ok(false),
-            Rewritten::Done => {
-                // The new records name the digests of small files, which a later task may have stored as blobs.
-                self.passing.remove(&number);
-                self.wiring.history.put_note(number, &[])?;
-                tracing::info!(segment = number, "removed deleted or expired content from history")
-            }
-            Rewritten::Unchanged => {}
-        }
-        Ok(true)
-    }
-
     /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.
     fn copy_here(&mut self, digest: &Digest) -> Result<(), Stop> {
         let Some(blobs) = &self.wiring.among_others else { return Ok(()) };
@@ -606,18 +537,6 @@ impl Collector {
             tracing::info!(segments = expired.removed, "removed expired audit records");
         }
         self.rest()
-    }
-
-    /// Removes the logs and output files of deleted jobs at once. A worker's upload is promised for days, in case that its
-    /// report comes late. A copy that was stored after the deletion belongs to another job.
-    fn remove_deleted_blobs(&mut self, marks: &Marks, unreported_since: SystemTime) -> Result<(), Stop> {
-        for (digest, at) in core::mem::take(&mut self.deleted_blobs) {
-            if !marks.has(&digest) {
-                let deletion = Deletion { at, unreported_since, longest_promise: UPLOAD_GRACE };
-                self.wiring.blobs.remove(&digest, deletion)?;
-            }
-        }
-        Ok(())
     }
 
     fn remove_blobs(&mut self, cutoffs: &Cutoffs, marks: &Marks, sweep: &mut Sweep) -> Result<(), Stop> {

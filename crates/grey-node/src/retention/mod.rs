@@ -7,7 +7,6 @@
 mod agreement;
 mod audit;
 mod collector;
-mod deletion;
 mod live;
 mod marks;
 mod note;
