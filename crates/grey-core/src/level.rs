@@ -197,6 +197,9 @@ pub(crate) const EXPIRED_CHARGE_LEVEL: u16 = 33;
 /// Introduces parts of arrays, with which a rerun selects more tasks than a submission can list.
 pub const ARRAY_PART_LEVEL: u16 = 34;
 
+/// Service that a tenant got while nobody waited is no debt to a tenant that comes to the idle cluster before it.
+pub(crate) const IDLE_RETURN_LEVEL: u16 = 34;
+
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeVersion {

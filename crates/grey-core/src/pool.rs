@@ -112,7 +112,8 @@ pub(crate) struct PoolService {
     pub(crate) service: TenantService,
     /// The attempts that `service.charged` is for. Each end refunds an equal part.
     pub(crate) held: u64,
-    /// The floor that the last placement set. It is the settled service, or less after a backfill.
+    /// The floor that the last placement set. It is the settled service, or less after a backfill. The end of an attempt
+    /// for which nobody has waited sets it, too.
     pub(crate) at_placement: u128,
 }
 
@@ -155,6 +156,13 @@ impl PoolServices {
         of.service.charged -= of.service.charged.checked_div(of.held.into()).unwrap_or(0);
         of.service.settled = of.service.settled.saturating_add(settled);
         of.held = of.held.saturating_sub(1);
+    }
+
+    /// Raises the floor of a pool to the settled service, which is then no lead over tenants that come later.
+    pub(crate) fn raise_floor(&mut self, pool: Pool) {
+        if let Some(of) = self.get_mut(pool) {
+            of.at_placement = of.service.settled;
+        }
     }
 }
 

@@ -32,13 +32,15 @@ struct Waiter<'a> {
     amount: Resources,
 }
 
-/// The pools, as far as an entry's placements have needed them.
+/// The pools, as far as an entry has needed them.
 #[derive(Default)]
 pub(super) struct PlacedPools<'a> {
     /// The waiters of all pools, ascending by service.
     waiters: Option<BTreeMap<Pool, Vec<Waiter<'a>>>>,
     /// The longest expected duration of a worker's attempts in a pool, including those of this entry.
     longest_us: BTreeMap<(Pool, WorkerId), u64>,
+    /// Up to 2 tenants that wait for a pool.
+    rivals: BTreeMap<Pool, Vec<TenantId>>,
 }
 
 /// Tasks that are being placed, in 1 of their pools.
@@ -84,6 +86,20 @@ impl Application<'_> {
     /// The floor of a pool before this entry's placements. This entry may have halved it.
     pub(super) fn pool_floor(&self, pool: Pool) -> u128 {
         self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)
+    }
+
+    /// Whether another tenant than this one waited for a pool before this entry.
+    pub(super) fn has_rival(&mut self, tenant: TenantId, pool: Pool) -> bool {
+        let state = self.rows.base;
+        let rivals = self.placed_pools.rivals.entry(pool).or_insert_with(|| {
+            let waiting = state.ready.iter().filter(|(_, waiting)| {
+                waiting
+                    .firsts_in_pools(KINDS_CHECKED)
+                    .any(|(_, pools)| pools.iter().any(|used| used.pool == pool))
+            });
+            waiting.map(|(waiter, _)| *waiter).take(2).collect()
+        });
+        rivals.iter().any(|rival| *rival != tenant)
     }
 
     /// The floor after a placement that overtakes a larger task of a tenant with less service. `None` after any other.

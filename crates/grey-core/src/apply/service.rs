@@ -5,7 +5,7 @@ use super::{Application, Stop};
 use crate::effect::Answer;
 use crate::identity::{IdentityKey, IdentityRow};
 use crate::ids::{JobId, TenantId, WorkerId};
-use crate::level::{LOST_TIME_LEVEL, SERVICE_LEVEL};
+use crate::level::{IDLE_RETURN_LEVEL, LOST_TIME_LEVEL, SERVICE_LEVEL};
 use crate::limits;
 use crate::pool::{PoolServices, pools_of};
 use crate::rejection::Rejection;
@@ -167,8 +167,13 @@ impl Application<'_> {
                     used.service(duration_us, self.rows.base.totals.divisors(), self.weight_milli(tenant))
                 }
             };
+            let is_free =
+                self.rows.meta.feature_level >= IDLE_RETURN_LEVEL && !self.has_rival(tenant, used.pool);
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
                 row.settle(used.pool, settled);
+                if is_free {
+                    row.raise_floor(used.pool);
+                }
             }
         }
         Ok(())

@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use super::Application;
 use crate::contention::RoomCheck;
 use crate::ids::{JobId, TenantId};
-use crate::level::{CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, SERVICE_LEVEL, UNUSED_SHARE_LEVEL};
+use crate::level::{
+    CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, IDLE_RETURN_LEVEL, SERVICE_LEVEL,
+    UNUSED_SHARE_LEVEL,
+};
 use crate::limits;
 use crate::service::TenantService;
 
@@ -180,7 +183,8 @@ impl Application<'_> {
         waiting.or_else(|| match self.rows.meta.feature_level {
             ..FREE_ROOM_LEVEL => holding.min(),
             // Nobody waits, so nobody is owed anything.
-            _ => holding.max().max(self.highest_of_two()),
+            FREE_ROOM_LEVEL..IDLE_RETURN_LEVEL => holding.max().max(self.highest_of_two()),
+            _ => state.tenants.keys().filter(counts).map(|other| self.settled_service(*other)).max(),
         })
     }
 

@@ -16,6 +16,7 @@ use crate::support::{applied, finished, founded, founded_at_newest, report, spec
 mod mixes;
 mod pools;
 mod prefetch;
+mod returns;
 mod starvation;
 
 /// The interval at which the leader selects attempts to revoke, in milliseconds.
@@ -670,14 +671,14 @@ fn half_life(half_life_ms: Option<u64>) -> Command {
     Command::SetServiceHalfLife(SetServiceHalfLife { half_life_ms })
 }
 
-/// The share in thousandths that a tenant has in the 100 s after its return. It had the machine for itself for 10 min,
-/// and another tenant had it for the next 5 min.
+/// The share in thousandths that a tenant has in the 100 s after its return. It had the machine for 10 min while
+/// another tenant waited, and that tenant had it for the next 5 min.
 fn share_after_return(half_life_ms: Option<u64>) -> u64 {
     let mut cluster = Cluster::new(&[2]);
     cluster.apply(half_life(half_life_ms));
     let (early, late) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, 1_000));
-    cluster.submit(early, task(1), 1_200);
-    cluster.run(602_000);
+    cluster.submit_lasting(early, starvation::long(task(1)), 2, 600_000);
+    cluster.run(2_000);
     cluster.submit(late, task(1), 20_000);
     cluster.run(902_000);
     let before = [cluster.used[&early], cluster.used[&late]];

@@ -18,7 +18,7 @@ pub(super) fn in_zone(name: &str, mut spec: TaskSpec) -> TaskSpec {
     spec
 }
 
-fn on_gpu(cpu_millicores: u64) -> TaskSpec {
+pub(super) fn on_gpu(cpu_millicores: u64) -> TaskSpec {
     TaskSpec { devices: gpus(1), resources: Resources { cpu_millicores, ..cores(0) }, ..task(1) }
 }
 
