@@ -442,3 +442,20 @@ fn blocked_server_is_not_ready() {
     assert_eq!(cluster.grey(&["node", "unblock", &format!("s{number}")]).status, 0);
     wait_until("it is ready again", is_ready);
 }
+
+#[test]
+fn leader_that_is_removed_records_its_last_refusals() {
+    let cluster = TestCluster::of_three();
+    let leads = leader(&cluster).unwrap();
+    let token =
+        cluster.json(&["token", "create", "vera", "--role", "viewer", "--tenant", "default"]).unwrap();
+    let mut forbidden = cluster.command(&["tenant", "create", "red"]);
+    assert!(
+        !forbidden.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap().status.success()
+    );
+    let removed = cluster.grey(&["node", "remove", &leads]);
+    assert_eq!(removed.status, 0, "{}", removed.errors);
+    wait_until("the refusal has a record", || {
+        cluster.grey(&["audit", "list", "--outcome", "refused"]).text.contains("vera")
+    });
+}

@@ -20,6 +20,7 @@ use super::tokens::one_of;
 use super::trust;
 use crate::followers;
 use crate::node::Node;
+use crate::refusal_recorder::record_last_refusals;
 
 /// A node's worker, as the state has it.
 #[derive(Clone)]
@@ -185,6 +186,9 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
             }
         }
         NodeStanding::Admitted => {}
+    }
+    if before.leads && standing != NodeStanding::Admitted {
+        record_last_refusals(&node.refusals, &node.control).await;
     }
     node.control.propose(Command::SetNodeStanding(SetNodeStanding { node: digest, standing })).await?;
     // The removal can already have deleted the node's row. A leader that removes itself loses the leadership, and then
