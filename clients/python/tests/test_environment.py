@@ -231,6 +231,14 @@ def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
         assert "python=" not in str(executor.submit(abs, 1).exception(60))
 
 
+def test_isolated_call_does_not_take_a_python_that_it_cannot_see(client, monkeypatch):
+    builder, options = tasks.TaskBuilder(client, None, bundle.Bundle()), grey.Options(network="none")
+    for program, expected in (("/tmp/venv/bin/python", tasks.VERSION), ("/usr/bin/python3", "/usr/bin/python3")):  # noqa: S108
+        monkeypatch.setattr(sys, "executable", program)
+        assert builder.surroundings(options).python == expected
+    assert "calls see only system directories" in builder.advice(options, tasks.VERSION)
+
+
 def test_advice_names_a_python_that_lies_in_a_system_directory(client):
     brought = tasks.Surroundings(tasks.VERSION, {}, {}, {})
     builder = tasks.TaskBuilder(client, None, bundle.Bundle(), _environment=brought)

@@ -130,6 +130,7 @@ def test_call_over_the_memory_cap_fails_alone(client):
         executor.cancel(waiting)
     assert not waiting
     assert [call.exception() and call.exception().outcome for call in calls] == [None, "out_of_memory", None]
+    assert 'grey.Options(memory="128MiB")' in str(calls[1].exception())
 
 
 def test_timeout_holds_for_each_call_of_a_task(client):

@@ -57,11 +57,11 @@ def test_runtime_of_a_job_counts_less_than_700_kb_against_the_storage():
 
 def test_refusal_by_a_storage_quota_names_the_option_of_the_output_limit(own):
     own.create_tenant({"name": "stores"})
-    own.set_tenant_quota("stores", {"max_storage_bytes": 1 << 30})
+    own.set_tenant_quota("stores", {"max_storage_bytes": 20_000_000})
     own.tenant = "stores"
     with grey.Executor(own) as executor:
-        assert "grey.Options(output_limit=" in str(executor.submit(abs, 1).exception(30))
-    with grey.Executor(own, options=grey.Options(output_limit="64MiB")) as executor:
+        assert 'grey.Options(output_limit="1MiB")' in str(executor.submit(abs, 1).exception(30))
+    with grey.Executor(own, options=grey.Options(output_limit="1MiB")) as executor:
         assert executor.submit(abs, -1).result(30) == 1
 
 

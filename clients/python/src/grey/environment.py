@@ -17,8 +17,10 @@ if TYPE_CHECKING:
 # The path at which tasks see the packages.
 PACKAGES = "/opt/grey-python-packages"
 SUFFIXES = (".py", ".so", ".pyd")
-# Tasks see the worker's own files there, and nothing else can take their place.
-SYSTEM = ("dev", "proc", "sys", "tmp", "etc", "usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32")
+# Tasks at the level `full` see the worker's programs there.
+VISIBLE = ("usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32")
+# No archive can take the place of these directories.
+SYSTEM = ("dev", "proc", "sys", "tmp", "etc", *VISIBLE)
 # Parts of Python that programs do not import, some of them large.
 UNUSED = {"test", "idlelib", "tkinter", "turtledemo", "ensurepip", "site-packages", "dist-packages", "__pycache__"}
 # Packages of conda keep time zones, certificates and other data in these directories.

@@ -9,6 +9,7 @@ import gc
 import itertools
 import logging
 import os
+import re
 import sys
 import threading
 import time
@@ -805,6 +806,8 @@ class Executor(futures.Executor):
         reason = entry.get("reason") or outcome or entry["state"]
         if f"no file matches the pattern `{RESULT}`" in reason:
             reason = "it exited during the call, for example by `os._exit(0)`"
+        if outcome == "out_of_memory":
+            reason = re.sub(r'`memory = ("[^"]*")` or `--memory [^`]*`', r"`grey.Options(memory=\1)`", reason)
         if outcome in NO_PYTHON and task.function.surroundings:
             reason += f"; {self._builder.advice(task.function.options, task.function.surroundings.python)}"
         if errors := self._last_errors(entry):

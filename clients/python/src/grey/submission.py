@@ -77,7 +77,8 @@ class Submitter:
                     return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
             except RefusedError as error:
                 if error.code == "quota_exceeded" and (error.problem.get("field") or "").endswith("output_limit_bytes"):
-                    error.hint = 'each task reserves its output limit; lower it: grey.Options(output_limit="64MiB")'
+                    fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
+                    error.hint = f"each task reserves its output limit; lower it: grey.Options({fitting})"
                 if not (resends_left and error.message.endswith("was not sent")):
                     raise
             resends_left -= 1
@@ -93,6 +94,12 @@ class Submitter:
                 pass
             self._builder.uploaded(blobs)
         return requests
+
+
+def fitting_output_limit(quota_bytes: int) -> str:
+    """An output limit with which several tasks and their inputs fit into a quota of storage."""
+    kib = max(1, min(64 << 10, quota_bytes // 16 >> 10))
+    return f"{kib >> 10}MiB" if kib >> 10 else f"{kib}KiB"
 
 
 def smaller_size(error: Exception, size: int) -> int:

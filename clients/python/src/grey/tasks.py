@@ -131,7 +131,7 @@ class TaskBuilder:
         if options.image:
             return f"`Executor(python=...)` names the Python of the image, which is now `{python}`"
         advice = f"`Executor(python=...)` names the workers' Python, which is now `{python}`"
-        if self.python and (options.is_isolated or options.environment):
+        if options.is_isolated or (self.python and options.environment):
             advice += "; at the level `full`, calls see only system directories of the worker, such as /usr"
         if not options.environment:
             return advice + ', and `Options(environment="local")` brings yours'
@@ -143,7 +143,7 @@ class TaskBuilder:
 
     def _default_python(self, options: Options) -> str:
         """The workers' interpreter: this one if the task sees it, else one of the same version."""
-        is_visible = not options.is_isolated or sys.executable.split("/")[1] in environment.SYSTEM
+        is_visible = not options.is_isolated or sys.executable.split("/")[1] in environment.VISIBLE
         is_same = self.is_here and not options.image and is_visible
         return self.python or (sys.executable if is_same else VERSION)
 
