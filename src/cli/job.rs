@@ -441,14 +441,32 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
     })
 }
 
-/// Checks tasks and ranges of tasks, and joins them to a query parameter.
+/// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
 fn ranges(tasks: &[String]) -> Result<String, CliError> {
+    let number = |task: &str| task.strip_prefix('t')?.parse::<u64>().ok();
+    let mut ranges: Vec<(&str, &str)> = Vec::new();
     for task in tasks {
-        for end in task.splitn(2, "..") {
-            segment(end)?;
+        let (first, last) = task.split_once("..").unwrap_or((task, task));
+        let (first, last) = (segment(first)?, segment(last)?);
+        let ascends =
+            |first, last| number(first).zip(number(last)).is_some_and(|(first, last)| first <= last);
+        match ranges.last_mut() {
+            Some((begin, end))
+                if ascends(begin, end)
+                    && ascends(first, last)
+                    && number(end).and_then(|end| end.checked_add(1)) == number(first) =>
+            {
+                *end = last
+            }
+            _ => ranges.push((first, last)),
         }
     }
-    Ok(tasks.join(","))
+    let text = |(first, last): &(&str, &str)| {
+        if first == last { (*first).to_owned() } else { format!("{first}..{last}") }
+    };
+    let text = ranges.iter().map(text).collect::<Vec<_>>().join(",");
+    grey_request::ranges(&text).map_err(|problem| ClientError::Refused(Box::new(problem)))?;
+    Ok(text)
 }
 
 /// Notes that an earlier submission with the same key created the job.

@@ -398,7 +398,7 @@ fn equal_tasks_with_a_first_item_each_get_that_item() {
 }
 
 #[test]
-fn rerun_of_too_many_large_tasks_advises_fewer_of_them() {
+fn rerun_takes_many_large_tasks_and_refuses_too_many_names() {
     let home = Home::new();
     let task =
         serde_json::json!({ "count": 1_200, "command": ["sh", "-c", "sleep 600", "x".repeat(10_000)] });
@@ -406,9 +406,48 @@ fn rerun_of_too_many_large_tasks_advises_fewer_of_them() {
         .unwrap();
     assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
     assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
-    let scattered: Vec<String> = (1..=600).map(|half| format!("t{}", 2 * half)).collect();
-    let refused = home.grey(&["job", "rerun", "j1", "--task", &scattered.join(",")]);
-    assert!(refused.errors.contains("or rerun the whole job"), "{}", refused.errors);
+    let rerun = |step: usize, last: u32| {
+        let named: Vec<String> = (1..=last).step_by(step).map(|task| format!("t{task}")).collect();
+        home.grey(&["job", "rerun", "j1", "--task", &named.join(",")])
+    };
+    assert!(
+        rerun(2, 1_200).errors.contains("600 task(s)") && rerun(1, 1_200).errors.contains("1200 task(s)")
+    );
+    let refused = rerun(2, 30_000);
+    assert!(
+        refused.status == 3 && refused.errors.contains("more than 1000 tasks and ranges"),
+        "{}",
+        refused.errors
+    );
+    let refused = home.grey(&["job", "list", "--search", &"x".repeat(70_000)]);
+    assert!(refused.status == 3 && refused.errors.contains("too_large"), "{}", refused.errors);
+}
+
+#[test]
+fn rerun_takes_more_scattered_tasks_than_a_submission_can_list() {
+    let home = Home::new();
+    // Every other task fails until the file `go` exists. Copies of their commands would take 5 MB.
+    let go = home.path("go");
+    let script = format!(
+        "[ $((GREY_INDEX % 2)) = 0 ] || [ -e {} ] && echo $((GREY_ITEM - GREY_INDEX)) >$GREY_OUT/$GREY_ITEM",
+        go.display()
+    );
+    let map = serde_json::json!({
+        "name": "map", "each": { "range": "1..2100" }, "outputs": ["*"],
+        "command": ["sh", "-c", script, "x".repeat(5_000)],
+    });
+    let reduce = serde_json::json!({
+        "inputs": [{ "from": "map", "to": "in" }], "command": ["sh", "-c", "cat in/* | grep -cx 1"],
+    });
+    let job = serde_json::json!({ "version": 1, "task": [map, reduce] });
+    std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 1);
+    std::fs::write(go, "").unwrap();
+    let again = home.grey(&["job", "rerun", "j1", "--wait"]);
+    assert!(again.status == 0 && again.errors.contains("1051 task(s)"), "{}", again.errors);
+    assert_eq!(home.grey(&["task", "logs", "t3152"]).text, "2100\n");
+    let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
+    assert_eq!(["t2102", "t3125", "t3126", "t3151"].map(item), ["2", "2048", "2050", "2100"]);
 }
 
 #[test]

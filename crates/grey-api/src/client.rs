@@ -2,15 +2,13 @@
 
 use std::fs::File;
 use std::io::Seek;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use hyper::{Method, Request, Response, StatusCode, header};
 use serde::Serialize;
@@ -23,16 +21,16 @@ use crate::address::Address;
 use crate::connect::{self, Backlog};
 use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
+use crate::request_body::{FileBody, PiecesBody, SendableBody};
 use crate::retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
 use crate::slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
-use crate::system::read_exact_at;
 use crate::token::Token;
 use crate::trust::Trust;
 
 /// The most bytes of a response that is read as a whole.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
-/// How much of a file is read at once, in bytes.
-const FILE_PIECE_BYTES: u64 = 256 * 1024;
+/// The longest path and query that the HTTP library writes.
+const MAX_TARGET_BYTES: usize = 65_534;
 /// Timeouts of a connection attempt: to the only node, and to one of several nodes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT_OF_SEVERAL: Duration = Duration::from_secs(3);
@@ -331,6 +329,13 @@ impl Client {
         headers: &[(&str, &str)],
         body: B,
     ) -> Result<Request<B>, ClientError> {
+        if path.len() > MAX_TARGET_BYTES {
+            let detail = format!("the path and query of the request have {} bytes", path.len());
+            let problem = Problem::new(ErrorCode::TooLarge, detail).limit(MAX_TARGET_BYTES as u64);
+            return Err(ClientError::Refused(Box::new(
+                problem.hint(format!("the limit is {MAX_TARGET_BYTES}; give shorter values")),
+            )));
+        }
         let host = self.at(number).authority();
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, host);
         if let Some(token) = self.token.current() {
@@ -723,72 +728,5 @@ fn is_elsewhere_perhaps(error: &ClientError) -> bool {
         }
         ClientError::Broken { .. } | ClientError::Unreachable { .. } => true,
         ClientError::Unreadable { .. } => false,
-    }
-}
-
-/// A body that a connection can send.
-pub(crate) trait SendableBody:
-    hyper::body::Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
-}
-
-impl<B> SendableBody for B where
-    B: hyper::body::Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
-}
-
-/// Pieces from a channel, as a body.
-struct PiecesBody(Receiver<std::io::Result<Bytes>>);
-
-impl hyper::body::Body for PiecesBody {
-    type Data = Bytes;
-    type Error = std::io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, std::io::Error>>> {
-        self.0.poll_recv(context).map(|piece| piece.map(|piece| piece.map(Frame::data)))
-    }
-}
-
-/// A file as a body, read piece by piece. Reads of a local file are short, so they run in the sending task.
-struct FileBody {
-    /// Read at explicit offsets, because the rest of an earlier attempt may still read the same file.
-    file: Arc<File>,
-    offset: u64,
-    left_bytes: u64,
-    sent: Arc<AtomicU64>,
-}
-
-impl hyper::body::Body for FileBody {
-    type Data = Bytes;
-    type Error = std::io::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, std::io::Error>>> {
-        let length = usize::try_from(self.left_bytes.min(FILE_PIECE_BYTES)).unwrap_or(0);
-        if length == 0 {
-            return Poll::Ready(None);
-        }
-        let mut piece = vec![0; length];
-        // A file that became shorter aborts the request: the body must have the announced length.
-        if let Err(error) = read_exact_at(&self.file, &mut piece, self.offset) {
-            return Poll::Ready(Some(Err(error)));
-        }
-        self.left_bytes -= length as u64;
-        self.offset += length as u64;
-        self.sent.fetch_add(length as u64, Ordering::Relaxed);
-        Poll::Ready(Some(Ok(Frame::data(piece.into()))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.left_bytes == 0
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.left_bytes)
     }
 }

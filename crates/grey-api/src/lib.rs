@@ -13,6 +13,7 @@ mod failover;
 mod form;
 mod parameters;
 mod problem;
+mod request_body;
 mod retry;
 mod rights;
 mod shell;

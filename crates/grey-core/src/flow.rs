@@ -170,7 +170,7 @@ pub(crate) fn check(flow: &FlowSubmission, groups: &[GroupSubmission]) -> Result
     let mut groups = groups.iter();
     for stage in &flow.stages {
         let own = groups.by_ref().take(stage.groups as usize);
-        let whole_arrays = own.filter(|group| group.spec.options.first_index.is_none()).count();
+        let whole_arrays = own.filter(|group| group.spec.options.array_part.is_none()).count();
         if stage.items.is_some() && stage.groups != 1 && whole_arrays > 0 {
             return refuse("items", "belong to one array", 1);
         }

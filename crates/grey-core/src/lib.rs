@@ -10,6 +10,7 @@
 mod after_jobs;
 pub mod amount;
 mod apply;
+mod array_part;
 mod attempt;
 mod audit;
 mod authority;
@@ -74,6 +75,7 @@ mod worker_message;
 
 pub use after_jobs::{AfterJob, EndedJob, JobWait};
 pub use apply::{apply, apply_entry};
+pub use array_part::ArrayPart;
 pub use attempt::{
     AttemptId, AttemptResult, Content, Finished, Outcome, OutputFile, SandboxLevel, Usage, UsageSource,
 };

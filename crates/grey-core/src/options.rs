@@ -13,6 +13,7 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::after_jobs::AfterJob;
+use crate::array_part::ArrayPart;
 use crate::ids::JobId;
 use crate::isolation::TaskLimits;
 use crate::level::{
@@ -114,8 +115,8 @@ task_options! {
         internet: () = 13, since NETWORK_LEVEL;
         /// Gives a task at the isolation level `full` the network of its worker. Below that level it has it anyway.
         host_network: () = 14, since NETWORK_LEVEL;
-        /// Makes the group a part of an array: its first task has this index, and the item at this position.
-        first_index: u32 = 20, since ARRAY_PART_LEVEL;
+        /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
+        array_part: ArrayPart = 20, since ARRAY_PART_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
@@ -207,8 +208,8 @@ impl TaskOptions {
     /// The tag of [`TaskOptions::trees`].
     pub const TREES_TAG: u16 = 9;
 
-    /// The tag of [`TaskOptions::first_index`].
-    pub const FIRST_INDEX_TAG: u16 = 20;
+    /// The tag of [`TaskOptions::array_part`].
+    pub const ARRAY_PART_TAG: u16 = 20;
 
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {

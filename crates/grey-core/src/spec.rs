@@ -187,7 +187,7 @@ impl TaskSpec {
     /// The position of a task in its array. `group` is the first task of its group.
     pub fn index_of(&self, group: TaskId, task: TaskId) -> u32 {
         let distance = u32::try_from(task.0.saturating_sub(group.0)).unwrap_or(u32::MAX);
-        distance.saturating_add(self.options.first_index.unwrap_or(0))
+        self.options.array_part.as_ref().map_or(distance, |part| part.index_of(distance))
     }
 
     /// The digest of everything that a task executes. Apart from it, a task only sees its identity: `GREY_TASK`,

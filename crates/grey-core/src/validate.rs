@@ -50,7 +50,12 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
         total = group(submitted)
             .and_then(|()| match total.checked_add(submitted.count) {
                 Some(total) if total <= limits::ARRAY_TASKS => Ok(total),
-                _ => refuse("count", "makes too many tasks", u64::from(limits::ARRAY_TASKS)),
+                _ if total == 0 => refuse("count", "makes too many tasks", u64::from(limits::ARRAY_TASKS)),
+                _ => refuse(
+                    "count",
+                    "makes too many tasks together with the earlier ones of the job",
+                    u64::from(limits::ARRAY_TASKS),
+                ),
             })
             .map_err(|rejection| within(number, rejection))?;
     }
@@ -84,13 +89,12 @@ fn group(submitted: &GroupSubmission) -> Result<(), Rejection> {
     if submitted.count > 1 && submitted.spec.options.avoided_nodes.is_some() {
         return refuse("count", "is above 1, and the task avoids nodes", 1);
     }
-    if submitted
-        .spec
-        .options
-        .first_index
-        .is_some_and(|first| first.saturating_add(submitted.count) > limits::ARRAY_TASKS)
-    {
-        return refuse("count", "reaches past the end of an array", u64::from(limits::ARRAY_TASKS));
+    if submitted.spec.options.array_part.as_ref().is_some_and(|part| !part.is_valid(submitted.count)) {
+        return refuse(
+            "count",
+            "does not match the indexes of a part of an array",
+            u64::from(limits::ARRAY_TASKS),
+        );
     }
     spec(&submitted.spec)
 }

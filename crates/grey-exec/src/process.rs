@@ -418,7 +418,7 @@ fn task_options(
         TaskOptions::TREES_TAG => is_full && shim_client.takes_images() && image_root::is_supported(),
         TaskOptions::LIMITS_TAG => shim_client.takes_limits() && limits.is_ok(),
         TaskOptions::SECRETS_TAG => shim_client.takes_secrets(),
-        TaskOptions::FIRST_INDEX_TAG => true,
+        TaskOptions::ARRAY_PART_TAG => true,
         _ => shim_client.takes_grace(),
     };
     let no_limits = limits.as_ref().err().map(|why| why.obstacle.tag());

@@ -61,8 +61,9 @@ pub fn ranges(text: &str) -> Result<Vec<TaskRange>, Problem> {
         let (first, last) = part.split_once("..").unwrap_or((part, part));
         let (first, last): (TaskId, TaskId) = (value("tasks", first)?, value("tasks", last)?);
         let count = last.0.checked_sub(first.0).and_then(|more| u32::try_from(more).ok()?.checked_add(1));
-        let count =
-            count.ok_or_else(|| refuse("tasks", format!("`{part}` is not a range such as t9..t12")))?;
+        let problem =
+            if first <= last { "has more tasks than a job" } else { "is not a range such as t9..t12" };
+        let count = count.ok_or_else(|| refuse("tasks", format!("`{part}` {problem}")))?;
         ranges.push(TaskRange { first, count });
     }
     if ranges.len() > MAX_RANGES {
@@ -70,7 +71,10 @@ pub fn ranges(text: &str) -> Result<Vec<TaskRange>, Problem> {
             ErrorCode::OutOfBounds,
             format!("more than {MAX_RANGES} tasks and ranges are named"),
         );
-        return Err(problem.field("tasks").limit(MAX_RANGES as u64).hint("name ranges such as t9..t12"));
+        return Err(problem
+            .field("tasks")
+            .limit(MAX_RANGES as u64)
+            .hint("name ranges such as t9..t12, or divide them among several requests"));
     }
     Ok(ranges)
 }

@@ -322,7 +322,7 @@ fn spec(request: TaskRequest, usual: &Usual<'_>) -> Result<TaskSpec, Problem> {
                 .then_some(()),
             trees,
             reexecutions,
-            first_index: None,
+            array_part: None,
             avoided_nodes: None,
             after_jobs: None,
             unmet_job: None,

@@ -20,7 +20,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     internet: None,
     host_network: None,
     trees: None,
-    first_index: None,
+    array_part: None,
     avoided_nodes: None,
     reexecutions: None,
     after_jobs: None,
@@ -194,9 +194,13 @@ fn listed_options_round_trip_to_their_specs() {
 
 #[test]
 fn stage_with_items_has_1_array_or_parts_of_it() {
-    let part = |first_index| TaskSpec {
-        options: TaskOptions { first_index, ..TaskOptions::default() }.into(),
-        ..spec("a")
+    let part = |first_index: Option<u32>| {
+        let array_part = first_index.map(|index| {
+            let mut part = grey_core::ArrayPart::default();
+            part.push(0, index);
+            part
+        });
+        TaskSpec { options: TaskOptions { array_part, ..TaskOptions::default() }.into(), ..spec("a") }
     };
     let checked = |first_indexes: [Option<u32>; 2]| {
         let mut body = submit(first_indexes.map(|first| (part(first), 5)).to_vec());
@@ -209,7 +213,7 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
     assert_eq!(checked([None, Some(70)]), None);
     assert_eq!(checked([Some(0), Some(grey_core::limits::ARRAY_TASKS - 4)]), None);
     assert_eq!(part(Some(70)).index_of(grey_core::TaskId(6), grey_core::TaskId(8)), 72);
-    assert_eq!(postcard::to_allocvec(&part(Some(70)).options).unwrap(), [1, 20, 1, 70]);
+    assert_eq!(postcard::to_allocvec(&part(Some(70)).options).unwrap(), [1, 20, 3, 1, 0, 70]);
     assert_eq!(part(Some(70)).options.feature_level(), 34);
 }
 

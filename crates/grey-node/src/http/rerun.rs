@@ -8,20 +8,24 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    ARRAY_PART_LEVEL, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit, TaskRange,
-    TaskSpec, limits,
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit,
+    TaskId, TaskRange, TaskSpec, limits,
 };
 use grey_proof::Digest;
 
 use super::flow::Form;
 use super::reply::{Refusal, value};
-use super::rerun_selection::{FEWER_TASKS, PAGE_TASKS, Which, count, select, too_scattered};
+use super::rerun_selection::{PAGE_TASKS, Which, count, select};
 use super::submit::{created, given_key, key, keyed_behalf, propose};
 use super::{flow, quota, views};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
 use crate::node::Node;
 use crate::retention::Class;
+
+/// The advice for a selection that is too large: each group has a copy of the spec.
+const FEWER_TASKS: &str =
+    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
 
 /// `POST /v1/jobs/{id}/rerun`: a new job of tasks of another.
 pub(crate) async fn rerun(
@@ -127,7 +131,7 @@ impl Selected {
     }
 
     async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
-        let mut groups = Groups { id: self.id, submitted: Vec::new(), tasks: Vec::new(), size_bytes: 0 };
+        let mut groups = Groups { id: self.id, submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
         match form {
             Form::Alone => self.add_alone(node, &mut groups).await?,
             Form::Parts => self.add_parts(node, &mut groups).await?,
@@ -136,7 +140,7 @@ impl Selected {
         if let Some(first) = groups.submitted.first_mut() {
             first.spec.options.webhook = head.spec.options.webhook.clone();
         }
-        let flow = self.flow.as_ref().map(|flow| flow::again(flow, &groups.tasks, form));
+        let flow = self.flow.as_ref().map(|flow| flow::again(flow, &self.tasks, &groups.firsts, form));
         Ok((head.info, groups.submitted, flow.unwrap_or_default()))
     }
 
@@ -151,7 +155,8 @@ impl Selected {
         let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
         for page in tasks.chunks(PAGE_TASKS as usize) {
             for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
-                groups.add(TaskRange::single(facts.task), alone(node, facts, self.flow.as_ref()).await?)?;
+                let spec = alone(node, facts, self.flow.as_ref()).await?;
+                groups.add(facts.task, GroupSubmission { spec, count: 1 })?;
             }
         }
         Ok(())
@@ -161,15 +166,21 @@ impl Selected {
         for (array, spec) in views::groups(node, self.id).await?.1 {
             let later =
                 self.tasks.iter().skip(self.tasks.partition_point(|range| range.end() <= array.first));
-            for range in later.take_while(|range| range.first < array.end()) {
-                let first = range.first.max(array.first);
-                let count = u32::try_from(range.end().min(array.end()).0 - first.0).unwrap_or(u32::MAX);
-                let mut part = anywhere(spec.clone());
-                part.options.webhook = None;
-                if array.count > 1 {
-                    part.options.first_index = Some(spec.index_of(array.first, first));
+            let within = later.take_while(|range| range.first < array.end());
+            let tasks =
+                within.flat_map(|range| range.first.max(array.first).0..range.end().min(array.end()).0);
+            let mut tasks = tasks.map(TaskId).peekable();
+            while let Some(first) = tasks.peek().copied() {
+                let (mut part, mut count) = (ArrayPart::default(), 0);
+                while tasks.next_if(|task| part.push(count, spec.index_of(array.first, *task))).is_some() {
+                    count += 1;
                 }
-                groups.add(TaskRange { first, count }, part)?;
+                let mut spec = anywhere(spec.clone());
+                spec.options.webhook = None;
+                if array.count > 1 {
+                    spec.options.array_part = Some(part);
+                }
+                groups.add(first, GroupSubmission { spec, count })?;
             }
         }
         Ok(())
@@ -181,24 +192,21 @@ struct Groups {
     /// The job that runs again.
     id: JobId,
     submitted: Vec<GroupSubmission>,
-    /// The tasks that each group repeats.
-    tasks: Vec<TaskRange>,
+    /// The first task that each group repeats.
+    firsts: Vec<TaskId>,
     size_bytes: usize,
 }
 
 impl Groups {
-    fn add(&mut self, tasks: TaskRange, spec: TaskSpec) -> Result<(), Refusal> {
-        self.size_bytes += least_bytes(&spec);
+    fn add(&mut self, first: TaskId, group: GroupSubmission) -> Result<(), Refusal> {
+        self.size_bytes += least_bytes(&group.spec);
         if self.size_bytes > limits::SUBMISSION_BYTES {
             let limit = limits::SUBMISSION_BYTES;
             let detail = format!("the selected tasks of {} take more than {limit} bytes", self.id);
             return Err(Refusal(Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64)));
         }
-        if self.submitted.len() == limits::BATCH_TASKS {
-            return Err(too_scattered(self.id));
-        }
-        self.submitted.push(GroupSubmission { spec, count: tasks.count });
-        self.tasks.push(tasks);
+        self.submitted.push(group);
+        self.firsts.push(first);
         Ok(())
     }
 }
@@ -228,7 +236,7 @@ pub(super) async fn alone(
     let mut spec = anywhere(facts.spec.as_ref().clone());
     // The webhook belongs to the job.
     spec.options.webhook = None;
-    spec.options.first_index = None;
+    spec.options.array_part = None;
     let mut set = |name: &str, value: String| {
         // The item replaces a variable of its name, as on the worker.
         spec.environment.retain(|(other, _)| name != "GREY_ITEM" || other != name);

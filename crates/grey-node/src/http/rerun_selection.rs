@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use grey_api::{ErrorCode, JobStatus, Problem};
-use grey_core::{JobId, TaskId, TaskRange, limits};
+use grey_core::{JobId, TaskId, TaskRange};
 use grey_request::ranges;
 
 use super::reply::Refusal;
@@ -14,9 +14,6 @@ use crate::reports::LastReport;
 
 /// Tasks that are read at once.
 pub(super) const PAGE_TASKS: u32 = 1_000;
-/// The advice for a selection that is too large: each range of tasks has a copy of the spec.
-pub(super) const FEWER_TASKS: &str =
-    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
 
 /// The tasks of a job that are run again.
 pub(super) enum Which {
@@ -124,9 +121,6 @@ async fn scan(node: &Node, id: JobId, which: &Which, reads_states: bool) -> Resu
                 _ => selected.push(TaskRange::single(task)),
             }
         }
-        if selected.len() > limits::BATCH_TASKS {
-            return Err(too_scattered(id));
-        }
     }
     Ok(selected)
 }
@@ -134,11 +128,4 @@ async fn scan(node: &Node, id: JobId, which: &Which, reads_states: bool) -> Resu
 /// The number of tasks in ranges that do not overlap.
 pub(super) fn count(ranges: &[TaskRange]) -> u64 {
     ranges.iter().map(|range| u64::from(range.count)).sum()
-}
-
-/// The refusal of a selection with more groups than a submission can have.
-pub(super) fn too_scattered(id: JobId) -> Refusal {
-    let detail =
-        format!("the request selects more than {} separate tasks or ranges of {id}", limits::BATCH_TASKS);
-    Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limits::BATCH_TASKS as u64).hint(FEWER_TASKS))
 }

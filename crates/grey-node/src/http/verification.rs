@@ -358,7 +358,7 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
         key: None,
         groups: vec![GroupSubmission { spec, count: 1 }],
         flow: flow
-            .map(|flow| flow::again(&flow, &[grey_core::TaskRange::single(task)], flow::Form::Alone))
+            .map(|flow| flow::again(&flow, &[grey_core::TaskRange::single(task)], &[task], flow::Form::Alone))
             .unwrap_or_default(),
         wall_ms: wall_ms(),
         within_quota: false,

@@ -290,7 +290,9 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         state.live().get(&task).and_then(|live| {
             let (name, reason) = match live.phase {
                 Phase::Ready => ("pending", Some(waiting_reason(state, task, &spec, job, group.job))),
-                Phase::Backoff { .. } => ("pending", Some("it waits before its next attempt".to_owned())),
+                Phase::Backoff { .. } => {
+                    ("pending", Some("its next attempt begins after a pause".to_owned()))
+                }
                 Phase::Assigned { worker } => {
                     let reason = secrets_reason(state, &spec);
                     ("assigned", reason.or_else(|| assigned_reason(state, task, worker)))
@@ -331,7 +333,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
 }
 
 fn position(tasks: TaskRange, spec: &TaskSpec, task: TaskId) -> Option<u32> {
-    (tasks.count > 1 || spec.options.first_index.is_some()).then(|| spec.index_of(tasks.first, task))
+    (tasks.count > 1 || spec.options.array_part.is_some()).then(|| spec.index_of(tasks.first, task))
 }
 
 /// An ended job, whose tasks share its specs.

@@ -123,11 +123,15 @@ pub(crate) enum UsedLines {
 impl UsedLines {
     /// The lines of the groups of a stage.
     pub(crate) fn of(groups: &[GroupSubmission]) -> UsedLines {
-        let part = |group: &GroupSubmission| {
-            group.spec.options.first_index.map(|first| first..first.saturating_add(group.count))
-        };
-        let whole = || UsedLines::All(groups.first().map_or(0, |group| group.count));
-        groups.iter().map(part).collect::<Option<_>>().map_or_else(whole, UsedLines::Parts)
+        if let [array] = groups
+            && array.spec.options.array_part.is_none()
+        {
+            return UsedLines::All(array.count);
+        }
+        let parts = groups
+            .iter()
+            .filter_map(|group| Some(group.spec.options.array_part.as_ref()?.ranges(group.count)));
+        UsedLines::Parts(parts.flatten().collect())
     }
 
     fn contains(&self, line: u32) -> bool {
