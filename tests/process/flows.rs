@@ -451,6 +451,22 @@ fn rerun_takes_more_scattered_tasks_than_a_submission_can_list() {
 }
 
 #[test]
+fn scattered_tasks_with_equal_results_keep_their_execution_keys_in_a_rerun() {
+    let home = Home::new();
+    // Copies of 500 commands would take 5 MB, so the tasks run again as a part of their array.
+    let task = serde_json::json!({ "each": { "range": "1..1000" }, "command": ["true", "x".repeat(10_000)] });
+    std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
+        .unwrap();
+    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 0);
+    let even: Vec<String> = (1..=500).map(|half| format!("t{}", 2 * half)).collect();
+    assert_eq!(home.grey(&["job", "rerun", "j1", "--task", &even.join(","), "--wait"]).status, 0);
+    let key = |task: u32| home.json(&["task", "exec-key", &format!("t{task}"), "--json"])["exec_key"].clone();
+    for half in 400..410 {
+        assert_eq!(key(1_000 + half), key(2 * half), "t{}", 2 * half);
+    }
+}
+
+#[test]
 fn rerun_resumes_an_array_with_more_tasks_than_a_submission_can_list() {
     let home = Home::new();
     let items: Vec<String> = (0..20_000).map(|index| format!("item{index}")).collect();

@@ -249,18 +249,20 @@ fn is_one(runs: &[ReportedRun]) -> bool {
     })
 }
 
-/// Joins neighbouring attempts of one group and epoch with the same result.
+/// Joins neighbouring attempts of one group and epoch with the same result. A run has consecutive indexes, because
+/// the keys of its items follow from the first one.
 fn runs(ended: Vec<(AttemptId, Ended)>) -> Vec<ReportedRun> {
     let mut runs: Vec<ReportedRun> = Vec::new();
-    let mut last_group: Option<TaskId> = None;
+    let mut next: Option<(TaskId, u32)> = None;
     for (attempt, one) in ended {
-        let joins = last_group == Some(one.context.group)
+        let index = one.context.spec.index_of(one.context.group, attempt.task);
+        let joins = next == Some((one.context.group, index))
             && runs.last().is_some_and(|run| {
                 run.finished.tasks.end() == attempt.task
                     && run.finished.epoch == attempt.epoch
                     && run.finished.result == one.result
             });
-        last_group = Some(one.context.group);
+        next = Some((one.context.group, index.saturating_add(1)));
         match runs.last_mut() {
             Some(run) if joins => {
                 run.finished.tasks.count += 1;
@@ -275,10 +277,7 @@ fn runs(ended: Vec<(AttemptId, Ended)>) -> Vec<ReportedRun> {
                     tenant: one.context.tenant.clone(),
                     executor: one.context.spec.executor,
                     exec_key: one.context.exec_key,
-                    first_item: RunContext::first_item_of(
-                        one.context.stage.as_deref(),
-                        one.context.spec.index_of(one.context.group, attempt.task),
-                    ),
+                    first_item: RunContext::first_item_of(one.context.stage.as_deref(), index),
                     assigned: vec![one.assigned],
                 }),
                 finished: Finished {

@@ -265,8 +265,22 @@ fn check_held(
                 None => strangers.push(AttemptId { task, epoch: run.epoch }),
             }
         }
+        if strangers.is_empty()
+            && run.tasks.count > 1
+            && group.is_some_and(|group| has_gap(state, group, run))
+        {
+            return Err(ReportRefusal::Malformed);
+        }
     }
     if strangers.is_empty() { Ok(()) } else { Err(ReportRefusal::NotHeld(strangers)) }
+}
+
+/// Whether the indexes of a run skip one. Its statements would then have the keys of other items.
+fn has_gap(state: &State, group: TaskId, run: &Finished) -> bool {
+    let Some(spec) = state.specs.get(&group) else { return false };
+    let ends = [run.tasks.first, TaskId(run.tasks.end().0.saturating_sub(1))];
+    let [first, last] = ends.map(|task| spec.index_of(group, task));
+    last.saturating_sub(first) >= run.tasks.count
 }
 
 #[cfg_attr(not(feature = "mutants"), expect(unused_variables, reason = "only a mutant looks at the state"))]
