@@ -28,16 +28,19 @@ impl<'a> RoomCheck<'a> {
         let state = self.state;
         let mut kinds =
             state.allowed_kinds(tenant).filter(|(_, spec)| with_devices || spec.devices.is_empty());
-        kinds.any(|(_, spec)| {
-            if self.unsuited.iter().any(|known| known.suits_workers_of(spec)) {
-                return false;
-            }
-            let has_worker = state.has_worker_for(spec);
-            if !has_worker && self.unsuited.len() < UNSUITED_KEPT {
-                self.unsuited.push(spec);
-            }
-            has_worker
-        })
+        kinds.any(|(_, spec)| self.has_worker(spec))
+    }
+
+    /// Whether a worker that takes tasks suits this one.
+    pub(crate) fn has_worker(&mut self, spec: &'a TaskSpec) -> bool {
+        if self.unsuited.iter().any(|known| known.suits_workers_of(spec)) {
+            return false;
+        }
+        let has_worker = self.state.has_worker_for(spec);
+        if !has_worker && self.unsuited.len() < UNSUITED_KEPT {
+            self.unsuited.push(spec);
+        }
+        has_worker
     }
 }
 

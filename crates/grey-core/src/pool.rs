@@ -43,7 +43,7 @@ impl Pool {
     }
 
     /// The totals of which a task's amount is a share. The unit of devices is fixed, so that new workers do not change it.
-    fn totals(self, of_cluster: [u64; 3]) -> [u64; 3] {
+    pub(crate) fn totals(self, of_cluster: [u64; 3]) -> [u64; 3] {
         match self.has_devices {
             true => [limits::DEVICES.into(), limits::RESOURCE_TOTAL, limits::RESOURCE_TOTAL],
             false => of_cluster,
@@ -112,8 +112,8 @@ pub(crate) struct PoolService {
     pub(crate) service: TenantService,
     /// The attempts that `service.charged` is for. Each end refunds an equal part.
     pub(crate) held: u64,
-    /// The floor that the last placement set. It is the settled service, or less after a backfill. The end of an attempt
-    /// for which nobody has waited sets it, too.
+    /// The floor that the last placement set. It is the settled service, or less after a backfill. Service for which
+    /// nobody waits raises it.
     pub(crate) at_placement: u128,
 }
 
@@ -158,10 +158,10 @@ impl PoolServices {
         of.held = of.held.saturating_sub(1);
     }
 
-    /// Raises the floor of a pool to the settled service, which is then no lead over tenants that come later.
-    pub(crate) fn raise_floor(&mut self, pool: Pool) {
+    /// Raises the floor of a pool, so that this service is no lead over tenants that come later.
+    pub(crate) fn raise_floor(&mut self, pool: Pool, floor: u128) {
         if let Some(of) = self.get_mut(pool) {
-            of.at_placement = of.service.settled;
+            of.at_placement = floor;
         }
     }
 }

@@ -164,14 +164,23 @@ impl State {
         service: TenantService,
         totals: [u64; 3],
     ) -> u128 {
-        let Some(elapsed) = self.running.elapsed(tenant, pool, self.meta.time_ms) else {
-            return service.total();
-        };
+        let elapsed = self.elapsed_of(tenant, pool, self.meta.time_ms, totals);
+        service.settled.saturating_add(service.charged.max(elapsed))
+    }
+
+    /// The service of a tenant's running attempts until `time_ms`, in a pool or in the whole cluster.
+    pub(crate) fn elapsed_service(&self, tenant: TenantId, pool: Option<Pool>, time_ms: u64) -> u128 {
+        let totals = self.totals.divisors();
+        self.elapsed_of(tenant, pool, time_ms, pool.map_or(totals, |pool| pool.totals(totals)))
+    }
+
+    fn elapsed_of(&self, tenant: TenantId, pool: Option<Pool>, time_ms: u64, totals: [u64; 3]) -> u128 {
+        let Some(elapsed) = self.running.elapsed(tenant, pool, time_ms) else { return 0 };
         let weight_milli = self.tenants.get(&tenant).map_or(1, |row| row.weight_milli.max(1));
         let shares = elapsed.zip(totals).map(|(amount_ms, total)| {
             amount_ms.saturating_mul(1_000 * PARTS * 1_000) / (u128::from(total) * u128::from(weight_milli))
         });
-        service.settled.saturating_add(shares.fold(service.charged, u128::max))
+        shares.fold(0, u128::max)
     }
 
     /// The half-life of service in milliseconds. Service does not decay without one.

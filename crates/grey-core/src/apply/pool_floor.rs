@@ -3,9 +3,10 @@
 //! Small tasks backfill a worker while a larger one waits for the rest of it. If they raised the floor, the tenant of the
 //! larger task would lose the service that it is owed for each such wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Application;
+use crate::contention::RoomCheck;
 use crate::ids::{TenantId, WorkerId};
 use crate::level::BACKFILL_CREDIT_LEVEL;
 use crate::pool::{Pool, PoolUse};
@@ -32,15 +33,13 @@ struct Waiter<'a> {
     amount: Resources,
 }
 
-/// The pools, as far as an entry has needed them.
+/// The pools, as far as an entry's placements have needed them.
 #[derive(Default)]
 pub(super) struct PlacedPools<'a> {
     /// The waiters of all pools, ascending by service.
     waiters: Option<BTreeMap<Pool, Vec<Waiter<'a>>>>,
     /// The longest expected duration of a worker's attempts in a pool, including those of this entry.
     longest_us: BTreeMap<(Pool, WorkerId), u64>,
-    /// Up to 2 tenants that wait for a pool.
-    rivals: BTreeMap<Pool, Vec<TenantId>>,
 }
 
 /// Tasks that are being placed, in 1 of their pools.
@@ -69,6 +68,23 @@ fn waiters(state: &State) -> BTreeMap<Pool, Vec<Waiter<'_>>> {
     all
 }
 
+/// Up to 2 tenants for each pool that have a task which would start there if it had room.
+fn rivals(state: &State) -> BTreeMap<Pool, BTreeSet<TenantId>> {
+    let (mut all, mut check) = (BTreeMap::<Pool, BTreeSet<TenantId>>::new(), RoomCheck::of(state));
+    for (&tenant, waiting) in &state.ready {
+        for (key, pools) in waiting.firsts_in_pools(KINDS_CHECKED) {
+            let Some(spec) = state.spec(key.group) else { continue };
+            let is_open = pools.iter().any(|used| all.get(&used.pool).is_none_or(|known| known.len() < 2));
+            if is_open && state.is_allowed(tenant, &key, spec) && check.has_worker(spec) {
+                for used in pools {
+                    all.entry(used.pool).or_default().insert(tenant);
+                }
+            }
+        }
+    }
+    all
+}
+
 /// The longest expected duration of a worker's attempts that can keep a task of the pool waiting.
 fn longest_attempt_us(state: &State, placed: &Placed<'_>) -> u64 {
     let is_needed = |name: &str| placed.spec.devices.iter().any(|kind| kind.name == name);
@@ -88,18 +104,25 @@ impl Application<'_> {
         self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)
     }
 
-    /// Whether another tenant than this one waited for a pool before this entry.
-    pub(super) fn has_rival(&mut self, tenant: TenantId, pool: Pool) -> bool {
-        let state = self.rows.base;
-        let rivals = self.placed_pools.rivals.entry(pool).or_insert_with(|| {
-            let waiting = state.ready.iter().filter(|(_, waiting)| {
-                waiting
-                    .firsts_in_pools(KINDS_CHECKED)
-                    .any(|(_, pools)| pools.iter().any(|used| used.pool == pool))
-            });
-            waiting.map(|(waiter, _)| *waiter).take(2).collect()
-        });
-        rivals.iter().any(|rival| *rival != tenant)
+    /// Raises each floor to the service of tenants for whose pool no other one waits. Placements alone would leave out
+    /// their last attempts, which may take hours.
+    pub(super) fn raise_free_pools(&mut self) {
+        let (state, mut waiting) = (self.rows.base, None);
+        for (&tenant, row) in &state.pool_services {
+            for of in &row.0 {
+                let elapsed = state.elapsed_service(tenant, Some(of.pool), self.rows.meta.time_ms);
+                let service = of.service.settled.saturating_add(elapsed);
+                if service <= state.pool_floors.of(of.pool) {
+                    continue;
+                }
+                let rivals = waiting.get_or_insert_with(|| rivals(state)).get(&of.pool);
+                if rivals.into_iter().flatten().all(|rival| *rival == tenant)
+                    && let Some(row) = self.rows.pool_services.get_mut(&tenant)
+                {
+                    row.raise_floor(of.pool, service);
+                }
+            }
+        }
     }
 
     /// The floor after a placement that overtakes a larger task of a tenant with less service. `None` after any other.

@@ -115,10 +115,14 @@ impl Application<'_> {
             }
             let own = self.rows.pool_services.get(&tenant).and_then(|row| row.get(used.pool));
             let settled = own.map_or(0, |of| of.service.settled).max(least);
+            // `raise_free_pools` may have counted attempts that still run.
+            let raised = own
+                .filter(|_| self.rows.meta.feature_level >= IDLE_RETURN_LEVEL)
+                .map_or(0, |of| of.at_placement);
             let floor =
                 self.floor_after_backfill(&Placed { tenant, settled, spec, used, expected_us, worker });
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
-                row.charge(used.pool, (settled, floor.unwrap_or(settled)), one, count);
+                row.charge(used.pool, (settled, floor.unwrap_or(settled).max(raised)), one, count);
             }
         }
     }
@@ -167,13 +171,8 @@ impl Application<'_> {
                     used.service(duration_us, self.rows.base.totals.divisors(), self.weight_milli(tenant))
                 }
             };
-            let is_free =
-                self.rows.meta.feature_level >= IDLE_RETURN_LEVEL && !self.has_rival(tenant, used.pool);
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {
                 row.settle(used.pool, settled);
-                if is_free {
-                    row.raise_floor(used.pool);
-                }
             }
         }
         Ok(())
