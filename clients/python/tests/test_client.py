@@ -286,3 +286,11 @@ def test_job_waits_for_other_jobs(client):
     failed = client.submit({"command": ["false"]})["job"]
     later = [client.submit({"command": ["true"]}, **one)["job"] for one in ({"after": [failed]}, {"after_any": failed})]
     assert [client.wait_job(job)["state"] for job in later] == ["cancelled", "completed"]
+
+
+def test_saved_output_stays_executable(client, tmp_path):
+    script = 'touch "$GREY_OUT/tool"; chmod +x "$GREY_OUT/tool"'
+    task = client.submit({"command": ["sh", "-c", script], "outputs": ["tool"]})["first_task"]
+    client.wait_task(task)
+    client.save_output(task, "tool", tmp_path / "tool")
+    assert (tmp_path / "tool").stat().st_mode & 0o100

@@ -233,7 +233,7 @@ def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
 
 def test_isolated_call_does_not_take_a_python_that_it_cannot_see(client, monkeypatch):
     builder, options = tasks.TaskBuilder(client, None, bundle.Bundle()), grey.Options(network="none")
-    for program, expected in (("/tmp/venv/bin/python", tasks.VERSION), ("/usr/bin/python3", "/usr/bin/python3")):  # noqa: S108
+    for program, expected in (("/tmp/venv/bin/python", tasks.VERSION), ("/usr/bin/python3", "/usr/bin/python3")):
         monkeypatch.setattr(sys, "executable", program)
         assert builder.surroundings(options).python == expected
     assert "calls see only system directories" in builder.advice(options, tasks.VERSION)

@@ -140,3 +140,20 @@ def test_waiting_process_does_not_start_again_after_a_restart(tmp_path):
         assert executor.submit(square, 4).result(60) == 16
         assert client.wait_task(held, timeout=20)["attempt"] == 1
         client.request("POST", "/v1/cluster/shutdown")
+
+
+def test_calls_of_a_process_keep_output_and_proof_under_a_small_output_limit(client):
+    def write(size):
+        print("x" * size, end="")
+        return size
+
+    with grey.Executor(client, options=grey.Options(output_limit="1MiB")) as executor:
+        calls = []
+        # The second size alone fits into the limit, and not beside the first one.
+        for sizes in ([100_000] * 15, [200_000, 900_000]):
+            calls.append(warm(executor, write, 0))
+            for size in sizes:
+                calls.append(executor.submit(write, size))
+                futures.wait(calls[-1:])
+        assert [len(call.logs()) for call in calls] == [call.result() for call in calls]
+        assert all(call.proof()["result"]["files"] for call in calls)

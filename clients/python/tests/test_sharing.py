@@ -260,3 +260,20 @@ def test_no_further_single_calls_are_sent_while_the_newest_task_waits(client, mo
     monkeypatch.setattr(executor, "_runs", lambda number: number == 1)
     executor._check()
     assert not function.packing.has_room
+
+
+def test_shutdown_cancels_the_calls_that_wait_within_a_running_task(client, tmp_path):
+    def work(number, seconds):
+        if seconds:
+            (tmp_path / str(number)).touch()
+            time.sleep(seconds)
+
+    executor = grey.Executor(client, max_workers=1)
+    list(executor.map(work, range(50), [0] * 50))
+    calls = executor.map_futures(work, range(6), [3] * 6)
+    deadline = time.monotonic() + 30
+    while not calls[0].running() and time.monotonic() < deadline:
+        time.sleep(0.01)
+    executor.shutdown(cancel_futures=True)
+    assert [call.cancelled() for call in calls] == [False] + [True] * 5
+    assert [path.name for path in tmp_path.iterdir()] == ["0"]

@@ -301,7 +301,10 @@ class AsyncClient:
     async def save_output(
         self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None
     ) -> None:
-        """Write an output file of a task to a local file, which is replaced at the end."""
+        """Write an output file of a task to a local file, which is replaced at the end.
+
+        A file that is named by its path stays executable.
+        """
         return await self._run(self.client.save_output, task, file, path, attempt=attempt)
 
     async def proof(self, task: str, *, attempt: int | None = None) -> ExecutionProof:

@@ -443,8 +443,13 @@ class Client(Operations):
         return downloaded(lambda: self._output(task, file, attempt).read())
 
     def save_output(self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None) -> None:
-        """Write an output file of a task to a local file, which is replaced at the end."""
-        downloaded(lambda: self._save(self._output(task, file, attempt), path))
+        """Write an output file of a task to a local file, which is replaced at the end.
+
+        A file that is named by its path stays executable.
+        """
+        files = self.result(task, attempt=attempt)["files"] if isinstance(file, str) else []
+        mode = 0o777 if any(one["path"] == file and one["executable"] for one in files) else 0o666
+        downloaded(lambda: self._save(self._output(task, file, attempt), path, mode))
 
     def _save(self, response: Response, path: str | PathLike[str], mode: int = 0o666) -> None:
         target = Path(path)

@@ -126,6 +126,7 @@ class Executor(futures.Executor):
         # A task runs one call at a time.
         self._max_tasks = max_workers or sys.maxsize
         self._is_shut = False
+        self._cancels_returned = False
         self._begin_in_process()
         _executors.add(self)
 
@@ -287,6 +288,8 @@ class Executor(futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
         """Accept no further calls. `cancel_futures` cancels those that have not started; running ones end as usual."""
+        # Calls that wait within a running task show only when they leave it.
+        self._cancels_returned = self._cancels_returned or cancel_futures
         self._shut_down(wait=wait, cancels=lambda call: cancel_futures and not self.is_running(call))
 
     def abort(self, *, wait: bool = True) -> None:
@@ -700,7 +703,7 @@ class Executor(futures.Executor):
         with self._changed:
             if self._tasks.get(number) is not task:
                 return
-            early = list(zip(task.calls, outcomes, strict=False))
+            early, rest = list(zip(task.calls, outcomes, strict=False)), []
             divide_output(task.calls if ended.exit_code == 0 else task.calls[: len(outcomes) + 1], outcomes)
             if ended.exit_code == 0:
                 # The call after those that have ended can be running.
@@ -710,7 +713,7 @@ class Executor(futures.Executor):
                 if not task.is_split:
                     packing.slow(SPLIT_SECONDS)
                 task.is_split = True
-                self._give_back(task, rest)
+        self._give_back(task, rest)
         for call, outcome in early:
             pickled = content[outcome.begin : outcome.begin + outcome.size]
             if len(pickled) == outcome.size and not call.future.done():
@@ -725,9 +728,12 @@ class Executor(futures.Executor):
     def _give_back(self, task: Task, calls: Sequence[Call]) -> None:
         """Let calls wait for another task, before all others."""
         with self._changed:
-            if calls:
+            if calls and not self._cancels_returned:
                 self._waiting.setdefault(task.function, deque()).extendleft(reversed(calls))
                 self._changed.notify_all()
+                return
+        for call in calls:
+            call.future.cancel_here()
 
     def _fail(self, tasks: Iterable[Task], error: Exception) -> None:
         for task in tasks:

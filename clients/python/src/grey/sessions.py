@@ -212,6 +212,7 @@ class Session:
         self.running: Future[object] | MappedCall | None = None
         self._owner = owner
         self._function = function
+        self._limit_bytes: int = function.request["output_limit_bytes"]
         self._program: programs.Program | None = None
         self._known: set[str] = set()
         self._last_output = NO_OUTPUT
@@ -270,7 +271,9 @@ class Session:
         """Run calls until none has come for a while."""
         begun, size, self.was_ready = time.monotonic(), 0, True
         latest = begun
-        while not self.is_retired and time.monotonic() < begun + MAX_AGE_SECONDS and size < MAX_RESULT_BYTES:
+        # All calls share the output limit of the task, and the last one should find most of it.
+        most = min(MAX_RESULT_BYTES, self._limit_bytes // 4)
+        while not self.is_retired and time.monotonic() < begun + MAX_AGE_SECONDS and size < most:
             try:
                 _, call = self.calls.get(timeout=IDLE_INTERVAL)
             except queue.Empty:
@@ -284,7 +287,7 @@ class Session:
         program.finish()
 
     def _call(self, program: programs.Program, call: Call) -> int:
-        """Run a call. Returns the size of its result."""
+        """Run a call. Returns the size of its result and its output."""
         function, self.running = call.function, call.future
         if call.future.cancelled():
             self.running = None
@@ -292,7 +295,7 @@ class Session:
         call.future.accepted(self.task)
         call.future.is_from_session, call.future.output = True, output_after(self._last_output)
         content = None if function.digest in self._known else function.content
-        request = _pickle.dumps((function.name, function.digest, content, call.arguments), PROTOCOL)
+        request = _pickle.dumps((function.name, function.digest, content, call.arguments, self._limit_bytes), PROTOCOL)
         try:
             program.write(len(request).to_bytes(LENGTH_BYTES, "little") + request)
             size = int.from_bytes(program.read(LENGTH_BYTES), "little")
@@ -310,4 +313,4 @@ class Session:
         outcome.begin = 0
         self.running, self._last_output = None, outcome.output
         call.future.settle(outcome, value, Place.of_value(self.task, value))
-        return len(value)
+        return len(value) + sum((end or 0) - begin for begin, end in outcome.output)

@@ -365,8 +365,8 @@ def explained(error: BaseException) -> BaseException:
         return error
     name = error.name.partition(".")[0]
     message = (
-        f"the worker has no module `{error.name}`. Install it in your image, "
-        'or send your packages instead of an image: grey.Options(environment="local"); '
+        f"the worker has no module `{error.name}`. Install it on the worker or in your image, "
+        'or send your packages: grey.Options(environment="local"); '
         f'or, if it is a module of your project, send that: grey.Executor(modules=["{name}"]); '
         f"or name another Python than {sys.executable}: grey.Executor(python=PATH)"
     )
@@ -816,7 +816,7 @@ def serve(out: str) -> None:
         sink.flush()
         while head := source.read(LENGTH_BYTES):
             request = _pickle.loads(source.read(int.from_bytes(head, "little")))
-            name, digest, content, arguments = request
+            name, digest, content, arguments, limit_bytes = request
             started = time.monotonic()
             os.pwrite(lock, IN_CALL, 0)
             if digest not in functions:
@@ -828,8 +828,14 @@ def serve(out: str) -> None:
             length, text = run(functions[digest](), arguments, Calls(name, [], None, []), result, 0)
             value = result.getvalue()
             seconds = time.monotonic() - started
-            outcome = _pickle.dumps((not text, place, length, seconds, text, streams.parts()), PROTOCOL)
+            parts = streams.parts()
+            outcome = _pickle.dumps((not text, place, length, seconds, text, parts), PROTOCOL)
             place += length
+            # The index is part of the result at the end. Above the limit, the earlier calls would lose their proof.
+            if place + sum(streams.written) + 2 * (index.tell() + len(outcome)) > limit_bytes:
+                for (_, _, stream), (begin, _) in zip(streams.files, parts, strict=True):
+                    os.ftruncate(stream, begin)
+                os._exit(CRASHED)
             # The task's result has them, too.
             for file, written in ((partial, value), (index, outcome)):
                 file.write(written)
