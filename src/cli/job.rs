@@ -530,7 +530,9 @@ async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Res
         output.note(&format!("{count} failed: {cause}, first {first}"));
         others = others.saturating_sub(*count);
     }
-    if others > 0 {
+    if others > 0 && read >= MAX_FAILURES {
+        output.note(&format!("these are of the first {read} of {failed} failures; `grey job result {job} --state failed` lists all"));
+    } else if others > 0 {
         output.note(&format!("{others} more failed; `grey job result {job} --state failed` lists all"));
     }
     Ok(())

@@ -28,6 +28,7 @@ fn replicates(found: &ReplicationStatus) -> String {
         .map_or_else(String::new, |since_ms| format!(" for {}", about(wall_ms().saturating_sub(since_ms))));
     let lacks = match found.behind_entries {
         0 => String::new(),
+        1 => ", 1 entry behind".to_owned(),
         entries => format!(", {entries} entries behind"),
     };
     let state = match found.state.as_str() {

@@ -264,7 +264,12 @@ fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
 /// Runs `grey tenant usage`.
 pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
     let report: UsageReport = client.get(&arguments.path()).await?;
-    output.note(&format!("from {} to {} UTC", minute(report.from_ms), minute(report.until_ms)));
+    output.note(&match minute(report.from_ms) {
+        from if report.from_ms > super::token::wall_ms() => {
+            format!("the period begins in the future, at {from} UTC")
+        }
+        from => format!("from {from} to {} UTC", minute(report.until_ms)),
+    });
     warn_if_incomplete(report.incomplete_before_ms, output);
     if let Some(file) = &arguments.proofs {
         save_proofs(client, &arguments.path_of_proofs(&report), file, output).await?;

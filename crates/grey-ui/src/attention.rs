@@ -54,6 +54,7 @@ fn of_servers(status: &ClusterStatus, found: &mut Vec<Attention>) {
         let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
         let behind = match replication.behind_entries {
             0 => String::new(),
+            1 => ", 1 entry behind".to_owned(),
             entries => format!(", {} entries behind", number(entries)),
         };
         let text = format!("Server {} {state}{since}{behind}.", server.name);

@@ -158,8 +158,9 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
         output.note(&format!("ended the local cluster in {}; its data stays", directory.display()));
         if status.jobs_live > 0 {
             output.note(&format!(
-                "{} job(s) are not finished; the next command that uses the cluster continues them, and their running \
-                 tasks start again, unless they were cancelled or have used up `retries.infrastructure`",
+                "{} job(s) are not finished, unless they ended during the stop; the next command that uses the cluster \
+                 continues them, and their running tasks start again, unless they were cancelled or have used \
+                 up `retries.infrastructure`",
                 status.jobs_live
             ));
         }
