@@ -186,8 +186,8 @@ impl Application<'_> {
         )
     }
 
-    /// The highest service with the time for which attempts have run. That time passed before a newcomer came, so it
-    /// earns no credit.
+    /// The highest service with the time for which attempts have run. A newcomer earns no credit for the time before
+    /// it came.
     fn highest_so_far(&self) -> Option<u128> {
         let (state, now_ms) = (self.rows.base, self.rows.meta.time_ms);
         let so_far = |id: &TenantId| {

@@ -99,7 +99,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     // When: the next worker starts.
     let next = left.next();
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(next.executor().capabilities().task_options, [0u16; 0]);
+    assert_eq!(next.executor().capabilities().task_options, [TaskOptions::ARRAY_PART_TAG]);
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -107,7 +107,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(next.executor().capabilities().task_options, [0u16; 0]);
+    assert_eq!(next.executor().capabilities().task_options, [TaskOptions::ARRAY_PART_TAG]);
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();
