@@ -118,6 +118,9 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
         ("schedule", word) if !word.starts_with('-') && arguments.get(place + 1)? == "create" => {
             "a command follows `--`: grey schedule create NAME --cron @daily -- echo hello".to_owned()
         }
+        ("job", "--results" | "--junit") => {
+            format!("`grey job result JOB {option} PATH` writes them once the job has ended")
+        }
         ("verify", word) if !word.starts_with('-') => {
             "`grey verify` takes 1 file, which can have many proofs: cat proofs/* | grey verify /dev/stdin"
                 .to_owned()

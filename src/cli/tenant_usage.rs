@@ -125,7 +125,10 @@ fn money(micros: u64) -> String {
 }
 
 fn mean_wait(row: &UsageRow) -> String {
-    row.waiting_ms.checked_div(row.started).map_or_else(|| "-".to_owned(), |ms| units::shown_time(ms * 1_000))
+    row.waiting_ms
+        .saturating_mul(1_000)
+        .checked_div(row.started)
+        .map_or_else(|| "-".to_owned(), units::shown_time)
 }
 
 fn total(rows: &[UsageRow]) -> UsageRow {

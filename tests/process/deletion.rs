@@ -83,8 +83,8 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
     // The next task may write 200 KiB, and only 153.5 KiB are left.
     assert_eq!(home.grey(&large).status, 0);
     let explained = home.json(&["task", "explain", "t2", "--json"]);
-    let used = "tenant red uses 150000 bytes of at most 307200 bytes of storage, and the task reserves its output \
-                limit of 204800 bytes; ";
+    let used = "tenant red uses 150 kB of at most 300 KiB of storage, and the task reserves its output \
+                limit of 200 KiB; ";
     let remedy = "retention makes room later, and `grey job delete` of ended jobs makes room now";
     assert_eq!(explained["reason"], format!("{used}{remedy}"));
     assert!(explained["estimated_wait_ms"].is_null(), "{explained}");

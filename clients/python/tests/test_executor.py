@@ -272,6 +272,9 @@ def test_decorated_function_runs_here_and_on_the_cluster_with_its_options(client
         assert list(executor.map(colour, "ab")) == ["reda", "redb"]
     with pytest.raises(grey.ConfigurationError, match="write a number and a unit"):
         grey.function(memory="2 gigs")
+    for seconds in (0, float("inf")):
+        with pytest.raises(grey.ConfigurationError, match="`timeout` is"):
+            grey.function(timeout=seconds)
 
 
 def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):

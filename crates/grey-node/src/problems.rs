@@ -56,7 +56,11 @@ fn at_the_door(refusal: &LimitRefusal) -> Problem {
         RefusalCode::Queue if retry_after_ms.is_none() => (
             ErrorCode::QueueFull,
             format!("the submission has more tasks than may wait; the tenant's limit is {limit}"),
-            "submit fewer tasks at once",
+            if limit == 0 {
+                "an operator can raise the limit: `grey tenant quota`"
+            } else {
+                "submit fewer tasks at once"
+            },
         ),
         RefusalCode::Queue => (
             ErrorCode::QueueFull,
@@ -108,6 +112,8 @@ mod tests {
             (None, Some("submit fewer tasks at once"))
         );
         assert!(too_large.detail.contains("more tasks than may wait"), "{}", too_large.detail);
+        let closed = LimitRefusal { code: RefusalCode::Queue, limit: 0, usage: 0, retry_after_ms: None };
+        assert!(at_the_door(&closed).hint.is_some_and(|hint| hint.contains("raise the limit")));
         assert!(refusal(Some(500)).hint.is_some_and(|hint| hint.contains("wait until tasks")));
     }
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import math
 import re
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -182,6 +183,8 @@ def time_ms(what: str, value: float | str | timedelta) -> int:
     if isinstance(value, timedelta):
         return round(1000 * value.total_seconds())
     if not isinstance(value, str):
+        if not math.isfinite(value):
+            raise ConfigurationError(f'`{what}` is {value}; write a time such as "7d"')
         return round(1000 * value)
     parts = re.findall(r"[0-9.]+[a-z]+", value)
     if not parts or "".join(parts) != value.replace(" ", ""):

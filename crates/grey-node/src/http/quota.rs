@@ -207,12 +207,10 @@ pub(crate) async fn change_default(
     show_default(State(node)).await
 }
 
-/// An amount with its unit. Memory is in MiB where that is a whole number.
+/// An amount with its unit.
 fn amount(limited: &Limited, amount: u64) -> String {
-    const MIB: u64 = 1 << 20;
     match limited {
-        Limited::Memory | Limited::Storage if amount.is_multiple_of(MIB) => format!("{} MiB", amount / MIB),
-        Limited::Memory | Limited::Storage => format!("{amount} bytes"),
+        Limited::Memory | Limited::Storage => grey_core::amount::size(amount),
         Limited::Cpu => format!("{}.{:03} cores", amount / 1_000, amount % 1_000),
         _ => amount.to_string(),
     }
