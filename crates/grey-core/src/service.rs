@@ -168,10 +168,9 @@ impl State {
         service.settled.saturating_add(service.charged.max(elapsed))
     }
 
-    /// The service of a tenant's running attempts until `time_ms`, in a pool or in the whole cluster.
-    pub(crate) fn elapsed_service(&self, tenant: TenantId, pool: Option<Pool>, time_ms: u64) -> u128 {
-        let totals = self.totals.divisors();
-        self.elapsed_of(tenant, pool, time_ms, pool.map_or(totals, |pool| pool.totals(totals)))
+    /// The service of a tenant's running attempts in a pool until `time_ms`.
+    pub(crate) fn elapsed_in(&self, tenant: TenantId, pool: Pool, time_ms: u64) -> u128 {
+        self.elapsed_of(tenant, Some(pool), time_ms, pool.totals(self.totals.divisors()))
     }
 
     fn elapsed_of(&self, tenant: TenantId, pool: Option<Pool>, time_ms: u64, totals: [u64; 3]) -> u128 {

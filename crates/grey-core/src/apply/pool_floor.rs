@@ -110,7 +110,7 @@ impl Application<'_> {
         let (state, mut waiting) = (self.rows.base, None);
         for (&tenant, row) in &state.pool_services {
             for of in &row.0 {
-                let elapsed = state.elapsed_service(tenant, Some(of.pool), self.rows.meta.time_ms);
+                let elapsed = state.elapsed_in(tenant, of.pool, self.rows.meta.time_ms);
                 let service = of.service.settled.saturating_add(elapsed);
                 if service <= state.pool_floors.of(of.pool) {
                     continue;

@@ -31,8 +31,7 @@ impl Application<'_> {
             CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
             // Its attempts may use devices. Above the tenants that wait for them, it would get none again.
             _ if self.holds_tasks(tenant) => self.lowest_of_contending(true, Some(tenant)),
-            FAIR_RETURN_LEVEL..IDLE_RETURN_LEVEL => self.lowest_of_contending(needs_devices, None),
-            _ => self.lowest_of_waiting(needs_devices, None).or_else(|| self.highest_so_far()),
+            _ => self.lowest_of_contending(needs_devices, None),
         };
         self.raise_service(tenant, lowest);
     }
@@ -173,34 +172,15 @@ impl Application<'_> {
 
     /// The lowest settled service of tenants that wait for room. The service of a tenant that waits for anything else
     /// stands still, and a newcomer that started there would get the whole cluster.
-    fn lowest_of_waiting(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
-        let state = self.rows.base;
-        let mut check = RoomCheck::of(state);
-        state.ready.keys().filter(|other| Some(**other) != except).fold(
-            None,
-            |lowest: Option<u128>, other| {
-                let service = self.settled_service(*other);
-                let is_lower = lowest.is_none_or(|lowest| service < lowest);
-                if is_lower && check.waits(*other, with_devices) { Some(service) } else { lowest }
-            },
-        )
-    }
-
-    /// The highest service with the time for which attempts have run. A newcomer earns no credit for the time before
-    /// it came.
-    fn highest_so_far(&self) -> Option<u128> {
-        let (state, now_ms) = (self.rows.base, self.rows.meta.time_ms);
-        let so_far = |id: &TenantId| {
-            self.settled_service(*id).saturating_add(state.elapsed_service(*id, None, now_ms))
-        };
-        state.tenants.keys().map(so_far).max()
-    }
-
-    /// Like `lowest_of_waiting`, with a value also while nobody waits.
     fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
         let state = self.rows.base;
+        let mut check = RoomCheck::of(state);
         let counts = |other: &&TenantId| Some(**other) != except;
-        let waiting = self.lowest_of_waiting(with_devices, except);
+        let waiting = state.ready.keys().filter(counts).fold(None, |lowest: Option<u128>, other| {
+            let service = self.settled_service(*other);
+            let is_lower = lowest.is_none_or(|lowest| service < lowest);
+            if is_lower && check.waits(*other, with_devices) { Some(service) } else { lowest }
+        });
         let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
         let holding = holding.map(|(other, _)| self.settled_service(*other));
         waiting.or_else(|| match self.rows.meta.feature_level {

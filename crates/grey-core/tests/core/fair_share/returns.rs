@@ -98,18 +98,28 @@ fn use_of_a_cluster_on_which_nobody_waits_is_neither_debt_nor_credit() {
 }
 
 #[test]
-fn long_attempts_are_no_debt_to_a_tenant_that_comes_just_before_their_end() {
-    for (spec, cores) in [(task(1), 4), (on_gpu(1_000), 9)] {
-        let mut cluster = Cluster { devices: gpus(4), ..Cluster::new(&[]) };
-        cluster.add_worker(cores);
-        let [early, late, stuck] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
-        // No worker has so many devices, so this tenant waits for no pool.
-        cluster.submit(stuck, TaskSpec { devices: gpus(8), ..task(1) }, 1);
-        cluster.submit_lasting(early, long(spec.clone()), 4, 600_000);
-        cluster.run(598_000);
-        cluster.submit(late, spec.clone(), 20_000);
-        cluster.run(603_000);
-        cluster.submit(early, spec, 20_000);
-        assert_near(cluster.next_share(early, late), 500, 30);
+fn long_attempts_are_no_lead_in_a_pool_over_a_tenant_that_comes_just_before_their_end() {
+    let mut cluster = Cluster { devices: gpus(4), ..Cluster::new(&[]) };
+    cluster.add_worker(9);
+    let [early, late, stuck] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
+    // No worker has so many devices, so this tenant waits for no pool.
+    cluster.submit(stuck, TaskSpec { devices: gpus(8), ..task(1) }, 1);
+    cluster.submit_lasting(early, long(on_gpu(1_000)), 4, 600_000);
+    cluster.run(598_000);
+    cluster.submit(late, on_gpu(1_000), 20_000);
+    cluster.run(603_000);
+    cluster.submit(early, on_gpu(1_000), 20_000);
+    assert_near(cluster.next_share(early, late), 500, 30);
+}
+
+#[test]
+fn newcomer_beside_long_attempts_is_not_behind_one_that_comes_later() {
+    let mut cluster = Cluster::new(&[4]);
+    let [early, first, second] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
+    cluster.submit_lasting(early, long(task(1)), 4, 600_000);
+    cluster.run(598_000);
+    for tenant in [first, early, second] {
+        cluster.submit(tenant, task(1), 20_000);
     }
+    assert_near(cluster.next_share(first, second), 500, 30);
 }
