@@ -157,3 +157,15 @@ def test_calls_of_a_process_keep_output_and_proof_under_a_small_output_limit(cli
                 futures.wait(calls[-1:])
         assert [len(call.logs()) for call in calls] == [call.result() for call in calls]
         assert all(call.proof()["result"]["files"] for call in calls)
+
+
+def test_many_tiny_calls_run_once_under_a_small_output_limit(client, tmp_path):
+    def note(number):
+        with (tmp_path / "runs").open("a") as file:
+            file.write(f"{number}\n")
+
+    with grey.Executor(client, options=grey.Options(output_limit="16KiB")) as executor:
+        warm(executor, note, -1)
+        for number in range(250):
+            executor.submit(note, number).result(60)
+    assert [run for run in map(int, (tmp_path / "runs").read_text().split()) if run >= 0] == list(range(250))

@@ -784,7 +784,7 @@ class Executor(futures.Executor):
             seconds = task.function.request["timeout_ms"] / 1000
             message = f"the call of `{task.function.name}` ran longer than its timeout of {seconds:g} s"
             rest.pop(0).future.end(error=CallError(message, identity, "timed_out", exit_code))
-        elif rest and exit_code != 0:
+        elif rest and exit_code != 0 and not (exit_code == 1 and self._cancels_returned):
             # By itself, the call that ended the process gets the reason. A cap such as memory sets its own exit code.
             self._run_alone(rest.pop(0))
         self._give_back(task, rest)

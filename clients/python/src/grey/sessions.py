@@ -287,7 +287,7 @@ class Session:
         program.finish()
 
     def _call(self, program: programs.Program, call: Call) -> int:
-        """Run a call. Returns the size of its result and its output."""
+        """Run a call. Returns the bytes that it takes of the output limit."""
         function, self.running = call.function, call.future
         if call.future.cancelled():
             self.running = None
@@ -313,4 +313,5 @@ class Session:
         outcome.begin = 0
         self.running, self._last_output = None, outcome.output
         call.future.settle(outcome, value, Place.of_value(self.task, value))
-        return len(value) + sum((end or 0) - begin for begin, end in outcome.output)
+        # The outcome is part of the index, which the task has twice at its end.
+        return len(value) + 2 * size + sum((end or 0) - begin for begin, end in outcome.output)
