@@ -524,7 +524,8 @@ def test_job_shows_a_failed_task_and_no_deleted_files(
 ) -> None:
     """A link to a deleted file would lead to an error."""
     script = 'echo "task $GREY_INDEX" | tee "$GREY_OUT/kept.txt"; [ $GREY_INDEX = 0 ]'
-    job = local.submit({"task": [{"command": ["sh", "-c", script], "count": 2}]})
+    task = {"command": ["sh", "-c", script], "count": 2, "outputs": ["kept.txt"]}
+    job = local.submit({"task": [task]})
     page.goto(local.link(job))
     expect(page.locator(".state")).to_have_text("Failed")
     page.reload()
