@@ -71,7 +71,7 @@ impl Upgrade {
     /// Servers that run the new version, as the node list shows.
     fn new_servers(&self) -> BTreeSet<String> {
         let mut nodes = self.cluster.rows(&["node", "list"]);
-        nodes.retain(|node| node["feature_level"] == NEWEST_FEATURE_LEVEL);
+        nodes.retain(|node| node["role"] == "server" && node["feature_level"] == NEWEST_FEATURE_LEVEL);
         nodes.iter().map(|node| node["name"].as_str().unwrap().to_owned()).collect()
     }
 
