@@ -524,13 +524,14 @@ def test_job_shows_a_failed_task_and_no_deleted_files(
 ) -> None:
     """A link to a deleted file would lead to an error."""
     script = 'echo "task $GREY_INDEX" | tee "$GREY_OUT/kept.txt"; [ $GREY_INDEX = 0 ]'
-    task = {"command": ["sh", "-c", script], "count": 2, "outputs": ["kept.txt"]}
+    task = {"command": ["sh", "-c", script], "each": ["a", "b7"], "outputs": ["*"]}
     job = local.submit({"task": [task]})
     page.goto(local.link(job))
     expect(page.locator(".state")).to_have_text("Failed")
     page.reload()
     expect(page.locator(".log")).to_contain_text("task 1")
     expect(page.locator("#results")).to_contain_text("kept.txt")
+    expect(page.locator("#tasks")).to_contain_text("· b7")
     local.grey("job", "delete", job)
     page.reload()
     expect(page.get_by_text("inputs of this job are deleted")).to_be_visible()
