@@ -134,8 +134,8 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
         (Err(ClientError::Unreachable { .. }), Target::Local(_)) => finding("cluster", true, OFF),
         (Err(ClientError::Refused(problem)), _) if problem.code == grey_api::ErrorCode::Forbidden => finding(
             "cluster",
-            true,
-            "it answers and knows the token; its health needs the token of an operator",
+            false,
+            "it answers, but its health was not checked: that needs the token of an operator or an auditor",
         ),
         (Err(error), _) => finding("cluster", false, error.to_string()),
     });

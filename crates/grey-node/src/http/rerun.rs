@@ -273,3 +273,21 @@ pub(super) async fn alone(
     }
     Ok(spec)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_refuse_more_copies_than_a_submission_can_hold() {
+        let spec = TaskSpec {
+            command: vec!["x".repeat(limits::SUBMISSION_BYTES / 4)],
+            ..grey_fixtures::task_spec()
+        };
+        let mut groups = Groups { id: JobId(1), submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
+        let mut add = |task| groups.add(TaskId(task), GroupSubmission { spec: spec.clone(), count: 1 });
+        assert!((1..=4).all(|task| add(task).is_ok()));
+        let Err(Refusal(problem)) = add(5) else { panic!("it took a fifth copy") };
+        assert!(problem.code == ErrorCode::TooLarge && is_too_long(&problem));
+    }
+}
