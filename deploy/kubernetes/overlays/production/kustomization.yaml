@@ -7,8 +7,8 @@ components:
   - ../../components/edge
   - ../../components/monitoring
 images:
-  - { name: grey, newTag: 0.1.0 }
-  - { name: grey-worker, newTag: 0.1.0 }
+  - { name: grey, newTag: 0.3.0 }
+  - { name: grey-worker, newTag: 0.3.0 }
 replicas:
   - { name: grey-worker, count: 10 }
 patches:

@@ -7,7 +7,7 @@ resources:
 components:
   - ../../components/monitoring
 images:
-  - { name: grey, newTag: 0.1.0 }
-  - { name: grey-worker, newTag: 0.1.0 }
+  - { name: grey, newTag: 0.3.0 }
+  - { name: grey-worker, newTag: 0.3.0 }
 patches:
   - path: servers.yaml
