@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::load::load;
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, output_of, read_text, results, root, run, text_of, write};
+use crate::profile::DIST;
 use crate::upgrade::{self, WITH_BENCHMARKS};
 
 /// A threshold, and the benchmark that measures its figure.
@@ -45,13 +46,15 @@ fn figures_file() -> PathBuf {
 /// Runs a benchmark that adds to the file of figures.
 fn run_bench(bench: &str, only: &str) -> Result<(), String> {
     let mut command = cargo();
-    command.args(["bench", "--locked", "--bench", bench]).env("GREY_BENCH_FIGURES", figures_file());
+    command
+        .args(["bench", "--locked", "--profile", DIST, "--bench", bench])
+        .env("GREY_BENCH_FIGURES", figures_file());
     run(command.env("GREY_BENCH_ONLY", only))
 }
 
-fn release_binary() -> Result<PathBuf, String> {
-    run(cargo().args(["build", "--locked", "--release", "--bin", "grey"]).args(WITH_BENCHMARKS))?;
-    crate::package::target_directory().map(|target| target.join("release/grey"))
+fn dist_binary() -> Result<PathBuf, String> {
+    run(cargo().args(["build", "--locked", "--profile", DIST, "--bin", "grey"]).args(WITH_BENCHMARKS))?;
+    crate::package::target_directory().map(|target| target.join(DIST).join("grey"))
 }
 
 fn measure(name: &str, warm_up: Duration) -> Result<(), String> {
@@ -60,7 +63,7 @@ fn measure(name: &str, warm_up: Duration) -> Result<(), String> {
         "scheduler" => run_bench("scheduler", ""),
         "network" => run_bench("network", ""),
         _ => {
-            let growth = load(&release_binary()?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
+            let growth = load(&dist_binary()?, 2 * warm_up)?.growth_mb_per_hour(warm_up);
             let file = figures_file();
             let known = fs::read_to_string(&file).unwrap_or_default();
             write(&file, format!("{known}memory_growth_mb_per_hour {growth}\n").as_bytes())
@@ -127,7 +130,7 @@ pub fn compare(revision: &str, pairs: usize, tasks: u32) -> Result<(), String> {
     let mut pipeline = Pipeline::new("comparison");
     let mut binaries = None;
     pipeline.stage("build", || {
-        binaries = Some((upgrade::build_release(revision)?, release_binary()?));
+        binaries = Some((upgrade::build_release(revision)?, dist_binary()?));
         Ok(())
     });
     if let Some((old, new)) = binaries {
@@ -190,7 +193,7 @@ fn trend(history: &str) -> String {
 pub fn report() -> Result<(), String> {
     let mut pipeline = Pipeline::new("report");
     pipeline.stage("measure", || {
-        let binary = release_binary()?;
+        let binary = dist_binary()?;
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (single, _) = throughput(&binary, 1)?;
         let (all, cpu_us) = throughput(&binary, processors)?;

@@ -12,6 +12,7 @@ mod nightly;
 mod package;
 mod pipeline;
 mod process;
+mod profile;
 mod release;
 mod sbom;
 mod security;
@@ -252,7 +253,7 @@ fn chaos(mut settings: Vec<(String, String)>, is_large: bool, from: Option<&str>
     }
     let environment: Vec<(&str, &str)> = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
     // Unoptimised servers are too slow to keep leadership with a large state.
-    run_suite("chaos", if is_large { "release" } else { "test" }, &environment)
+    run_suite("chaos", if is_large { profile::DIST } else { "test" }, &environment)
 }
 
 fn main() -> ExitCode {

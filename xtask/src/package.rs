@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::process::{cargo, output_of, read, root, run, text_of};
+use crate::profile::DIST;
 use crate::release::binary::is_static;
 
 /// Scripts that dpkg runs.
@@ -119,15 +120,15 @@ fn fill(tree: &Tree, binary: &Path) -> Result<String, String> {
     Ok(format!("grey_{version}_{architecture}.deb"))
 }
 
-/// Packs a binary, or the one that a release build makes, into a directory. Prints the path of the package. With a time,
+/// Packs a binary, or the one that the profile `dist` makes, into a directory. Prints the path of the package. With a time,
 /// the same files make the same package.
 pub fn package(binary: Option<&Path>, to: Option<&Path>, time_s: Option<u64>) -> Result<(), String> {
     let target = target_directory()?;
     let binary = match binary {
         Some(binary) => binary.to_owned(),
         None => {
-            run(cargo().current_dir(root()).args(["build", "--locked", "--release", "-p", "grey"]))?;
-            target.join("release/grey")
+            run(cargo().current_dir(root()).args(["build", "--locked", "--profile", DIST, "-p", "grey"]))?;
+            target.join(DIST).join("grey")
         }
     };
     let to = to.map_or_else(|| target.join("package"), Path::to_owned);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::process::{cargo, root, run, run_suite};
+use crate::profile::{DIST, dist_arguments};
 
 /// Number of digits that identify a revision.
 const REVISION_DIGITS: usize = 12;
@@ -51,7 +52,7 @@ fn build(revision: &str, profile: &str) -> Result<PathBuf, String> {
         // A revision may ask for optimised dependencies, which take most of the build and change nothing here.
         command.args(["--config", "profile.dev.package.\"*\".opt-level=0"]);
     } else {
-        command.args(WITH_BENCHMARKS);
+        command.args(WITH_BENCHMARKS).args(dist_arguments()?);
     }
     let compiled = run(command.current_dir(&source).env("CARGO_TARGET_DIR", &built));
     let kept = compiled.and_then(|()| {
@@ -65,9 +66,9 @@ fn build(revision: &str, profile: &str) -> Result<PathBuf, String> {
     kept.map(|()| binary)
 }
 
-/// The release build of a revision.
+/// The binary of a revision in the profile `dist`.
 pub fn build_release(revision: &str) -> Result<PathBuf, String> {
-    build(&resolve(revision)?, "release")
+    build(&resolve(revision)?, DIST)
 }
 
 /// Upgrades a cluster from a revision's binary to this one's.

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::package::target_directory;
 use crate::process::{cargo, output_of, read, root, run, temporary_directory, text_of, write};
+use crate::profile::DIST;
 
 /// The section with the list of linked crates, where scanners look for it. The format is that of `cargo auditable`: JSON
 /// that zlib compresses. `cargo auditable` itself would list the crates of the whole workspace.
@@ -92,7 +93,7 @@ pub fn build(kind: Kind, to: &Path) -> Result<PathBuf, String> {
     compile.args(["-O2", "-Wall", "-Werror", "-c"]).arg("deploy/static/names.c").arg("-o").arg(NAMES_OBJECT);
     run(compile.current_dir(root()))?;
     let mut build = cargo();
-    let (profile, directory) = if kind.is_trial { ("dev", "debug") } else { ("release", "release") };
+    let (profile, directory) = if kind.is_trial { ("dev", "debug") } else { (DIST, DIST) };
     build.args(["build", "--profile", profile, "--locked", "--package", "grey", "--bin", "grey"]);
     build.args(["--target", &target()]);
     if kind.edition == Edition::Client {
@@ -100,7 +101,7 @@ pub fn build(kind: Kind, to: &Path) -> Result<PathBuf, String> {
     }
     build.env("CARGO_ENCODED_RUSTFLAGS", flags());
     // Backtraces keep the names of functions. Lines of the source are half of the file.
-    for name in ["DEV", "RELEASE"] {
+    for name in ["DEV", "DIST"] {
         build.env(format!("CARGO_PROFILE_{name}_DEBUG"), "0");
         build.env(format!("CARGO_PROFILE_{name}_STRIP"), "debuginfo");
     }
