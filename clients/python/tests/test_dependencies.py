@@ -8,7 +8,7 @@ import time
 import pytest
 
 import grey
-from grey import dependencies
+from grey.scheduling import dependencies
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])

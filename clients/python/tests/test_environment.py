@@ -17,8 +17,9 @@ from conftest import run
 from helper_module import seen
 
 import grey
-from grey import archives, bundle, environment, tasks
-from grey.complete_packages import CompletePackages
+from grey.scheduling import tasks
+from grey.shipping import archives, bundle, environment
+from grey.worker.complete_packages import CompletePackages
 
 PROGRAM = """
 import grey
@@ -251,7 +252,7 @@ def test_project_directory_may_have_directories_of_other_users(tmp_path):
     tmp_path.chmod(0o755)
     program = """
 import os, pathlib
-from grey.environment import importable
+from grey.shipping.environment import importable
 os.chdir(os.environ["PROJECT"])
 if os.getuid() == 0:
     os.setuid(65534)

@@ -300,7 +300,7 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
 
 
 def test_error_while_tasks_are_made_ends_the_calls(client, monkeypatch):
-    monkeypatch.setattr("grey.packing.Packing.take", lambda *_: 1 / 0)
+    monkeypatch.setattr("grey.scheduling.packing.Packing.take", lambda *_: 1 / 0)
     with grey.Executor(client) as executor:
         assert isinstance(executor.submit(abs, 1).exception(60), ZeroDivisionError)
 
@@ -419,7 +419,7 @@ def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, 
             results = executor.{method}(time.sleep, [600] * 4, chunksize=2)
             while not all(call.task for call in executor._open):
                 time.sleep(0.01)
-            interrupt(grey.mapped.MappedCall, "result")
+            interrupt(grey.futures.mapped.MappedCall, "result")
             interrupt({owner}, "{step}")
             list(results)
             raise KeyboardInterrupt

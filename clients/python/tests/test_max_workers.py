@@ -9,7 +9,7 @@ import pytest
 from helper_module import square
 
 import grey
-from grey.packing import FIRST_TASKS
+from grey.scheduling.packing import FIRST_TASKS
 
 
 def timed(seconds):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from grey.packing import FIRST_TASKS, MAX_IN_FLIGHT, TARGET_SECONDS, Packing
+from grey.scheduling.packing import FIRST_TASKS, MAX_IN_FLIGHT, TARGET_SECONDS, Packing
 
 
 def test_first_tasks_have_one_call_each():

@@ -204,7 +204,7 @@ def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch
 
 def test_slow_call_lowers_the_size_of_tasks_once(client, monkeypatch):
     lowered = []
-    monkeypatch.setattr("grey.packing.Packing.slow", lambda _, seconds: lowered.append(seconds))
+    monkeypatch.setattr("grey.scheduling.packing.Packing.slow", lambda _, seconds: lowered.append(seconds))
     with grey.Executor(client) as executor:
         learn(executor, nap, 0)
         calls = executor.map_futures(nap, [0, 6])
@@ -256,7 +256,7 @@ def test_no_further_single_calls_are_sent_while_the_newest_task_waits(client, mo
     function.packing.take(100)
     executor._waiting[function] = []
     # A poll moves its tasks to the end.
-    executor._tasks = {number: grey.tasks.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
+    executor._tasks = {number: grey.scheduling.tasks.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
     monkeypatch.setattr(executor, "_runs", lambda number: number == 1)
     executor._check()
     assert not function.packing.has_room

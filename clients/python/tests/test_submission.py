@@ -9,7 +9,8 @@ import time
 import pytest
 
 import grey
-from grey import bundle, submission
+from grey.scheduling import submission
+from grey.shipping import bundle
 
 # A call with retries has a task of its own.
 SINGLY = grey.Options(cpu="1m", retries=1)
@@ -75,7 +76,7 @@ def test_calls_fail_after_few_requests_if_no_job_is_small_enough(own, monkeypatc
 
 @pytest.mark.parametrize("code", ["queue_full", "rate_exceeded"])
 def test_wait_for_a_quota_has_no_deadline_and_ends_with_a_cancel(own, monkeypatch, code):
-    monkeypatch.setattr("grey.submission.MAX_OUTAGE_SECONDS", 0)
+    monkeypatch.setattr("grey.scheduling.submission.MAX_OUTAGE_SECONDS", 0)
     is_waiting = threading.Event()
 
     def errors():
@@ -115,7 +116,7 @@ def test_abort_does_not_wait_for_room_in_a_full_queue(own, monkeypatch):
 
 @pytest.mark.parametrize("method", ["submit", "ended_tasks"])
 def test_calls_outlast_refusals_of_a_cluster_without_a_leader(own, monkeypatch, method):
-    monkeypatch.setattr("grey.submission.RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("grey.scheduling.submission.RETRY_SECONDS", 0.001)
     codes = ("unavailable", "overloaded", "outcome_unknown")
     refuse(monkeypatch, own, method, [refused(code, retry_after_ms=1) for code in codes])
     with grey.Executor(own) as executor:
@@ -123,8 +124,8 @@ def test_calls_outlast_refusals_of_a_cluster_without_a_leader(own, monkeypatch, 
 
 
 def test_calls_fail_after_the_longest_outage(own, monkeypatch):
-    monkeypatch.setattr("grey.submission.RETRY_SECONDS", 0.001)
-    monkeypatch.setattr("grey.submission.MAX_OUTAGE_SECONDS", 0.05)
+    monkeypatch.setattr("grey.scheduling.submission.RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("grey.scheduling.submission.MAX_OUTAGE_SECONDS", 0.05)
     refuse(monkeypatch, own, "submit", itertools.repeat(refused("unavailable", retry_after_ms=1)))
     with grey.Executor(own) as executor:
         assert executor.submit(abs, -1).exception(30).code == "unavailable"

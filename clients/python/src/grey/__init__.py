@@ -18,7 +18,7 @@ from .errors import (
 )
 from .executor import Executor
 from .functions import Function, function
-from .futures import Future
+from .futures.future import Future
 from .options import Options
 
 __all__ = [

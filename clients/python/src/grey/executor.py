@@ -20,21 +20,21 @@ from concurrent import futures
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
-from . import pickling
-from .bundle import LAUNCHER, MODULES, Bundle
-from .callbacks import Callbacks
 from .client import Client, small_content
-from .dependencies import when_ready
 from .errors import CallError, GreyError, PickleError
-from .futures import Call, Function, Future, Place, Stored, divide_output
-from .mapped import MappedCall, Mapping
+from .futures.callbacks import Callbacks
+from .futures.future import Call, Function, Future, Place, Stored, divide_output
+from .futures.mapped import MappedCall, Mapping
 from .options import Options, whole_number
-from .packing import Packing
-from .running import RunningTasks
-from .sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
-from .submission import Submitter, is_awaited, smaller_size
-from .tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size, ranges
-from .worker import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT
+from .scheduling.dependencies import when_ready
+from .scheduling.packing import Packing
+from .scheduling.running import RunningTasks
+from .scheduling.sessions import MAX_SINGLE_CALLS, MAX_WAIT_SECONDS, Sessions
+from .scheduling.submission import Submitter, is_awaited, smaller_size
+from .scheduling.tasks import MAX_JOB_TASKS, Task, TaskBuilder, job_size, ranges
+from .shipping import pickling
+from .shipping.bundle import LAUNCHER, MODULES, Bundle
+from .worker.main import CANNOT_START, CONTINUES, HOLD, INLINE, NO_NESTED_CALLS, PEEK, RESULT, SPLIT, TIMED_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from os import PathLike
 
-    from .futures import Future
+    from .futures.future import Future
     from .types import MountRequest
 
 P = ParamSpec("P")

@@ -12,20 +12,21 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
-from . import bundle, environment
-from .archives import Archives
-from .client import digest_of
+from grey.client import digest_of
+from grey.errors import RefusedError
+from grey.shipping import bundle, environment
+from grey.shipping.archives import Archives
+from grey.worker.main import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
+
 from .dependencies import earlier_results, file_reader
-from .errors import RefusedError
-from .worker import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from .client import Client
-    from .futures import Call, Function
-    from .options import Options
-    from .types import TaskRequest
+    from grey.client import Client
+    from grey.futures.future import Call, Function
+    from grey.options import Options
+    from grey.types import TaskRequest
 
 # The default interpreter of workers on other machines.
 VERSION = "python{}.{}".format(*sys.version_info)

@@ -15,18 +15,18 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, TypeAlias
 
-from . import programs
-from .errors import BrokenConnectionError, GreyError, RefusedError
-from .futures import NO_OUTPUT, Place, output_after
-from .worker import LENGTH_BYTES, PROTOCOL, SERVE, Outcome
+from grey import programs
+from grey.errors import BrokenConnectionError, GreyError, RefusedError
+from grey.futures.future import NO_OUTPUT, Place, output_after
+from grey.worker.main import LENGTH_BYTES, PROTOCOL, SERVE, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from .executor import Executor
-    from .futures import Call, Function, Future
-    from .mapped import MappedCall
-    from .types import TaskRequest
+    from grey.executor import Executor
+    from grey.futures.future import Call, Function, Future
+    from grey.futures.mapped import MappedCall
+    from grey.types import TaskRequest
 
     # Calls that wait for a process, with the time since when.
     Waiting: TypeAlias = queue.SimpleQueue[tuple[float, Call]]

@@ -8,15 +8,15 @@ import threading
 from collections import Counter, deque
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from .errors import GreyError
-from .pickling import read_index
-from .worker import RESULT, Outcome
+from grey.errors import GreyError
+from grey.shipping.pickling import read_index
+from grey.worker.main import RESULT, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .client import Client
-    from .futures import Call, Place
+    from grey.client import Client
+    from grey.futures.future import Call, Place
 
 # A task has at most 1,024 inputs, and the program's modules are among them.
 MAX_FILES = 512

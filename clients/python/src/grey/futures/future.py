@@ -10,21 +10,22 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
-from .errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
-from .packing import Packing
-from .pickling import load_result, read_index
-from .worker import PROTOCOL, WITH_RESULTS, Outcome
+from grey.errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
+from grey.scheduling.packing import Packing
+from grey.shipping.pickling import load_result, read_index
+from grey.worker.main import PROTOCOL, WITH_RESULTS, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from .client import Stream
-    from .executor import Executor
+    from grey.client import Stream
+    from grey.executor import Executor
+    from grey.options import Options
+    from grey.scheduling.tasks import Surroundings
+    from grey.types import ExecutionProof, FileStatus
+    from grey.worker.main import Output
+
     from .mapped import MappedCall
-    from .options import Options
-    from .tasks import Surroundings
-    from .types import ExecutionProof, FileStatus
-    from .worker import Output
 
 T = TypeVar("T")
 # A result up to this size travels with the calls that use it.

@@ -9,12 +9,13 @@ import threading
 from concurrent import futures
 from typing import TYPE_CHECKING, Any
 
-from .futures import ALL_OUTPUT, Stored, load_outcome
+from .future import ALL_OUTPUT, Stored, load_outcome
 
 if TYPE_CHECKING:
-    from .executor import Executor
-    from .futures import Place
-    from .worker import Outcome, Output
+    from grey.executor import Executor
+    from grey.worker.main import Outcome, Output
+
+    from .future import Place
 
 
 class Mapping:

@@ -8,13 +8,13 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from .client import MAX_PAGE
-from .errors import GreyError
+from grey.client import MAX_PAGE
+from grey.errors import GreyError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from .client import Client
+    from grey.client import Client
 
 # Programs ask in loops, and for thousands of calls. So one answer covers all of them, and holds for this time.
 REFRESH_SECONDS = 0.25

@@ -7,15 +7,16 @@ import time
 import uuid
 from typing import TYPE_CHECKING, TypeVar
 
-from .errors import BrokenConnectionError, RefusedError, UnreachableError
-from .transport import retried_by_caller
+from grey.errors import BrokenConnectionError, RefusedError, UnreachableError
+from grey.transport import retried_by_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from concurrent import futures
 
+    from grey.types import JobCreated, TaskRequest
+
     from .tasks import Task, TaskBuilder
-    from .types import JobCreated, TaskRequest
 
 T = TypeVar("T")
 

@@ -22,13 +22,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import cloudpickle
 
-from .client import digest_of
-from .errors import ConfigurationError
-from .worker import CANNOT_START
+from grey.client import digest_of
+from grey.errors import ConfigurationError
+from grey.worker.main import CANNOT_START
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+PACKAGE = Path(__file__).parents[1]
 LAUNCHER = "calls.py"
 MODULES = "calls.zip"
 # The variable with the directory of the caller's packages, if the task has them.
@@ -265,7 +266,7 @@ def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
 
 def embedded(name: str) -> bytes:
     """The bytecode of a file of this package, for the launcher."""
-    path = Path(__file__).with_name(name)
+    path = PACKAGE / "worker" / name
     tree = ast.parse(path.read_text(encoding="utf-8"))
     # The compiler gets this import as a flag, so that no task has to do it.
     tree.body = [one for one in tree.body if not (isinstance(one, ast.ImportFrom) and one.module == "__future__")]
@@ -286,7 +287,7 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         packages=PACKAGES,
         is_first=is_first,
         partial=partial,
-        code=embedded("worker.py").hex(),
+        code=embedded("main.py").hex(),
         finder=embedded("complete_packages.py").hex() if partial else "",
     ).encode()
 
@@ -306,8 +307,7 @@ def project_sources(modules: dict[str, Path]) -> dict[str, Path]:
 
 def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
     """An archive with these files, and with the packages that every call needs."""
-    own = Path(__file__).parent
-    files = sources | {f"grey/{file.name}": file for file in own.glob("*.py")}
+    files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in PACKAGE.rglob("*.py")}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
     contents = zipped | {name: source_of(file) for name, file in files.items()}
     buffer = io.BytesIO()

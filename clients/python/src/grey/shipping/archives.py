@@ -14,13 +14,13 @@ import threading
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, NamedTuple, cast
 
-from .cluster import variable
-from .errors import ConfigurationError
+from grey.cluster import variable
+from grey.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from .client import Client
+    from grey.client import Client
 
 BUFFER_BYTES = 1 << 20
 # Digests that the cache keeps.

@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 
 import cloudpickle
 
-from .client import digest_of
-from .errors import PickleError
-from .worker import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced, ResultLoader
+from grey.client import digest_of
+from grey.errors import PickleError
+from grey.worker.main import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced, ResultLoader
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))

@@ -1,0 +1,1 @@
+"""Runs the calls of one task on a worker."""
