@@ -17,7 +17,7 @@ from conftest import run
 from helper_module import seen
 
 import grey
-from grey.scheduling import tasks
+from grey.scheduling import calls, tasks
 from grey.shipping import archives, bundle, environment
 from grey.worker.complete_packages import CompletePackages
 
@@ -241,7 +241,7 @@ def test_isolated_call_does_not_take_a_python_that_it_cannot_see(client, monkeyp
 
 
 def test_advice_names_a_python_that_lies_in_a_system_directory(client):
-    brought = tasks.Surroundings(tasks.VERSION, {}, {}, {})
+    brought = calls.Surroundings(tasks.VERSION, {}, {}, {})
     builder = tasks.TaskBuilder(client, None, bundle.Bundle(), _environment=brought)
     assert "yours is not sent" in builder.advice(grey.Options(environment="local"), tasks.VERSION)
 

@@ -246,7 +246,7 @@ def test_functions_with_an_implementation_for_each_type_travel(executor):
 
 
 def test_executor_logs_why_its_calls_wait(client, caplog, monkeypatch):
-    monkeypatch.setattr("grey.executor.LOG_WAIT_SECONDS", 0.1)
+    monkeypatch.setattr("grey.scheduling.watch.LOG_WAIT_SECONDS", 0.1)
     with grey.Executor(client, options=grey.Options(devices={"gpu": 9})) as executor:
         call = executor.submit(square, 1)
         deadline = time.monotonic() + 60
@@ -369,7 +369,7 @@ def test_ctrl_c_at_the_end_of_with_cancels_the_calls_of_a_program_that_goes_on(t
         """
         import os, signal, threading
         def interrupt():
-            while not executor._is_shut:
+            while not executor._scheduler.state.is_shut:
                 time.sleep(0.01)
             os.kill(os.getpid(), signal.SIGINT)
 
@@ -417,7 +417,7 @@ def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, 
 
         with grey.Executor(name="{name}") as executor:
             results = executor.{method}(time.sleep, [600] * 4, chunksize=2)
-            while not all(call.task for call in executor._open):
+            while not all(call.task for call in executor._scheduler.state.open):
                 time.sleep(0.01)
             interrupt(grey.futures.mapped.MappedCall, "result")
             interrupt({owner}, "{step}")

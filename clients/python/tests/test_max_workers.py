@@ -78,7 +78,7 @@ def test_executor_refuses_wrong_arguments_at_once():
 def test_cancelled_calls_leave_room_for_others(client):
     with grey.Executor(client) as executor:
         # The executor sends nothing before it has this lock.
-        with executor._changed:
+        with executor._scheduler.state.changed:
             calls = [executor.submit(square, number) for number in range(FIRST_TASKS + 1)]
             assert executor.cancel(calls[:-1]) == FIRST_TASKS
         assert calls[-1].result(10) == FIRST_TASKS**2

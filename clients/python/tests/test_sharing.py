@@ -110,7 +110,7 @@ def test_output_of_c_code_belongs_to_its_call(client):
 
 def test_call_that_timed_out_in_a_chunk_has_its_own_output(client, monkeypatch):
     # Early results would divide the output, too.
-    monkeypatch.setattr("grey.executor.SPLIT_SECONDS", 600)
+    monkeypatch.setattr("grey.scheduling.split.SPLIT_SECONDS", 600)
 
     def say(number):
         print("call", number, file=sys.stderr)
@@ -254,11 +254,12 @@ def test_no_further_single_calls_are_sent_while_the_newest_task_waits(client, mo
     executor = grey.Executor(client)
     function = executor._function(abs)
     function.packing.take(100)
-    executor._waiting[function] = []
+    state, watcher = executor._scheduler.state, executor._scheduler._watcher
+    state.waiting[function] = []
     # A poll moves its tasks to the end.
-    executor._tasks = {number: grey.scheduling.tasks.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
-    monkeypatch.setattr(executor, "_runs", lambda number: number == 1)
-    executor._check()
+    state.tasks = {number: grey.scheduling.calls.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
+    monkeypatch.setattr(watcher, "_runs", lambda number: number == 1)
+    watcher._check()
     assert not function.packing.has_room
 
 

@@ -1,127 +1,52 @@
-"""The futures of an executor."""
+"""The future of a call."""
 
 from __future__ import annotations
 
 import contextlib
-import pickle
 import threading
 import time
 from concurrent import futures
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
-from grey.errors import AttemptEndedError, CallError, GreyError, RefusedError, RemoteTraceback
-from grey.scheduling.packing import Packing
-from grey.shipping.pickling import load_result, read_index
-from grey.worker.main import PROTOCOL, WITH_RESULTS, Outcome
+from grey.errors import AttemptEndedError, GreyError, RefusedError
+
+from .results import ALL_OUTPUT, Place, Stored, load_outcome
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator
 
-    from grey.client import Stream
-    from grey.executor import Executor
-    from grey.options import Options
-    from grey.scheduling.tasks import Surroundings
-    from grey.types import ExecutionProof, FileStatus
-    from grey.worker.main import Output
+    from grey.client import Client, Stream
+    from grey.types import ExecutionProof
+    from grey.worker.formats import Outcome, Output
 
-    from .mapped import MappedCall
+    from .callbacks import Callbacks
 
 T = TypeVar("T")
 # A result up to this size travels with the calls that use it.
 SMALL_BYTES = 4096
-MAX_SMALL_RESULTS = 16
 # How often a future looks whether its call has got a task. This needs no request.
 TASK_INTERVAL = 0.02
 # For a moment after the end of a process, neither the worker nor the cluster has its output.
 REPORT_SECONDS = 2.0
 REPORT_INTERVAL = 0.02
-ALL_OUTPUT: Output = ((0, None), (0, None))
-NO_OUTPUT: Output = ((0, 0), (0, 0))
 
 
-class Place(NamedTuple):
-    """Where the result of a call is stored."""
+class Owner(Protocol):
+    """The part of an `Executor` that its futures use."""
 
-    task: str
-    digest: str
-    size_bytes: int
-    position: int
-    """The position of the call among those of its task."""
-    value_bytes: int
-    """The part of the file that is the call's value."""
-    content: bytes | None = None
-    """The pickled value itself, if its task has not ended yet."""
+    client: Client
+    callbacks: Callbacks
 
-    @classmethod
-    def of_file(cls, task: str, file: FileStatus, position: int) -> Place:
-        """The place in the result file of an ended task."""
-        return cls(task, file["digest"], file["size_bytes"], position, file["size_bytes"])
-
-    @classmethod
-    def of_value(cls, task: str, pickled: bytes) -> Place:
-        """A value that no file of the cluster has yet."""
-        return cls(task, "", len(pickled), 0, len(pickled), pickled)
-
-
-@dataclass(eq=False)
-class Stored:
-    """A large value that stays in the cluster until somebody reads it."""
-
-    download: Callable[[], bytes]
-    lock: threading.Lock = field(default_factory=threading.Lock)
-    values: list[Any] = field(default_factory=list)
-
-    def value(self) -> object:
-        """Download the value once."""
-        with self.lock:
-            if not self.values:
-                content = memoryview(self.download())
-                outcome = read_index(content)[0]
-                self.values.append(load_result(content[outcome.begin : outcome.begin + outcome.size]))
-            return self.values[0]
-
-
-def load_outcome(
-    name: str, outcome: Outcome, pickled: bytes | memoryview, task: str
-) -> tuple[Any, BaseException | None]:
-    """Load the value or the exception of the call of a function."""
-    try:
-        value = load_result(pickled)
-    except Exception as error:  # noqa: BLE001 - objects raise anything when they are loaded
-        what = "result" if outcome.is_value else "exception"
-        # The traceback of an exception group ends with a frame.
-        lines = (line.strip(" |+-") for line in reversed(outcome.traceback.splitlines()))
-        last = next(filter(None, lines), "")
-        wrong = CallError(f"the {what} of `{name}` cannot be loaded here: {last or error}", task)
-        wrong.__cause__ = RemoteTraceback(outcome.traceback) if outcome.traceback else error
-        return None, wrong
-    if outcome.is_value:
-        return value, None
-    value.__cause__ = RemoteTraceback(outcome.traceback)
-    return None, value
-
-
-def output_after(earlier: Output) -> Output:
-    """The output of a task's last call, which follows that of the call before it."""
-    (_, out), (_, err) = earlier
-    return (out or 0, None), (err or 0, None)
-
-
-def divide_output(calls: Sequence[Call], outcomes: Sequence[Outcome]) -> None:
-    """Set the output of a task's calls: the first one without an outcome has the rest, and later ones have none."""
-    parts = [outcome.output for outcome in outcomes]
-    parts.append(output_after(parts[-1] if parts else NO_OUTPUT))
-    for number, call in enumerate(calls):
-        # A later response may have ended the call already.
-        if call.future.cancelled() or not call.future.done():
-            call.future.output = parts[number] if number < len(parts) else NO_OUTPUT
+    def cancel(self, calls: Iterable[Future[Any]]) -> int: ...
+    def forget(self, future: Future[Any]) -> None: ...
+    def is_running(self, future: Future[Any]) -> bool: ...
+    def end_session(self, task: str) -> None: ...
 
 
 class Future(futures.Future[T]):
     """A call on a cluster: a `concurrent.futures.Future` with output and a proof."""
 
-    def __init__(self, executor: Executor, name: str) -> None:
+    def __init__(self, executor: Owner, name: str) -> None:
         super().__init__()
         self._executor = executor
         self._name = name
@@ -252,36 +177,3 @@ class Future(futures.Future[T]):
         except futures.InvalidStateError:
             pass
         self._executor.forget(self)
-
-
-@dataclass(eq=False)
-class Function:
-    """A pickled function with the members of its tasks."""
-
-    name: str
-    content: bytes
-    request: dict[str, Any]
-    digest: str
-    options: Options
-    packing: Packing = field(default_factory=Packing)
-    surroundings: Surroundings | None = None
-    """What its tasks see, after the archives are uploaded."""
-
-
-@dataclass(eq=False)
-class Call:
-    """A call that has not ended."""
-
-    future: Future[Any] | MappedCall
-    function: Function
-    arguments: bytes
-    dependencies: list[Future[Any]]
-    is_alone: bool = False
-    """Whether the call gets its own task, because it has inputs of its own."""
-
-    def add_small_results(self) -> None:
-        """Put the results among the arguments beside them, if they are small. The call can then share a task."""
-        results = [dependency.pickled for dependency in self.dependencies]
-        if len(results) <= MAX_SMALL_RESULTS and None not in results:
-            self.arguments = WITH_RESULTS + pickle.dumps(results, PROTOCOL) + self.arguments
-            self.dependencies, self.is_alone = [], False

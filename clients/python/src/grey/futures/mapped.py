@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import threading
 from concurrent import futures
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
-from .future import ALL_OUTPUT, Stored, load_outcome
+from .results import ALL_OUTPUT, Place, Stored, load_outcome
 
 if TYPE_CHECKING:
-    from grey.executor import Executor
-    from grey.worker.main import Outcome, Output
+    from grey.worker.formats import Outcome, Output
 
-    from .future import Place
+
+class Owner(Protocol):
+    """The part of an `Executor` that the calls of `map` use."""
+
+    def forget(self, future: MappedCall) -> None: ...
 
 
 class Mapping:
@@ -44,7 +47,7 @@ class MappedCall:
         "task",
     )
 
-    def __init__(self, executor: Executor, name: str, mapping: Mapping) -> None:
+    def __init__(self, executor: Owner, name: str, mapping: Mapping) -> None:
         self._executor = executor
         self._name = name
         self._mapping = mapping

@@ -6,17 +6,20 @@ import functools
 import itertools
 import threading
 from collections import Counter, deque
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from grey.errors import GreyError
 from grey.shipping.pickling import read_index
-from grey.worker.main import RESULT, Outcome
+from grey.worker.formats import RESULT, Outcome
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from grey.client import Client
-    from grey.futures.future import Call, Place
+    from grey.futures.future import Future
+    from grey.futures.results import Place
+
+    from .calls import Call
 
 # A task has at most 1,024 inputs, and the program's modules are among them.
 MAX_FILES = 512
@@ -42,10 +45,10 @@ def _in_turn(step: Callable[[], object]) -> None:
         steps.clear()
 
 
-def _result_files(call: Call) -> list[Place]:
+def _result_files(dependencies: Sequence[Future[Any]]) -> list[Place]:
     """The result files that are worth being inputs of a call, the largest first."""
     stored, used = dict[str, "Place"](), Counter[str]()
-    for dependency in call.dependencies:
+    for dependency in dependencies:
         if (place := dependency.place) and place.content is None and dependency.pickled is None:
             stored[place.digest] = place
             used[place.digest] += place.value_bytes
@@ -55,7 +58,7 @@ def _result_files(call: Call) -> list[Place]:
 
 def _refusal(call: Call) -> GreyError | None:
     """The error of a call whose results are too many."""
-    files = _result_files(call)
+    files = _result_files(call.dependencies)
     if sum(place.size_bytes for place in files[MAX_FILES:]) <= MAX_RELAYED_BYTES:
         return None
     return GreyError(
@@ -107,9 +110,11 @@ def file_reader(client: Client) -> Callable[[str], tuple[bytes, list[Outcome]]]:
     return read
 
 
-def earlier_results(call: Call, read: Callable[[str], tuple[bytes, list[Outcome]]]) -> EarlierResults:
+def earlier_results(
+    dependencies: Sequence[Future[Any]], read: Callable[[str], tuple[bytes, list[Outcome]]]
+) -> EarlierResults:
     """Decide for each result whether it travels with the call or as an input of its task."""
-    files = _result_files(call)[:MAX_FILES]
+    files = _result_files(dependencies)[:MAX_FILES]
     numbers = {place.digest: number for number, place in enumerate(files)}
 
     def way(place: Place) -> bytes | tuple[int, int]:
@@ -119,7 +124,7 @@ def earlier_results(call: Call, read: Callable[[str], tuple[bytes, list[Outcome]
         outcome = index[place.position]
         return content[outcome.begin : outcome.begin + outcome.size]
 
-    found = [(dependency.pickled, cast("Place", dependency.place)) for dependency in call.dependencies]
+    found = [(dependency.pickled, cast("Place", dependency.place)) for dependency in dependencies]
     by_task = sorted(enumerate(found), key=lambda one: one[1][1].task)
     ways = {number: small or place.content or way(place) for number, (small, place) in by_task}
     return EarlierResults([ways[number] for number in range(len(found))], files)

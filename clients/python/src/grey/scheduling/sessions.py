@@ -17,19 +17,24 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from grey import programs
 from grey.errors import BrokenConnectionError, GreyError, RefusedError
-from grey.futures.future import NO_OUTPUT, Place, output_after
-from grey.worker.main import LENGTH_BYTES, PROTOCOL, SERVE, Outcome
+from grey.futures.results import NO_OUTPUT, Place, output_after
+from grey.worker.formats import HOLD, INLINE, LENGTH_BYTES, PROTOCOL, SERVE, Outcome
+
+from .calls import Call, Function, Origin, Task
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-    from grey.executor import Executor
-    from grey.futures.future import Call, Function, Future
+    from grey.futures.future import Future
     from grey.futures.mapped import MappedCall
     from grey.types import TaskRequest
 
-    # Calls that wait for a process, with the time since when.
-    Waiting: TypeAlias = queue.SimpleQueue[tuple[float, Call]]
+    from .state import State
+    from .submission import Submitter
+    from .tasks import TaskBuilder
+
+# Calls that wait for a process, with the time since when.
+Waiting: TypeAlias = "queue.SimpleQueue[tuple[float, Call]]"
 
 # A task holds a process after so many calls that came singly.
 SINGLE_CALLS = 2
@@ -65,22 +70,14 @@ def left_in(waiting: Waiting) -> Iterator[tuple[float, Call]]:
 class Sessions:
     """The sessions of one executor."""
 
-    def __init__(
-        self,
-        executor: Executor,
-        key: Callable[[Function], str],
-        request: Callable[[Function], TaskRequest],
-        run_again: Callable[[Call], None],
-    ) -> None:
-        """`key` is equal for functions that can share a session, and `request` makes the task of one.
-
-        `run_again` runs a call in a task of its own, because its session has ended.
-        """
+    def __init__(self, executor: Origin, state: State, builder: TaskBuilder, submitter: Submitter) -> None:
         self.executor = executor
         self.client = executor.client
-        self.key = key
-        self.request = request
-        self.run_again = run_again
+        # A call whose session has ended runs in a task of its own.
+        self.run_again = state.run_alone
+        self._state = state
+        self._builder = builder
+        self._submitter = submitter
         self.lock = threading.Lock()
         self._waiting: dict[str, Waiting] = {}
         self._single: Counter[str] = Counter()
@@ -88,6 +85,27 @@ class Sessions:
         self._ended = 0
         self._failures = 0
         self._next_start = 0.0
+
+    @property
+    def room(self) -> int:
+        """How many further processes `max_workers` allows."""
+        return self._state.room - len(self._sessions)
+
+    def _key(self, function: Function) -> str:
+        """Functions share a session if they have the same options, and modules that have not changed since."""
+        return function.options.key + "".join(file.digest for file in self._builder.bundle.files())
+
+    def request(self, function: Function) -> TaskRequest:
+        """The task of a session, after its content was uploaded."""
+        request = self._submitter.requests([Task(function, [])])[0]
+        files = {file.path for file in self._builder.bundle.files()}
+        request["command"] = [*request["command"][:-1], HOLD]
+        # No program would connect to a further attempt.
+        request["retries"] = {"failure": 0, "infrastructure": 0}
+        request["inputs"] = [one for one in request["inputs"] if one["path"] in files]
+        for variable in INLINE.values():
+            request["env"].pop(variable, None)
+        return request
 
     def take(self, call: Call, ended: int) -> bool:
         """Give a single call to an idle process. Returns False if there is none, and starts one after a few calls.
@@ -102,7 +120,7 @@ class Sessions:
         ):
             return False
         try:
-            key = self.key(function)
+            key = self._key(function)
         except GreyError:  # The call gets the reason when its task is made.
             return False
         with self.lock:
@@ -124,7 +142,7 @@ class Sessions:
         is_starting = any(session.key == key and not session.was_ready for session in self._sessions)
         is_possible = len(self._sessions) < MAX_SESSIONS and time.monotonic() >= self._next_start
         # The present call needs a task.
-        is_possible = is_possible and self.executor.room > 1
+        is_possible = is_possible and self.room > 1
         if self._single[key] >= SINGLE_CALLS and is_possible and not is_starting:
             self._single[key] = 0
             waiting = self._waiting.setdefault(key, queue.SimpleQueue())
@@ -161,7 +179,7 @@ class Sessions:
             left = list(left_in(self._waiting.pop(session.key))) if is_last else []
         for _, call in left:
             self.run_again(call)
-        self.executor.session_ended()
+        self._state.notify()
 
     def _pause(self, seconds: float) -> None:
         self._next_start = max(self._next_start, time.monotonic() + seconds)

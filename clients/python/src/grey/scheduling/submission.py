@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, TypeVar
 from grey.errors import BrokenConnectionError, RefusedError, UnreachableError
 from grey.transport import retried_by_caller
 
+from .calls import Task, is_awaited
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from concurrent import futures
 
     from grey.types import JobCreated, TaskRequest
 
-    from .tasks import Task, TaskBuilder
+    from .tasks import TaskBuilder
 
 T = TypeVar("T")
 
@@ -111,11 +113,6 @@ def smaller_size(error: Exception, size: int) -> int:
         return 0
     # A job of the whole limit would fit only into an empty queue, and workers would be idle until its retry.
     return max(1, min(size, error.problem.get("limit") or size) // 2)
-
-
-def is_awaited(task: Task) -> bool:
-    """Whether a call of a task has not ended."""
-    return not all(call.future.done() for call in task.calls)
 
 
 def wait_while(is_wanted: Callable[[], bool], seconds: float) -> bool:

@@ -10,21 +10,21 @@ import time
 import warnings
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, cast
 
-from grey.client import digest_of
+from grey.client import Client, digest_of
 from grey.errors import RefusedError
-from grey.shipping import bundle, environment
+from grey.shipping import environment
 from grey.shipping.archives import Archives
-from grey.worker.main import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
+from grey.shipping.bundle import LAUNCHER, PACKAGES, Bundle
+from grey.worker.formats import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
 
+from .calls import Surroundings, Task
 from .dependencies import earlier_results, file_reader
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from grey.client import Client
-    from grey.futures.future import Call, Function
     from grey.options import Options
     from grey.types import TaskRequest
 
@@ -46,35 +46,6 @@ UPLOAD_SECONDS = 12 * 3600
 BUDGET = 5
 
 
-@dataclass(eq=False)
-class Task:
-    """Calls that run in one process."""
-
-    function: Function
-    calls: list[Call]
-    is_packed: bool = False
-    """Whether the packing of the function has decided its size."""
-    job: str = ""
-    seconds: float = 0.0
-    is_asked: bool = False
-    """Whether a request waits for its end."""
-    sent_at: float = 0.0
-    split_at: float = 0.0
-    """The time of the next attempt to get results before its end."""
-    is_split: bool = False
-    """Whether only one call is left, because the others have ended or left the task."""
-
-
-class Surroundings(NamedTuple):
-    """What the tasks of a function see."""
-
-    python: str
-    members: dict[str, Any]
-    variables: dict[str, str]
-    partial: dict[str, dict[str, bytes]]
-    """`Bundle.partial` at their creation. Calls use the uploaded copy of such a package only while it is current."""
-
-
 @dataclass
 class TaskBuilder:
     """Makes the requests of tasks for one executor."""
@@ -82,7 +53,7 @@ class TaskBuilder:
     client: Client
     python: str | None
     """The interpreter on the workers, if the caller has named it."""
-    bundle: bundle.Bundle
+    bundle: Bundle
     _uploaded: dict[str, float] = field(default_factory=dict)
     _archives: Archives = field(init=False)
     _environment: Surroundings | None = None
@@ -103,7 +74,7 @@ class TaskBuilder:
         self._environment = None
         for task in tasks:
             task.function.surroundings = None
-            places = (dependency.place for dependency in task.calls[0].dependencies)
+            places = (dependency.place for dependency in task.dependencies)
             for earlier in {place.task for place in places if place and place.content is None}:
                 # Only files that a result has shown can be inputs.
                 self.client.result(earlier)
@@ -160,7 +131,7 @@ class TaskBuilder:
             if own := None if self.python else environment.interpreter():
                 python = own.program
                 trees.append({"path": own.prefix, **self._archives.upload(own.files, own.prefix)._asdict()})
-            variables = {bundle.PACKAGES: environment.PACKAGES}
+            variables = {PACKAGES: environment.PACKAGES}
             self._environment = Surroundings(python, {"trees": trees}, variables, self.bundle.partial)
         return self._environment
 
@@ -190,7 +161,7 @@ class TaskBuilder:
         uses = Counter(task.function.digest for task in tasks)
         requests, read = [], file_reader(self.client)
         for task in tasks:
-            earlier = earlier_results(task.calls[0], read)
+            earlier = earlier_results(task.dependencies, read)
             function, calls = task.function, packed(task, earlier.places)
             if function.surroundings is None or not self._is_current(function.surroundings):
                 function.surroundings = self.surroundings(function.options)
@@ -210,7 +181,7 @@ class TaskBuilder:
             for number, place in enumerate(earlier.files):
                 inputs.append(entry(f"result-{number}", place.digest, place.size_bytes))
             own = {
-                "command": [python, bundle.LAUNCHER, function.name],
+                "command": [python, LAUNCHER, function.name],
                 "env": variables,
                 "inputs": inputs,
                 "outputs": [RESULT],

@@ -24,10 +24,11 @@ import cloudpickle
 
 from grey.client import digest_of
 from grey.errors import ConfigurationError
-from grey.worker.main import CANNOT_START
+from grey.worker.formats import CANNOT_START
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
+    from types import CodeType
 
 PACKAGE = Path(__file__).parents[1]
 LAUNCHER = "calls.py"
@@ -54,15 +55,20 @@ if sys.version_info[:2] != ({major}, {minor}):
     sys.exit({status})
 
 
-def load(archive):
+def namespace(name, modules):
     import marshal
 
-    worker = {{"__name__": "grey_worker"}}
-    exec(marshal.loads(bytes.fromhex("{code}")), worker)
+    names = {{"__name__": name}}
+    for code in marshal.loads(bytes.fromhex(modules)):
+        exec(code, names)
+    return names
+
+
+def load(archive):
+    worker = namespace("grey_worker", "{code}")
     partial = {partial!r}
     if partial:
-        finder = {{"__name__": "grey_complete_packages"}}
-        exec(marshal.loads(bytes.fromhex("{finder}")), finder)
+        finder = namespace("grey_complete_packages", "{finder}")
         sys.meta_path.insert(0, finder["CompletePackages"](partial, archive))
     return worker["main"]
 
@@ -264,14 +270,27 @@ def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
     return found
 
 
-def embedded(name: str) -> bytes:
-    """The bytecode of a file of this package, for the launcher."""
-    path = PACKAGE / "worker" / name
+def worker_code(name: str, compiled: dict[str, CodeType]) -> None:
+    """Add a module of `grey.worker` to `compiled`, after those that it imports. They will share one namespace."""
+    if name in compiled:
+        return
+    path = PACKAGE / "worker" / f"{name}.py"
     tree = ast.parse(path.read_text(encoding="utf-8"))
-    # The compiler gets this import as a flag, so that no task has to do it.
-    tree.body = [one for one in tree.body if not (isinstance(one, ast.ImportFrom) and one.module == "__future__")]
-    code = compile(tree, str(path), "exec", __future__.annotations.compiler_flag, dont_inherit=True, optimize=2)
-    return marshal.dumps(code)
+    for statement in [one for one in tree.body if isinstance(one, ast.ImportFrom)]:
+        if statement.level:
+            worker_code(str(statement.module), compiled)
+        # The compiler gets the import of `__future__` as a flag, so that no task has to do it.
+        if statement.level or statement.module == "__future__":
+            tree.body.remove(statement)
+    flags = __future__.annotations.compiler_flag
+    compiled[name] = compile(tree, str(path), "exec", flags, dont_inherit=True, optimize=2)
+
+
+def embedded(name: str) -> bytes:
+    """The bytecode of a module of `grey.worker` and of those that it imports, for the launcher."""
+    compiled: dict[str, CodeType] = {}
+    worker_code(name, compiled)
+    return marshal.dumps(tuple(compiled.values()))
 
 
 def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> bytes:
@@ -287,8 +306,8 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         packages=PACKAGES,
         is_first=is_first,
         partial=partial,
-        code=embedded("main.py").hex(),
-        finder=embedded("complete_packages.py").hex() if partial else "",
+        code=embedded("main").hex(),
+        finder=embedded("complete_packages").hex() if partial else "",
     ).encode()
 
 

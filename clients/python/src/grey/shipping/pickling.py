@@ -18,7 +18,8 @@ import cloudpickle
 
 from grey.client import digest_of
 from grey.errors import PickleError
-from grey.worker.main import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced, ResultLoader
+from grey.worker.formats import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced
+from grey.worker.loading import ResultLoader
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
