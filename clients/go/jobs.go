@@ -65,13 +65,6 @@ type JobFilter struct {
 	Limit int
 }
 
-// JobPage is a part of a list of jobs, newest first.
-type JobPage struct {
-	Jobs []JobStatus `json:"jobs"`
-	// Next is empty on the last page. A page with a filter can be empty and still have a Next.
-	Next string `json:"next"`
-}
-
 // Jobs lists jobs, newest first.
 func (c *Client) Jobs(ctx context.Context, filter JobFilter) (*JobPage, error) {
 	query := queryOf("tenant", filter.Tenant, "name", filter.Name, "state", string(filter.State), "before", filter.Before)
@@ -89,13 +82,6 @@ type TaskFilter struct {
 	From string
 	// Limit is the size of a page, at most 1,000; 0 means 100.
 	Limit int
-}
-
-// TaskPage is a part of a list of tasks, lowest first.
-type TaskPage struct {
-	Tasks []TaskStatus `json:"tasks"`
-	// Next is empty on the last page.
-	Next string `json:"next"`
 }
 
 // JobTasks lists the tasks of a job.

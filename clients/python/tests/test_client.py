@@ -151,7 +151,7 @@ def test_types_describe_the_api_of_this_cluster(client):
     for name, declaration in declared.items():
         assert declaration.__annotations__ or not members(schemas[name]), f"{name} is empty"
         unknown = set(declaration.__annotations__) - members(schemas[name])
-        assert not unknown, f"{name} has no {unknown}; run tools/api_types.py"
+        assert not unknown, f"{name} has no {unknown}; run clients/generate"
 
 
 @contextlib.contextmanager

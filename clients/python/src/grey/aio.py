@@ -1,4 +1,4 @@
-"""The HTTP API as coroutines. `tools/async_client.py` writes this file from `client.py`."""
+"""The HTTP API as coroutines. `clients/generate` writes this file from `client.py`."""
 
 from __future__ import annotations
 

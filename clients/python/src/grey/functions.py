@@ -5,17 +5,18 @@ from __future__ import annotations
 import functools
 import operator
 import threading
-from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, overload
 
 from .executor import Executor
 from .options import Options
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-    from os import PathLike
+    from collections.abc import Callable, Iterable, Iterator
+
+    from typing_extensions import Unpack
 
     from .futures.future import Future
-    from .types import MountRequest
+    from .task_options import OptionKeywords
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -66,31 +67,7 @@ class Function(Generic[P, T]):
 @overload
 def function(plain: Callable[P, T], /) -> Function[P, T]: ...
 @overload
-def function(
-    *,
-    cpu: float | str | None = None,
-    memory: int | str | None = None,
-    disk: int | str | None = None,
-    timeout: float | str | None = None,
-    output_limit: int | str | None = None,
-    retries: int | None = None,
-    priority: int | None = None,
-    devices: Mapping[str, int] | None = None,
-    labels: Mapping[str, str] | None = None,
-    sandbox: str | None = None,
-    tier: str | None = None,
-    env: Mapping[str, str] | None = None,
-    secrets: Sequence[str] | None = None,
-    secret_files: Sequence[str] | None = None,
-    network: str | None = None,
-    mounts: Sequence[str | MountRequest] | None = None,
-    image: str | PathLike[str] | None = None,
-    trees: Mapping[str, str | PathLike[str]] | None = None,
-    environment: Literal["local"] | None = None,
-    processes: int | None = None,
-    open_files: int | None = None,
-    stop_grace: float | str | None = None,
-) -> Callable[[Callable[P, T]], Function[P, T]]: ...
+def function(**given: Unpack[OptionKeywords]) -> Callable[[Callable[P, T]], Function[P, T]]: ...
 def function(plain: Callable[P, T] | None = None, /, **given: Any) -> Any:
     """Give a function the options of its tasks, such as `@grey.function(cpu=1, memory="2GiB")`.
 

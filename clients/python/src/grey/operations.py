@@ -1,4 +1,4 @@
-"""Operations of the HTTP API, mostly for operators. `tools/operations.py` writes this file."""
+"""Operations of the HTTP API, mostly for operators. `clients/generate` writes this file."""
 
 from __future__ import annotations
 

@@ -6,16 +6,17 @@ import functools
 import json
 import math
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from .errors import ConfigurationError
+from .task_options import TASK_MEMBERS
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from os import PathLike
 
     from .types import MountRequest, TaskRequest
@@ -42,6 +43,8 @@ OUTPUT_LIMIT = "4GiB"
 class Options:
     """Resources, limits and placement of a call. Sizes and times are written as in task files."""
 
+    # A field sets the member of a task that has its name, or its name and a unit, such as `timeout_ms`. New fields come
+    # last, because the order of the arguments is public.
     cpu: float | str | None = None
     """Processor cores, such as `2`, `0.5` or `"500m"`."""
     memory: int | str | None = None
@@ -87,10 +90,10 @@ class Options:
             if not hasattr(getattr(self, what), "items"):
                 raise ConfigurationError(f"`{what}` is {getattr(self, what)!r}; write a dictionary: {example}")
         _ = self.members
-        for what, value in {"secrets": self.secrets, "secret_files": self.secret_files, "mounts": self.mounts}.items():
-            if isinstance(value, str):
+        for what, member in MEMBERS.items():
+            if TASK_MEMBERS[member] is list and isinstance(value := getattr(self, what), str):
                 raise ConfigurationError(f"`{what}` is the text `{value}`; write a list: [{value!r}]")
-        counts = {name: getattr(self, name) for name in ("retries", "priority", "processes", "open_files")}
+        counts = {name: getattr(self, name) for name in MEMBERS if name == "retries" or TASK_MEMBERS.get(name) is int}
         for what, count in {**counts, **{f"devices.{name}": count for name, count in self.devices.items()}}.items():
             if count is not None and (not isinstance(count, int) or isinstance(count, bool)):
                 raise ConfigurationError(f"`{what}` is {count!r}; write a whole number")
@@ -132,43 +135,22 @@ class Options:
 
     def request(self) -> TaskRequest:
         """The members of a task."""
-        task: TaskRequest = {"output_limit_bytes": size_bytes("output_limit", self.output_limit)}
-        if self.cpu is not None:
-            task["cpu_millicores"] = millicores(self.cpu)
-        if self.memory is not None:
-            task["memory_bytes"] = size_bytes("memory", self.memory)
-        if self.disk is not None:
-            task["disk_bytes"] = size_bytes("disk", self.disk)
-        if self.timeout is not None:
-            task["timeout_ms"] = timeout_ms = time_ms("timeout", self.timeout)
-            if timeout_ms < 1:
-                raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
-        if self.retries:
-            task["retries"] = {"failure": self.retries}
-        if self.priority is not None:
-            task["priority"] = self.priority
-        if self.devices:
-            task["devices"] = dict(self.devices)
+        task: dict[str, Any] = {}
+        for name, member in MEMBERS.items():
+            value, kind = getattr(self, name), TASK_MEMBERS[member]
+            if kind in (list, dict):
+                if value:
+                    task[member] = SHORT_FORMS.get(name, kind)(value)
+            # An option with a default, such as `output_limit`, cannot be unset.
+            elif value is not None or getattr(Options, name) is not None:
+                unit = member.removeprefix(name)
+                task[member] = UNITS[unit](name, value) if unit else value
+        if task.get("timeout_ms", 1) < 1:
+            raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
         constraints = {"labels": dict(self.labels), "sandbox": self.sandbox, "tier": self.tier}
         if given := {name: value for name, value in constraints.items() if value}:
-            task["constraints"] = given  # type: ignore[typeddict-item]
-        if self.env:
-            task["env"] = {name: str(value) for name, value in self.env.items()}
-        if self.secrets:
-            task["secrets"] = list(self.secrets)
-        if self.secret_files:
-            task["secret_files"] = list(self.secret_files)
-        if self.network is not None:
-            task["network"] = self.network
-        if self.mounts:
-            task["mounts"] = [{"name": one} if isinstance(one, str) else one for one in self.mounts]
-        if self.processes is not None:
-            task["processes"] = self.processes
-        if self.open_files is not None:
-            task["open_files"] = self.open_files
-        if self.stop_grace is not None:
-            task["stop_grace_ms"] = time_ms("stop_grace", self.stop_grace)
-        return task
+            task["constraints"] = given
+        return cast("TaskRequest", task)
 
 
 def size_bytes(what: str, value: float | str) -> int:
@@ -208,6 +190,29 @@ def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int
     if not found or found[2] not in units:
         raise ConfigurationError(f"`{what}` is `{text}`; write a number and a unit, such as {examples}")
     return int(Decimal(found[1]) * units[found[2]])
+
+
+# The readers of members by the unit that ends their name.
+UNITS: dict[str, Callable[[str, Any], int]] = {
+    "_bytes": size_bytes,
+    "_ms": time_ms,
+    "_millicores": lambda _, value: millicores(value),
+}
+# Options that are written in a shorter form than their member.
+SHORT_FORMS: dict[str, Callable[[Any], object]] = {
+    "env": lambda env: {name: str(value) for name, value in env.items()},
+    "mounts": lambda mounts: [{"name": one} if isinstance(one, str) else one for one in mounts],
+    "retries": lambda retries: {"failure": retries},
+}
+# Their members name uploaded archives, so `TaskBuilder` sets them.
+UPLOADED = ("image", "trees")
+# The member of each option that has one of its own.
+MEMBERS = {
+    option.name: option.name + unit
+    for option in fields(Options)
+    for unit in ("", *UNITS)
+    if option.name + unit in TASK_MEMBERS and option.name not in UPLOADED
+}
 
 
 def whole_number(name: str, value: Any) -> int:

@@ -1,6 +1,6 @@
 """Types of the HTTP API's requests and responses.
 
-`tools/api_types.py` writes this file. A later server can send further members and further words.
+`clients/generate` writes this file. A later server can send further members and further words.
 """
 
 from __future__ import annotations

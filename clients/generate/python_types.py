@@ -1,15 +1,8 @@
-"""Writes `src/grey/types.py` and `src/grey/operations.py` from the description of the HTTP API on standard input.
+"""Makes `grey/types.py` from the description of the HTTP API."""
 
-grey run -- true
-curl --unix-socket ~/.local/share/grey/grey.sock http://localhost/openapi.json | python3 tools/api_types.py
-"""
-
-import json
 import keyword
 import re
-import sys
 import textwrap
-from pathlib import Path
 from typing import Any
 
 import operations
@@ -126,7 +119,7 @@ def module(document: dict[str, Any]) -> str:
     order = sorted(done, key=lambda name: (not done[name].startswith("#"), name))
     head = '''"""Types of the HTTP API's requests and responses.
 
-`tools/api_types.py` writes this file. A later server can send further members and further words.
+`clients/generate` writes this file. A later server can send further members and further words.
 """
 
 from __future__ import annotations
@@ -134,10 +127,3 @@ from __future__ import annotations
 from typing import Any, TypeAlias, TypedDict
 '''
     return "\n\n".join([head, *("\n" + done[name] for name in order)]) + "\n"
-
-
-if __name__ == "__main__":
-    target = Path(__file__).parent.parent / "src/grey/types.py"
-    description = json.load(sys.stdin)
-    target.write_text(module(description), encoding="utf-8")
-    operations.write(description)

@@ -1,13 +1,13 @@
-"""Writes `src/grey/aio.py`: the methods of `Client` as coroutines and asynchronous iterators."""
+"""Makes `grey/aio.py`: the methods of `Client` as coroutines and asynchronous iterators."""
 
 from __future__ import annotations
 
 import ast
 import copy
-from pathlib import Path
 
-SOURCE = Path(__file__).parent.parent / "src/grey"
-HEAD = '''"""The HTTP API as coroutines. `tools/async_client.py` writes this file from `client.py`."""
+from operations import SOURCE
+
+HEAD = '''"""The HTTP API as coroutines. `clients/generate` writes this file from `client.py`."""
 
 from __future__ import annotations
 
@@ -124,8 +124,8 @@ def method_of(method: ast.FunctionDef) -> str:
     return f'{head}\n    """{docstring}"""\n    {statement}'
 
 
-def main() -> None:
-    """Write the module."""
+def module() -> str:
+    """The module's text."""
     texts, names = [], set()
     for file, kind in (("client.py", "Client"), ("operations.py", "Operations")):
         tree = ast.parse((SOURCE / file).read_text(encoding="utf-8"))
@@ -139,8 +139,4 @@ def main() -> None:
     body = "\n\n".join("\n".join(f"    {line}" if line else "" for line in text.split("\n")) for text in texts)
     types = sorted(name for name in names if name in body)
     text = HEAD.replace("{types}", "\n".join(f"        {name}," for name in types))
-    (SOURCE / "aio.py").write_text(f"{text}\n{body}\n", encoding="utf-8")
-
-
-if __name__ == "__main__":
-    main()
+    return f"{text}\n{body}\n"

@@ -1,7 +1,4 @@
-"""Writes `src/grey/operations.py`: the operations of the HTTP API that `client.py` does not have.
-
-`tools/api_types.py` runs it with the description of the API.
-"""
+"""Makes `grey/operations.py`: the operations of the HTTP API that `client.py` does not have."""
 
 from __future__ import annotations
 
@@ -10,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-SOURCE = Path(__file__).parent.parent / "src/grey"
+SOURCE = Path(__file__).parent.parent / "python/src/grey"
 REFERENCE = "#/components/schemas/"
 # Writes whose repetition has no further effect.
 REPEATABLE = re.compile(r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_).*")
@@ -19,7 +16,7 @@ OF_OWN_TENANT = re.compile(r"/v1/schedules\b.*")
 OWN_JOB = """        if self.tenant and not body["job"].get("tenant"):
             body = {**body, "job": {**body["job"], "tenant": self.tenant}}
 """
-HEAD = '''"""Operations of the HTTP API, mostly for operators. `tools/operations.py` writes this file."""
+HEAD = '''"""Operations of the HTTP API, mostly for operators. `clients/generate` writes this file."""
 
 from __future__ import annotations
 
@@ -130,8 +127,8 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     )
 
 
-def write(document: dict[str, Any]) -> None:
-    """Write the module."""
+def module(document: dict[str, Any]) -> str:
+    """The module's text."""
     texts = [method_text(*operation) for operation in operations(document)]
     types = "\n".join(f"        {name}," for name in sorted(schemas(document)))
-    (SOURCE / "operations.py").write_text("\n".join([HEAD.replace("{types}", types), *texts]), encoding="utf-8")
+    return "\n".join([HEAD.replace("{types}", types), *texts])

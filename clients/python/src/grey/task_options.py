@@ -1,0 +1,74 @@
+"""The options of tasks. `clients/generate` writes this file from the HTTP API and from `Options`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+# The members of `types.TaskRequest`. Calls import this package, and `types` would delay their start.
+TASK_MEMBERS: dict[str, type] = {
+    "after": list,
+    "command": list,
+    "constraints": dict,
+    "count": int,
+    "cpu_millicores": int,
+    "devices": dict,
+    "disk_bytes": int,
+    "env": dict,
+    "executor": str,
+    "first_item": int,
+    "image": dict,
+    "inputs": list,
+    "inputs_from": list,
+    "items": dict,
+    "memory_bytes": int,
+    "mounts": list,
+    "name": str,
+    "network": str,
+    "open_files": int,
+    "output_limit_bytes": int,
+    "outputs": list,
+    "priority": int,
+    "processes": int,
+    "retries": dict,
+    "secret_files": list,
+    "secrets": list,
+    "stdin": dict,
+    "stop_grace_ms": int,
+    "timeout_ms": int,
+    "trees": list,
+    "verify": str,
+}
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from datetime import timedelta
+    from os import PathLike
+    from typing import Literal, TypedDict
+
+    from .types import MountRequest
+
+    class OptionKeywords(TypedDict, total=False):
+        """The keywords of `grey.function`. None means the default."""
+
+        cpu: float | str | None
+        memory: int | str | None
+        disk: int | str | None
+        timeout: float | str | timedelta | None
+        output_limit: int | str | None
+        retries: int | None
+        priority: int | None
+        devices: Mapping[str, int] | None
+        labels: Mapping[str, str] | None
+        sandbox: str | None
+        tier: str | None
+        env: Mapping[str, str | float] | None
+        secrets: Sequence[str] | None
+        secret_files: Sequence[str] | None
+        network: str | None
+        mounts: Sequence[str | MountRequest] | None
+        image: str | PathLike[str] | None
+        trees: Mapping[str, str | PathLike[str]] | None
+        environment: Literal["local"] | None
+        processes: int | None
+        open_files: int | None
+        stop_grace: float | str | timedelta | None

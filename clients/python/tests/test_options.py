@@ -1,0 +1,100 @@
+"""`Options`, and the members of a task that they set."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime as dt
+
+import pytest
+
+import grey
+from grey import options, types
+from grey.task_options import TASK_MEMBERS
+
+# The executor sets these members itself, or they make no sense for a call.
+WITHOUT_OPTION = {
+    "after",
+    "command",
+    "count",
+    "executor",
+    "first_item",
+    "inputs",
+    "inputs_from",
+    "items",
+    "name",
+    "outputs",
+    "stdin",
+    "verify",
+}
+
+
+def test_each_member_of_a_task_has_an_option_or_is_excluded():
+    assert set(TASK_MEMBERS) == set(types.TaskRequest.__annotations__)
+    left = set(TASK_MEMBERS) - {*options.MEMBERS.values(), *options.UPLOADED, "constraints"}
+    assert left == WITHOUT_OPTION, "add a field to `Options`, or the member to this list"
+
+
+def test_each_option_sets_a_member_of_a_task():
+    names = {field.name for field in dataclasses.fields(grey.Options)}
+    constraints = set(types.ConstraintsRequest.__annotations__)
+    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment"}
+
+
+def test_request_has_each_option_in_the_form_of_the_api():
+    given = grey.Options(
+        cpu="500m",
+        memory="2GiB",
+        disk=1000,
+        timeout="1m30s",
+        output_limit="1kB",
+        retries=2,
+        priority=0,
+        devices={"gpu": 1},
+        labels={"zone": "a"},
+        sandbox="full",
+        tier="software",
+        env={"LEVEL": 9},
+        secrets=("KEY",),
+        secret_files=("FILE",),
+        network="none",
+        mounts=["data", {"name": "set", "writable": True}],
+        processes=8,
+        open_files=64,
+        stop_grace=dt.timedelta(0),
+    )
+    assert given.request() == {
+        "cpu_millicores": 500,
+        "memory_bytes": 2 << 30,
+        "disk_bytes": 1000,
+        "timeout_ms": 90_000,
+        "output_limit_bytes": 1000,
+        "retries": {"failure": 2},
+        "priority": 0,
+        "devices": {"gpu": 1},
+        "constraints": {"labels": {"zone": "a"}, "sandbox": "full", "tier": "software"},
+        "env": {"LEVEL": "9"},
+        "secrets": ["KEY"],
+        "secret_files": ["FILE"],
+        "network": "none",
+        "mounts": [{"name": "data"}, {"name": "set", "writable": True}],
+        "processes": 8,
+        "open_files": 64,
+        "stop_grace_ms": 0,
+    }
+    assert grey.Options().request() == {"output_limit_bytes": 4 << 30}
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "advice"),
+    [
+        ("secrets", "KEY", "write a list"),
+        ("secret_files", "KEY", "write a list"),
+        ("mounts", "data", "write a list"),
+        ("processes", 1.5, "write a whole number"),
+        ("open_files", True, "write a whole number"),
+        ("stop_grace", -1, "write 0 or more"),
+    ],
+)
+def test_wrong_value_is_refused_by_the_name_of_its_option(name, value, advice):
+    with pytest.raises(grey.ConfigurationError, match=f"`{name}` is .*{advice}"):
+        grey.Options(**{name: value})
