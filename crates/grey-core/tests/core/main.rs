@@ -24,6 +24,7 @@ mod presence;
 mod properties;
 mod quarantine;
 mod random_commands;
+mod recorded_logs;
 mod recovery;
 mod resource_quota;
 mod rows;

@@ -2,6 +2,7 @@
 
 mod automation;
 pub mod secrets_key;
+pub mod upgrading;
 
 use grey_core::{
     APPRAISAL_LEVEL, AUTOMATION_LEVEL, AbandonVerification, AdmitNode, AppraiseNode, AttemptId,
