@@ -6,12 +6,10 @@
 
 use super::prefetch::CONTROL_LOOP_US;
 use super::room::times_fitting;
-use crate::ids::{TaskId, TenantId};
-use crate::limits;
-use crate::resource_quota::Limited;
-use crate::service::{PARTS, service};
-use crate::spec::{Resources, TaskSpec};
-use crate::state::{ReadyKey, State};
+use crate::fair_share::{PARTS, ReadyKey, service};
+use crate::model::{Resources, TaskId, TaskSpec, TenantId, limits};
+use crate::quotas::Limited;
+use crate::state::State;
 
 /// Pairs of a group and a worker that are checked at most, so that the state's thread is not blocked.
 const MAX_PAIRS_CHECKED: usize = 20_000;

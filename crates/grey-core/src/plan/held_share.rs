@@ -7,23 +7,22 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
 use super::room::{Room, Run};
-use crate::capacity_index::{BySlots, FreeCapacity};
-use crate::command::{Placement, Plan};
-use crate::ids::{TaskRange, TenantId, WorkerId};
-use crate::limits;
-use crate::rows::Tenant;
-use crate::spec::{Resources, TaskSpec};
+use crate::fair_share::InOrder;
+use crate::model::{Placement, Resources, TaskRange, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::State;
-use crate::waiting::InOrder;
+use crate::tenants::Tenant;
+use crate::workers::{BySlots, FreeCapacity, Plan};
 
 /// The version in plans of this rule.
 const VERSION: u16 = 3;
 
 /// Tasks that a tenant may place in 1 turn while others wait. It limits the deviation from a fair share.
 const TURN_TASKS: u32 = 64;
+
 /// Waiting tasks, or runs of them, that a plan may skip because they cannot be placed. It limits the cost of a plan
 /// when most of them do not fit.
 const MAX_SKIPPED_RUNS: u32 = 16_384;
+
 /// This many rejected workers use up as much of the skip budget as 1 skipped task.
 const REJECTED_WORKERS_PER_SKIP: usize = 64;
 
@@ -88,7 +87,7 @@ pub(super) fn plan(state: &State, budget: u32) -> Plan {
         waiting.map(|(id, tenant, keys)| (id, line(tenant, keys.iter()))).unzip();
     #[cfg(feature = "mutants")]
     for line in &mut lines {
-        line.rich_first = state.mutant == Some(crate::mutant::Mutant::FavourTheRich);
+        line.rich_first = state.mutant == Some(crate::Mutant::FavourTheRich);
     }
     // Building the heap takes 1 pass over all waiting tenants. It sorts only those whose turn comes.
     let shares: Vec<_> = tenants

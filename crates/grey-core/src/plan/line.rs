@@ -1,15 +1,15 @@
 //! The waiting tasks of each tenant, without those that the plan has placed.
 
 use super::room::Run;
-use crate::ids::TenantId;
-use crate::pool::PoolUse;
-use crate::quota_room::QuotaRoom;
-use crate::rows::Tenant;
-use crate::state::{ReadyKey, State};
-use crate::waiting::{InOrder, Waiting};
+use crate::fair_share::{InOrder, PoolUse, ReadyKey, Waiting};
+use crate::model::TenantId;
+use crate::quotas::QuotaRoom;
+use crate::state::State;
+use crate::tenants::Tenant;
 
 /// Kinds of a tenant's tasks that a plan skips because they cannot be placed. Real tenants have far fewer kinds.
 pub(super) const KINDS_PASSED_OVER: usize = 16_384;
+
 /// Kinds of a tenant's tasks that can borrow turns in their pools. Later ones wait for the tenant's own turns.
 pub(super) const POOL_QUEUES: usize = 32;
 

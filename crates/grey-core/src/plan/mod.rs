@@ -12,15 +12,18 @@ mod reservation;
 mod revocation;
 mod room;
 mod service_share;
-
-use crate::command::Plan;
-use crate::level::SERVICE_LEVEL;
-use crate::state::State;
+mod steal;
+mod what_if;
 
 pub use forecast::expected_wait_us;
-pub(crate) use revocation::to_revoke;
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
+pub use steal::steal;
+pub use what_if::{Outlook, TenantOutlook, simulate};
+
+use crate::model::SERVICE_LEVEL;
+use crate::state::State;
+use crate::workers::Plan;
 
 impl State {
     /// Whether the leader must append an entry at this time, so that cluster time advances: for a deadline, or for

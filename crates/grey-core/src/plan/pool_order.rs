@@ -6,16 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::line::{Line, Lines, POOL_QUEUES};
-use crate::contention::RoomCheck;
-use crate::ids::{TaskId, TenantId};
-use crate::limits;
-use crate::pool::{Pool, PoolUse, names_pool, needs_pool};
-use crate::rows::Worker;
-use crate::spec::TaskSpec;
-use crate::state::{ReadyKey, State};
+use crate::fair_share::{Pool, PoolUse, ReadyKey, RoomCheck, names_pool, needs_pool};
+use crate::model::{TaskId, TaskSpec, TenantId, limits};
+use crate::state::State;
+use crate::workers::Worker;
 
 /// Turns that a tenant declines in a plan. It gets no further offers then, so that a plan stays short.
 const MAX_DECLINED: u8 = 4;
+
 /// Workers that a plan checks for earlier tasks of borrowers. Further such tasks count as unplaceable.
 const WORKERS_CHECKED: usize = 4 * limits::WORKERS;
 

@@ -9,25 +9,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::room::times_fitting;
 use super::service_share::{Blocked, Planner};
-use crate::capacity_index::{FULL, FreeCapacity};
-use crate::ids::{JobId, TaskId, TenantId, WorkerId};
-use crate::service::expected_us;
-use crate::spec::{Resources, TaskSpec};
+use crate::fair_share::expected_us;
+use crate::model::{JobId, Resources, TaskId, TaskSpec, TenantId, WorkerId};
 use crate::state::State;
+use crate::workers::{FULL, FreeCapacity};
 
 /// Time from an attempt's end until its worker receives the next one, in microseconds. Shorter tasks are prefetched to
 /// fill this time.
 pub(super) const CONTROL_LOOP_US: u64 = 50_000;
+
 /// The run time from which an attempt is long, whatever its job's mean, in milliseconds. It covers late reports of short
 /// ones.
 const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
+
 /// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
 /// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
 pub(super) const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
+
 /// Attempts of a worker that are checked for long ones.
 const MAX_LONG_CHECKED: usize = 256;
+
 /// Attempts of a full worker that are checked to see whether a task fits once one of them has ended.
 const MAX_OCCUPANTS_CHECKED: usize = 64;
+
 /// The first tasks without room, for which a worker prefetches at most 1 short task.
 pub(super) const GIVES_WAY_TO: usize = 8;
 
@@ -198,7 +202,7 @@ impl Planner<'_> {
     /// Like [`Planner::prefetched_by`], for processors, memory and disk only.
     pub(super) fn fitting_beyond(&self, seat: &FreeCapacity, spec: &TaskSpec, expected_us: u64) -> u32 {
         #[cfg(feature = "mutants")]
-        if self.room.state.makes(crate::mutant::Mutant::PrefetchWithoutBound) {
+        if self.room.state.makes(crate::Mutant::PrefetchWithoutBound) {
             return seat.slots_free.max(1);
         }
         if expected_us <= CONTROL_LOOP_US {

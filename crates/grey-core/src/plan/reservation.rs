@@ -4,12 +4,10 @@
 //! Reservations are not stored. Each plan derives them from the state, in the same order of tenants and tasks as
 //! placements.
 
-use crate::constraint::Devices;
-use crate::ids::{JobId, TaskId, WorkerId};
-use crate::rows::Worker;
-use crate::service::expected_us;
-use crate::spec::{Resources, TaskSpec};
+use crate::fair_share::expected_us;
+use crate::model::{Devices, JobId, Resources, TaskId, TaskSpec, WorkerId};
 use crate::state::State;
+use crate::workers::Worker;
 
 /// Attempts of a worker that are checked at most for a reservation.
 const OCCUPANTS: usize = 1_024;

@@ -5,15 +5,11 @@ use std::collections::BTreeMap;
 
 use super::prefetch::{CONTROL_LOOP_US, Candidate, GIVES_WAY_TO};
 use super::service_share::{Blocked, Lender, Planner};
-use crate::attempt::AttemptId;
-use crate::capacity_index::FreeCapacity;
-use crate::ids::{TaskId, TenantId, WorkerId};
-use crate::limits;
-use crate::pool::shared_pool;
-use crate::rows::{Phase, Presence, Worker};
-use crate::service::expected_us;
-use crate::spec::TaskSpec;
+use crate::fair_share::{expected_us, shared_pool};
+use crate::jobs::Phase;
+use crate::model::{AttemptId, TaskId, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::State;
+use crate::workers::{FreeCapacity, Presence, Worker};
 
 /// Attempts that are checked at most for prefetched ones.
 const MAX_ATTEMPTS_CHECKED: usize = 16_384;

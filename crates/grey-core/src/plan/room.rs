@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::reservation::{End, Reservation};
-use crate::apply::multiplied;
-use crate::capacity_index::{ByRoom, CapacityIndex, FreeCapacity};
-use crate::constraint::Constraints;
-use crate::ids::{Epoch, JobId, TaskId, TaskRange, WorkerId};
-use crate::spec::{ExecutorKind, Resources, TaskSpec};
-use crate::state::{ReadyKey, State};
+use crate::fair_share::ReadyKey;
+use crate::model::{
+    Constraints, Epoch, ExecutorKind, JobId, Resources, TaskId, TaskRange, TaskSpec, WorkerId, multiplied,
+};
+use crate::state::State;
+use crate::workers::{ByRoom, CapacityIndex, FreeCapacity};
 
 /// Task sizes without a fitting worker that a plan remembers.
 const UNPLACEABLE_CACHE_SIZE: usize = 16;
+
 /// Sets of requirements whose workers a plan remembers.
 const CONSTRAINT_CACHE_SIZE: usize = 64;
+
 /// If fewer than 1 in this many workers meet a task's requirements, only these are searched. Otherwise the full index
 /// is.
 const SPARSE_MATCH_RATIO: usize = 4;
@@ -67,7 +69,7 @@ pub(super) struct Room<'a> {
 pub(super) struct Run<'a> {
     pub(super) group: TaskId,
     pub(super) job: JobId,
-    /// The requirements of the tasks. See [`Needs`](crate::waiting::Needs) for its other fields.
+    /// The requirements of the tasks. See [`Needs`](crate::fair_share::Needs) for its other fields.
     pub(super) spec: &'a TaskSpec,
     /// The next tasks.
     pub(super) range: TaskRange,

@@ -15,24 +15,23 @@ use super::pool_order::PoolOrder;
 use super::prefetch::{CONTROL_LOOP_US, Candidate, Ending, Prefetches};
 use super::reservation::{End, Reservation, needs_devices_of_several, sufficient};
 use super::room::{Room, Run};
-use crate::capacity_index::{ByLoad, FULL, FreeCapacity};
-use crate::command::{Placement, Plan};
-use crate::ids::{TaskId, TaskRange, TenantId, WorkerId};
-use crate::limits;
-use crate::pool::{names_pool, pools_of};
-use crate::service::{Charges, expected_us};
-use crate::spec::TaskSpec;
-use crate::state::{ReadyKey, State};
+use crate::fair_share::{Charges, ReadyKey, expected_us, names_pool, pools_of};
+use crate::model::{Placement, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits};
+use crate::state::State;
+use crate::workers::{ByLoad, FULL, FreeCapacity, Plan};
 
 /// The version in plans of this rule.
 pub const VERSION: u16 = 6;
 
 /// Full workers that are checked for a task.
 const MAX_FULL_WORKERS_CHECKED: usize = 32;
+
 /// Reservations of a plan. Further large tasks wait for the next plans.
 const RESERVATIONS: usize = 16;
+
 /// Tasks without room that a plan returns. They may replace prefetched tasks.
 const BLOCKED_KEPT: usize = 64;
+
 /// Workers that are compared for a reservation.
 const RESERVED_AMONG: usize = 4;
 
@@ -163,7 +162,7 @@ impl<'a> Planner<'a> {
             // The mistake of favouring the tenant with the most service.
             #[cfg(feature = "mutants")]
             let service = match state.mutant {
-                Some(crate::mutant::Mutant::FavourTheRich) => (u128::MAX / 2).saturating_sub(service),
+                Some(crate::Mutant::FavourTheRich) => (u128::MAX / 2).saturating_sub(service),
                 _ => service,
             };
             Reverse(Turn { service, held: row.held_tasks, place })
@@ -331,7 +330,7 @@ impl<'a> Planner<'a> {
                 self.blocked.push(blocked());
             }
             #[cfg(feature = "mutants")]
-            if state.makes(crate::mutant::Mutant::StopAtTheUnfit) {
+            if state.makes(crate::Mutant::StopAtTheUnfit) {
                 line.passed_over += super::line::KINDS_PASSED_OVER / 4 * run.range.count as usize;
             }
             return pass_over(line);

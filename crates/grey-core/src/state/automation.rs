@@ -8,17 +8,18 @@ use serde::de::DeserializeOwned;
 
 use super::committer::Committer;
 use super::{RowKey, encode, row_key};
-use crate::after_jobs::{EndedJob, JobWait};
-use crate::changed::Changed;
-use crate::ids::{JobId, TaskRange};
-use crate::rows::{Job, KeyId};
-use crate::schedule::{Schedule, ScheduleProgress};
-use crate::table::Table;
+use crate::jobs::{EndedJob, Job, JobWait};
+use crate::model::{JobId, KeyId, TaskRange};
+use crate::schedules::{Schedule, ScheduleProgress};
+use crate::table::{Changed, Table};
 
-pub(super) const TABLE_JOB_WAIT: u8 = 52;
-pub(super) const TABLE_ENDED_JOB: u8 = 53;
-pub(super) const TABLE_SCHEDULE: u8 = 54;
-pub(super) const TABLE_SCHEDULE_PROGRESS: u8 = 55;
+pub(crate) const TABLE_JOB_WAIT: u8 = 52;
+
+pub(crate) const TABLE_ENDED_JOB: u8 = 53;
+
+pub(crate) const TABLE_SCHEDULE: u8 = 54;
+
+pub(crate) const TABLE_SCHEDULE_PROGRESS: u8 = 55;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Automation {

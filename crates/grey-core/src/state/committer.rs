@@ -7,8 +7,7 @@ use grey_proof::{Digest, DigestBuilder};
 use serde::Serialize;
 
 use super::RowKey;
-use crate::changed::Changed;
-use crate::table::{Numbered, Table};
+use crate::table::{Changed, Numbered, Table};
 
 /// Appends encoded data to a buffer.
 struct Sink<'a>(&'a mut Vec<u8>);
@@ -33,11 +32,12 @@ impl postcard::ser_flavors::Flavor for Sink<'_> {
 
 /// Bytes of changes that are gathered before they are hashed.
 const HASHED_BYTES: usize = 4_096;
+
 /// Initial size of the buffer. It is enough for the changes of a small entry.
 const GATHERED_BYTES: usize = 1_024;
 
 /// Hashes an entry's changes and moves them into the tables, which mark the rows for the next checkpoint.
-pub(super) struct Committer {
+pub(crate) struct Committer {
     hash: DigestBuilder,
     /// Fields that are not hashed yet.
     fields: Vec<u8>,

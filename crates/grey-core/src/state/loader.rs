@@ -6,11 +6,46 @@ use serde::de::DeserializeOwned;
 
 use super::automation::TABLE_SCHEDULE;
 use super::{State, TABLE_DELETED, TABLE_FLOW, TABLE_IDENTITY, TABLE_META, TABLE_SPEC};
-use crate::level::NEWEST_FEATURE_LEVEL;
-use crate::state::LoadError;
-use crate::{Flow, Schedule, TaskSpec};
+use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec};
+use crate::schedules::Schedule;
 
-pub(super) fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
+/// The reason why rows are not a valid state.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    /// A row does not decode.
+    #[error("state row {key} of table {table} does not decode")]
+    Row {
+        table: u8,
+        /// The key of the row in hexadecimal.
+        key: String,
+    },
+    /// A newer version wrote the rows.
+    #[error(
+        "the state has feature level {level}; this version understands up to {NEWEST_FEATURE_LEVEL}; install \
+         a newer one"
+    )]
+    FeatureLevel {
+        /// The feature level of the state.
+        level: u16,
+    },
+    /// The rows decode but contradict one another.
+    #[error("the state breaks an invariant: {0}")]
+    Invariant(String),
+}
+
+impl State {
+    /// Rebuilds a state from the rows of a checkpoint. See [`StateLoader`].
+    ///
+    /// # Errors
+    /// As [`StateLoader::row`] and [`StateLoader::finish`].
+    pub fn load<'a>(rows: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Result<State, LoadError> {
+        let mut loader = StateLoader::default();
+        rows.into_iter().try_for_each(|(key, value)| loader.row(key, value))?;
+        loader.finish()
+    }
+}
+
+pub(crate) fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
     match postcard::take_from_bytes(value) {
         Ok((value, [])) => Some(value),
         _ => None,
@@ -18,7 +53,7 @@ pub(super) fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
 }
 
 /// A row and an optional second part, which is missing if it is empty.
-pub(super) fn decode_with<V: DeserializeOwned, More: DeserializeOwned + Default + PartialEq>(
+pub(crate) fn decode_with<V: DeserializeOwned, More: DeserializeOwned + Default + PartialEq>(
     value: &[u8],
 ) -> Option<(V, More)> {
     let (row, rest) = postcard::take_from_bytes(value).ok()?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// Neighbouring rows without gaps.
 #[derive(Clone)]
-pub(super) struct PageRows<K, V> {
+pub(crate) struct PageRows<K, V> {
     /// Empty while the rows are shared.
     own: Vec<(K, V)>,
     shared: Option<Arc<Vec<(K, V)>>>,

@@ -1,0 +1,75 @@
+//! Tokens that admit nodes. The state stores only the digests of their secrets.
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::node_rows::NodeRole;
+use crate::model::{Answer, Rejection, limits};
+use crate::state::{Application, FIRST, IdentityKey, IdentityRow, LAST, State, Stop, full, refuse};
+
+/// A token that admits 1 node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinTokenRow {
+    /// Digest of the secret.
+    pub id: Digest,
+    /// The role that the node must have.
+    pub role: NodeRole,
+    /// The expiry, milliseconds since 1970.
+    pub expires_wall_ms: u64,
+    /// The time of its creation, milliseconds since 1970.
+    pub created_wall_ms: u64,
+}
+
+/// Creates a join token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateJoinToken {
+    pub token: JoinTokenRow,
+}
+
+/// Revokes a join token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokeJoinToken {
+    /// Digest of its secret.
+    pub id: Digest,
+}
+
+impl State {
+    /// Unused join tokens. Some may have expired.
+    pub fn join_tokens(&self) -> impl Iterator<Item = &JoinTokenRow> {
+        let range = IdentityKey::JoinToken(FIRST)..=IdentityKey::JoinToken(LAST);
+        self.identity.rows.range(range).filter_map(|(_, row)| match row {
+            IdentityRow::JoinToken(row) => Some(row),
+            _ => None,
+        })
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn create_join_token(&mut self, body: CreateJoinToken) -> Result<Answer, Stop> {
+        let JoinTokenRow { id, expires_wall_ms, created_wall_ms, .. } = body.token;
+        self.sweep(created_wall_ms);
+        let longest = created_wall_ms.saturating_add(limits::JOIN_TOKEN_MS);
+        if expires_wall_ms <= created_wall_ms || expires_wall_ms > longest {
+            return refuse("expires", "is in the past, or too far in the future", limits::JOIN_TOKEN_MS);
+        }
+        let key = IdentityKey::JoinToken(id);
+        if self.rows.identity.get(&key).is_some() {
+            return refuse("id", "is taken", 0);
+        }
+        let swept = self.swept(created_wall_ms, |key| matches!(key, IdentityKey::JoinToken(_)));
+        if self.rows.base.join_tokens().count().saturating_sub(swept) >= limits::JOIN_TOKENS {
+            return full("join tokens", limits::JOIN_TOKENS);
+        }
+        self.rows.identity.insert(key, IdentityRow::JoinToken(body.token));
+        Ok(Answer::Identity)
+    }
+
+    pub(crate) fn revoke_join_token(&mut self, body: &RevokeJoinToken) -> Result<Answer, Stop> {
+        let key = IdentityKey::JoinToken(body.id);
+        if self.rows.identity.get(&key).is_none() {
+            return Err(Rejection::UnknownToken(body.id).into());
+        }
+        self.rows.identity.remove(&key);
+        Ok(Answer::Identity)
+    }
+}

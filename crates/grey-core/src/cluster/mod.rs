@@ -1,0 +1,24 @@
+//! The cluster as a whole: its founding, nodes, trust, time, upgrades and recovery.
+
+mod authority;
+mod bootstrap;
+mod join_tokens;
+mod meta;
+mod node_rows;
+mod nodes;
+mod recover;
+mod spare;
+mod time;
+mod trust;
+mod upgrade;
+
+pub use authority::*;
+pub use bootstrap::*;
+pub use join_tokens::*;
+pub use meta::*;
+pub use node_rows::*;
+pub use nodes::*;
+pub use recover::*;
+pub use spare::*;
+pub use trust::*;
+pub use upgrade::*;

@@ -1,0 +1,58 @@
+//! Cluster time, which advances with every entry.
+
+use crate::jobs::Phase;
+use crate::model::{ENTRY_TIME_LEVEL, QUIET_TIME_LEVEL, limits};
+use crate::state::{Application, Deadline, Stop};
+use crate::workers::HealthEvent;
+
+impl Application<'_> {
+    /// Advances cluster time by a bounded step, never backwards, and handles the deadlines that are due.
+    pub(crate) fn pass_time(&mut self, proposed_ms: u64) -> Result<(), Stop> {
+        self.entry_time_ms = proposed_ms;
+        let last_ms = self.rows.meta.time_ms;
+        let step_ms = match self.rows.meta.feature_level {
+            ..QUIET_TIME_LEVEL => limits::TIME_STEP_MS,
+            _ => limits::QUIET_PERIOD_MS,
+        };
+        let now_ms = proposed_ms.clamp(last_ms, last_ms.saturating_add(step_ms));
+        self.rows.meta.time_ms = now_ms;
+        self.close_service_gaps(last_ms);
+        self.fade_service(last_ms);
+        let due: Vec<Deadline> = self
+            .rows
+            .base
+            .deadlines
+            .iter()
+            .take_while(|(due_ms, _)| *due_ms <= now_ms)
+            .take(limits::EXPIRIES_PER_ENTRY)
+            .map(|(_, deadline)| deadline.clone())
+            .collect();
+        for deadline in due {
+            match deadline {
+                Deadline::Backoff(task) => {
+                    let live =
+                        self.rows.live.get_mut(&task).ok_or(Stop::Bug("a back-off without its task"))?;
+                    live.phase = Phase::Ready;
+                }
+                Deadline::Overdue(task) => self.overdue(task)?,
+                Deadline::Breaker(worker) => self.breakers_due(worker)?,
+                Deadline::Quarantine(worker) => self.judge(worker, HealthEvent::TimeAdvanced)?,
+                Deadline::Key(key) => {
+                    let tenant =
+                        self.rows.tenants.get_mut(&key.0).ok_or(Stop::Bug("a key without its tenant"))?;
+                    tenant.keys =
+                        tenant.keys.checked_sub(1).ok_or(Stop::Bug("a tenant's keys fell below zero"))?;
+                    self.rows.keys.remove(&key);
+                }
+            }
+        }
+        self.settle_dependents()
+    }
+
+    /// The time from which a new deadline counts. Below [`QUIET_TIME_LEVEL`] cluster time lags after a quiet period,
+    /// and the deadline would be over once it has caught up.
+    pub(crate) fn deadline_base_ms(&self) -> u64 {
+        let now_ms = self.rows.meta.time_ms;
+        if self.rows.meta.feature_level < ENTRY_TIME_LEVEL { now_ms } else { now_ms.max(self.entry_time_ms) }
+    }
+}

@@ -1,0 +1,113 @@
+//! Versions of servers, and the feature level in force.
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::node_rows::{NodeRole, NodeRow, NodeStanding};
+use crate::model::{Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, limits};
+use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+
+/// The version of a node, as the node reported it to the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeVersion {
+    pub understands: u16,
+    /// The name of the version, for people; at most [`crate::limits::NAME_BYTES`] bytes.
+    pub name: String,
+}
+
+impl NodeVersion {
+    /// The version of this program, with a name.
+    pub fn newest(name: &str) -> NodeVersion {
+        NodeVersion { understands: NEWEST_FEATURE_LEVEL, name: name.to_owned() }
+    }
+}
+
+/// Stores the version of a server. The leader proposes it when the server reports another version than the stored one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNodeVersion {
+    pub node: Digest,
+    pub version: NodeVersion,
+}
+
+/// Puts the next feature level in force. This cannot be undone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaiseFeatureLevel {
+    /// The level in force plus 1.
+    pub level: u16,
+}
+
+impl State {
+    /// The feature level in force; 0 before the cluster is founded.
+    pub fn feature_level(&self) -> u16 {
+        self.meta().feature_level
+    }
+
+    /// The newest feature level that every server understands, from their reports. A cluster of a single process has
+    /// no nodes, so this version's newest level counts.
+    pub fn understood_by_all(&self) -> u16 {
+        self.servers_understand().map(|(_, understands)| understands).min().unwrap_or(NEWEST_FEATURE_LEVEL)
+    }
+
+    /// The servers that receive entries, each with the newest level that it has reported.
+    fn servers_understand(&self) -> impl Iterator<Item = (&NodeRow, u16)> {
+        let servers =
+            self.nodes().filter(|row| row.server.is_some() && row.standing != NodeStanding::Blocked);
+        servers.map(|row| {
+            (row, self.version_of(&row.node).map_or(OLDEST_FEATURE_LEVEL, |version| version.understands))
+        })
+    }
+
+    /// Whether a feature level may be put in force.
+    ///
+    /// # Errors
+    /// [`Rejection::FeatureLevel`] if the level is not the next one. [`Rejection::NotUnderstood`] if a server does not
+    /// understand it, with the server's name.
+    pub fn may_raise_to(&self, level: u16) -> Result<(), Rejection> {
+        let in_force = self.feature_level();
+        if level > NEWEST_FEATURE_LEVEL || in_force.checked_add(1) != Some(level) {
+            return Err(Rejection::FeatureLevel { needed: level, in_force });
+        }
+        match self.servers_understand().find(|(_, understands)| *understands < level) {
+            Some((row, understands)) => {
+                Err(Rejection::NotUnderstood { level, server: row.name.clone(), understands })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The version of a server, if the server has reported it.
+    pub fn version_of(&self, node: &Digest) -> Option<&NodeVersion> {
+        match self.identity.rows.get(&IdentityKey::Version(*node)) {
+            Some(IdentityRow::Version(version)) => Some(version),
+            _ => None,
+        }
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn set_node_version(&mut self, body: SetNodeVersion) -> Result<Answer, Stop> {
+        let row = self.rows.base.node(&body.node).ok_or(Rejection::UnknownNode(body.node))?;
+        if row.role != NodeRole::Server {
+            return Err(Rejection::NotAdmitted(
+                "the node is a worker, and only servers have a feature level".to_owned(),
+            )
+            .into());
+        }
+        if body.version.name.len() > limits::NAME_BYTES || body.version.name.chars().any(char::is_control) {
+            return Err(Rejection::OutOfBounds {
+                field: "version".to_owned(),
+                problem: "is too long, or has control characters".to_owned(),
+                limit: limits::NAME_BYTES as u64,
+            }
+            .into());
+        }
+        self.rows.identity.insert(IdentityKey::Version(body.node), IdentityRow::Version(body.version));
+        Ok(Answer::Identity)
+    }
+
+    pub(crate) fn raise_feature_level(&mut self, body: &RaiseFeatureLevel) -> Result<Answer, Stop> {
+        self.rows.base.may_raise_to(body.level)?;
+        self.rows.meta.feature_level = body.level;
+        Ok(Answer::Identity)
+    }
+}

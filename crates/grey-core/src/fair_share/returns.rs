@@ -1,0 +1,198 @@
+//! Tenants that return to service. A pause, or a wait for a part of the cluster, must earn no credit.
+
+use std::collections::BTreeSet;
+
+use super::contention::RoomCheck;
+use super::service::TenantService;
+use crate::model::{
+    CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, IDLE_RETURN_LEVEL, JobId, SERVICE_LEVEL, TenantId,
+    UNUSED_SHARE_LEVEL, limits,
+};
+use crate::state::Application;
+
+/// The tenants whose tasks an entry has released.
+#[derive(Default)]
+pub(crate) struct Released {
+    tenants: BTreeSet<TenantId>,
+    /// The service at which they return, once the entry has needed it.
+    lowest: Option<Option<u128>>,
+}
+
+impl Application<'_> {
+    /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
+    /// earns no credit.
+    pub(crate) fn return_to_service(&mut self, tenant: TenantId, needs_devices: bool) {
+        let lowest = match self.rows.meta.feature_level {
+            ..SERVICE_LEVEL => None,
+            SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
+            _ if self.contends(tenant) => None,
+            CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
+            // Its attempts may use devices. Above the tenants that wait for them, it would get none again.
+            _ if self.holds_tasks(tenant) => self.lowest_of_contending(true, Some(tenant)),
+            _ => self.lowest_of_contending(needs_devices, None),
+        };
+        self.raise_service(tenant, lowest);
+    }
+
+    /// Lets the waiting tasks that a changed quota may release return without credit: those of `tenant`, or of all.
+    pub(crate) fn return_after_quota(&mut self, tenant: Option<TenantId>) {
+        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL {
+            return;
+        }
+        let (state, lowest) = (self.rows.base, self.lowest_of_contending(true, None));
+        for waiting in state.ready.keys().filter(|waiting| tenant.is_none_or(|tenant| tenant == **waiting)) {
+            if !self.contends(*waiting) {
+                self.raise_service(*waiting, lowest);
+            }
+        }
+    }
+
+    /// Lets the tenant of a job return without credit, once its tasks have waited for other tasks or jobs.
+    pub(crate) fn return_after_release(&mut self, job: JobId) {
+        let Some(tenant) = self.rows.jobs.get(&job).map(|job| job.info.tenant) else { return };
+        if !self.rows.base.counts_pools() || !self.released.tenants.insert(tenant) || self.contends(tenant) {
+            return;
+        }
+        let lowest = self.released.lowest.unwrap_or_else(|| self.lowest_of_contending(true, None));
+        self.released.lowest = Some(lowest);
+        self.raise_service(tenant, lowest);
+    }
+
+    /// Closes the gaps of `service_gap.rs` if an interval has ended since `last_ms`.
+    pub(crate) fn close_service_gaps(&mut self, last_ms: u64) {
+        let [last, now] =
+            [last_ms, self.rows.meta.time_ms].map(|time_ms| time_ms / limits::SERVICE_GAP_INTERVAL_MS);
+        if last == now || !self.rows.base.counts_pools() {
+            return;
+        }
+        if self.rows.meta.feature_level >= IDLE_RETURN_LEVEL {
+            self.raise_free_pools();
+        }
+        let mut lowest = 0;
+        if self.rows.meta.feature_level >= FREE_ROOM_LEVEL {
+            lowest = self.lowest_of_contending(false, None).unwrap_or(0);
+            self.drop_unused_credit(lowest);
+        }
+        for (tenant, gap) in self.rows.base.service_gaps(lowest) {
+            let own = self.rows.base.tenant_service(tenant);
+            let settled = own.settled.saturating_add(gap).max(self.settled_service(tenant));
+            self.rows.tenant_services.insert(tenant, TenantService { settled, ..own });
+        }
+    }
+
+    /// Raises the tenants with live tasks that lag because they do not wait for room. A lost worker or a retry makes them
+    /// wait without a return.
+    fn drop_unused_credit(&mut self, lowest: u128) {
+        let state = self.rows.base;
+        let mut check = RoomCheck::of(state);
+        for (tenant, row) in
+            state.tenants.iter().filter(|(_, row)| row.held_tasks > 0 || row.queued_tasks > 0)
+        {
+            // A prefetched attempt waits for room, too.
+            let is_prefetched =
+                || row.held_tasks > 0 && state.running.elapsed(*tenant, None, state.meta.time_ms).is_none();
+            if self.settled_service(*tenant) < lowest && !is_prefetched() && !check.waits(*tenant, true) {
+                // The tenant keeps the credit to replace its attempts, or it would fall below its quota.
+                self.raise_service(*tenant, Some(lowest.saturating_sub(self.unsettled_service(*tenant))));
+            }
+        }
+    }
+
+    /// Converts a tenant's lead over its competitors to a higher weight. Otherwise the correction of a tiny weight would
+    /// leave it without a processor for many times as long as it has run.
+    pub(crate) fn reweigh_service(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
+        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL || weight_milli <= before_milli {
+            return;
+        }
+        self.reweigh_in_pools(tenant, before_milli, weight_milli);
+        let Some(own) = self.rows.tenant_services.get(&tenant).copied() else { return };
+        let others = self.rows.base.tenants.keys().filter(|other| **other != tenant);
+        let highest = || others.map(|other| self.settled_service(*other)).max();
+        let Some(base) = self.lowest_of_contending(false, Some(tenant)).or_else(highest) else { return };
+        if own.settled >= base {
+            self.rows.tenant_services.insert(tenant, own.reweighed(base, before_milli, weight_milli));
+        }
+    }
+
+    fn reweigh_in_pools(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
+        let Some(mut row) = self.rows.pool_services.get(&tenant).cloned() else { return };
+        for of in &mut row.0 {
+            of.service = of.service.reweighed(self.pool_floor(of.pool), before_milli, weight_milli);
+        }
+        self.rows.pool_services.insert(tenant, row);
+    }
+
+    fn raise_service(&mut self, tenant: TenantId, lowest: Option<u128>) {
+        let own = self.rows.tenant_services.get(&tenant).copied().unwrap_or_default();
+        let lowest = lowest.map(|lowest| lowest.saturating_sub(self.unsettled_service(tenant)));
+        if let Some(lowest) = lowest.filter(|lowest| *lowest > own.settled) {
+            self.rows.tenant_services.insert(tenant, TenantService { settled: lowest, ..own });
+        }
+    }
+
+    /// This entry may have halved the service, so it is not that of `rows.base`.
+    fn settled_service(&self, tenant: TenantId) -> u128 {
+        self.rows.tenant_services.get(&tenant).map_or(0, |row| row.settled)
+    }
+
+    /// The service of a tenant's present attempts. Their ends settle it, so a return must not count it as well.
+    fn unsettled_service(&self, tenant: TenantId) -> u128 {
+        if self.rows.meta.feature_level < UNUSED_SHARE_LEVEL {
+            return 0;
+        }
+        let state = self.rows.base;
+        // This entry may have settled some of them.
+        let now = if state.counts_pools() { self.settled_service(tenant) } else { 0 };
+        state.service_so_far(tenant).saturating_sub(state.tenant_service(tenant).settled.max(now))
+    }
+
+    fn holds_tasks(&self, tenant: TenantId) -> bool {
+        self.rows.tenants.get(&tenant).is_some_and(|row| row.held_tasks > 0)
+    }
+
+    /// Whether a tenant waits for room, or holds tasks below [`UNUSED_SHARE_LEVEL`]. An unknown one gets no service
+    /// either.
+    fn contends(&self, tenant: TenantId) -> bool {
+        self.rows.tenants.get(&tenant).is_none()
+            || (self.rows.meta.feature_level < UNUSED_SHARE_LEVEL && self.holds_tasks(tenant))
+            || RoomCheck::of(self.rows.base).waits(tenant, true)
+    }
+
+    /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
+    fn lowest_of_active(&self, tenant: TenantId) -> Option<u128> {
+        let is_active = |row: &crate::tenants::Tenant| row.queued_tasks > 0 || row.held_tasks > 0;
+        if self.rows.tenants.get(&tenant).is_none_or(is_active) {
+            return None;
+        }
+        let others = self.rows.base.tenants.iter().filter(|(other, row)| **other != tenant && is_active(row));
+        others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
+    }
+
+    /// The lowest settled service of tenants that wait for room. The service of a tenant that waits for anything else
+    /// stands still, and a newcomer that started there would get the whole cluster.
+    fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
+        let state = self.rows.base;
+        let mut check = RoomCheck::of(state);
+        let counts = |other: &&TenantId| Some(**other) != except;
+        let waiting = state.ready.keys().filter(counts).fold(None, |lowest: Option<u128>, other| {
+            let service = self.settled_service(*other);
+            let is_lower = lowest.is_none_or(|lowest| service < lowest);
+            if is_lower && check.waits(*other, with_devices) { Some(service) } else { lowest }
+        });
+        let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
+        let holding = holding.map(|(other, _)| self.settled_service(*other));
+        waiting.or_else(|| match self.rows.meta.feature_level {
+            ..FREE_ROOM_LEVEL => holding.min(),
+            // Nobody waits, so nobody is owed anything.
+            FREE_ROOM_LEVEL..IDLE_RETURN_LEVEL => holding.max().max(self.highest_of_two()),
+            _ => state.tenants.keys().filter(counts).map(|other| self.settled_service(*other)).max(),
+        })
+    }
+
+    /// The highest settled service that 2 tenants have reached. One may only have started at that of the other, so a
+    /// newcomer below it would go first for service that nobody got.
+    fn highest_of_two(&self) -> Option<u128> {
+        let services = self.rows.base.tenants.keys().map(|tenant| Some(self.settled_service(*tenant)));
+        services.fold((None, None), |(first, second), next| (first.max(next), second.max(first.min(next)))).1
+    }
+}

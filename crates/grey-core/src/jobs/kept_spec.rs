@@ -1,0 +1,77 @@
+//! A group's specification as the state stores it, with its cached execution key.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, OnceLock};
+
+use grey_proof::Digest;
+use serde::{Serialize, Serializer};
+
+use crate::model::{Stage, TaskSpec};
+
+/// A specification and its execution key. The key is neither stored nor compared, because it follows from the
+/// specification and its stage, whose executed part never changes.
+#[derive(Debug, Clone)]
+pub(crate) struct KeptSpec {
+    spec: Arc<TaskSpec>,
+    exec_key: OnceLock<Digest>,
+}
+
+impl KeptSpec {
+    pub(crate) fn shared(&self) -> Arc<TaskSpec> {
+        Arc::clone(&self.spec)
+    }
+
+    /// [`TaskSpec::exec_key`], computed once.
+    pub(crate) fn exec_key(&self, stage: Option<&Stage>) -> Digest {
+        *self.exec_key.get_or_init(|| self.spec.exec_key(stage))
+    }
+
+    /// The key, if it is cached.
+    pub(crate) fn known_exec_key(&self) -> Option<Digest> {
+        self.exec_key.get().copied()
+    }
+
+    /// Caches a key that was computed elsewhere from this specification and its stage.
+    pub(crate) fn keep_exec_key(&self, key: Digest) {
+        self.exec_key.get_or_init(|| key);
+    }
+}
+
+impl From<TaskSpec> for KeptSpec {
+    fn from(spec: TaskSpec) -> KeptSpec {
+        KeptSpec { spec: Arc::new(spec), exec_key: OnceLock::new() }
+    }
+}
+
+/// Encodes the specification, followed by its options if it has any. [`StateLoader`](crate::StateLoader) reads this
+/// form.
+impl Serialize for KeptSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match &self.spec.options {
+            options if options.is_empty() => self.spec.serialize(serializer),
+            options => (&self.spec, options).serialize(serializer),
+        }
+    }
+}
+
+impl PartialEq for KeptSpec {
+    fn eq(&self, other: &KeptSpec) -> bool {
+        self.spec == other.spec
+    }
+}
+
+impl Deref for KeptSpec {
+    type Target = Arc<TaskSpec>;
+
+    fn deref(&self) -> &Arc<TaskSpec> {
+        &self.spec
+    }
+}
+
+impl DerefMut for KeptSpec {
+    /// For writing. It clears the cached key.
+    fn deref_mut(&mut self) -> &mut Arc<TaskSpec> {
+        self.exec_key = OnceLock::new();
+        &mut self.spec
+    }
+}

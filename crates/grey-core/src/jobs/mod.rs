@@ -1,0 +1,23 @@
+//! Jobs and their tasks, from the submission to the end.
+
+mod after_jobs;
+mod cancel;
+mod invariants;
+mod kept_spec;
+mod rows;
+mod stages;
+mod submission;
+mod submit;
+mod timeout;
+mod transitions;
+pub mod validate;
+
+pub use after_jobs::*;
+pub use cancel::*;
+pub(crate) use invariants::*;
+pub(crate) use kept_spec::*;
+pub use rows::*;
+pub use stages::*;
+pub use submission::*;
+pub use timeout::*;
+pub(crate) use transitions::*;

@@ -1,0 +1,154 @@
+//! Submissions. A job is accepted completely or not at all.
+
+use std::sync::Arc;
+
+use super::rows::{Group, Job, KeyRecord};
+use super::submission::{GroupSubmission, IdempotencyKey, Submit};
+use crate::jobs::validate;
+use crate::model::{
+    Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, RangeSet, Rejection, TaskId, TaskRange,
+    TenantId, limits,
+};
+use crate::state::{Application, State, Stop};
+
+impl State {
+    /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.
+    pub fn knows_key(&self, tenant: TenantId, key: &str) -> bool {
+        self.keys.contains_key(&(tenant, key.to_owned()))
+    }
+
+    /// The job and the tasks of an earlier submission with the same idempotency key and body.
+    pub fn job_of_key(&self, tenant: TenantId, key: &IdempotencyKey) -> Option<(JobId, TaskRange)> {
+        let record = self.keys.get(&(tenant, key.key.clone()))?;
+        (record.body == key.body).then_some((record.job, record.tasks))
+    }
+
+    /// The tasks that the submission with a tenant's idempotency key created.
+    pub fn tasks_of_key(&self, tenant: TenantId, key: &str) -> Option<TaskRange> {
+        self.keys.get(&(tenant, key.to_owned())).map(|record| record.tasks)
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn submit(&mut self, body: Submit) -> Result<Answer, Stop> {
+        let total = validate::submission(&body)?;
+        let tenant = self.rows.tenants.get(&body.tenant).ok_or(Rejection::UnknownTenant(body.tenant))?;
+        if let Some(answer) = self.repeated(&body)? {
+            return Ok(answer);
+        }
+        #[cfg(feature = "mutants")]
+        let suspended = tenant.suspended && self.rows.base.mutant != Some(crate::Mutant::ForgetSuspension);
+        #[cfg(not(feature = "mutants"))]
+        let suspended = tenant.suspended;
+        if suspended {
+            return Err(Rejection::TenantSuspended(body.tenant).into());
+        }
+        let queued = tenant.queued_tasks.saturating_add(u64::from(total));
+        let quota = self.rows.quotas.get(&body.tenant).copied().unwrap_or_default();
+        #[cfg(feature = "mutants")]
+        let quota = if self.rows.base.mutant == Some(crate::Mutant::IgnoreQuota) {
+            Default::default()
+        } else {
+            quota
+        };
+        let queue_limit = quota.quota.queued_tasks.unwrap_or_else(|| self.rows.base.default_queued_tasks());
+        if queued > queue_limit {
+            return Err(full("queued tasks", queue_limit));
+        }
+        self.rows.base.check_quota(&body)?;
+        self.rows.base.check_sources(&body)?;
+        self.rows.base.check_known_secrets(&body)?;
+        self.check_webhook(&body)?;
+        self.rows.base.check_networks(&body)?;
+        let awaited = self.awaited_jobs(&body)?;
+        let usual = self.rows.base.default_rate();
+        let charged = quota.charged(usual, u64::from(total), self.rows.meta.time_ms)?;
+        let keys = tenant.keys + u64::from(body.key.is_some());
+        if keys > limits::TENANT_KEYS {
+            return Err(full("idempotency keys", limits::TENANT_KEYS));
+        }
+        let inputs = body.stored_inputs();
+        let (job, tasks) = self.number(total)?;
+        self.rows.meta.wall_ms = body.wall_ms;
+        self.return_to_service(body.tenant, body.groups.iter().any(|group| !group.spec.devices.is_empty()));
+        if let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) {
+            tenant.queued_tasks = queued;
+            tenant.keys = keys;
+        }
+        if charged != quota {
+            self.rows.quotas.insert(body.tenant, charged);
+        }
+        if let Some(key) = &body.key {
+            let record = KeyRecord { body: key.body, job, tasks, expires_at_ms: None };
+            self.rows.keys.insert((body.tenant, key.key.clone()), record);
+        }
+        self.hold_job(job, awaited, body.wall_ms);
+        self.charge_storage(job, body.tenant, inputs);
+        self.reserve_verifications(job, body.tenant, tasks, &body.groups)?;
+        self.insert_flow(job, tasks.first, body.flow, &body.groups);
+        let least = self.least_isolation(body.tenant);
+        let mut groups = body.groups;
+        groups.iter_mut().for_each(|group| group.spec.demand(least));
+        self.insert_groups(job, tasks.first, groups);
+        let info = JobInfo {
+            tenant: body.tenant,
+            submitter: body.submitter,
+            name: body.name,
+            labels: body.labels,
+            created_at_ms: body.wall_ms,
+            tasks,
+            key: body.key.map(|key| key.key),
+        };
+        let counts = Counts { pending: u64::from(total), ..Counts::default() };
+        self.rows.jobs.insert(job, Job { info: Arc::new(info), counts, stopping: 0 });
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind: EventKind::Submitted }));
+        Ok(Answer::Submitted { job, tasks, duplicate: false })
+    }
+
+    fn repeated(&self, body: &Submit) -> Result<Option<Answer>, Stop> {
+        let Some(key) = &body.key else { return Ok(None) };
+        match self.rows.keys.get(&(body.tenant, key.key.clone())) {
+            None => Ok(None),
+            Some(record) if record.body == key.body => {
+                Ok(Some(Answer::Submitted { job: record.job, tasks: record.tasks, duplicate: true }))
+            }
+            Some(record) => Err(Rejection::IdempotencyConflict { job: record.job }.into()),
+        }
+    }
+
+    fn number(&mut self, total: u32) -> Result<(JobId, TaskRange), Stop> {
+        let meta = &mut self.rows.meta;
+        let first = TaskId(meta.tasks_submitted + 1);
+        let jobs =
+            meta.jobs_submitted.checked_add(1).ok_or_else(|| Rejection::Exhausted("job".to_owned()))?;
+        let tasks = meta
+            .tasks_submitted
+            .checked_add(u64::from(total))
+            .filter(|tasks| *tasks < u64::MAX - 1)
+            .ok_or_else(|| Rejection::Exhausted("task".to_owned()))?;
+        meta.jobs_submitted = jobs;
+        meta.tasks_submitted = tasks;
+        Ok((JobId(jobs), TaskRange { first, count: total }))
+    }
+
+    fn insert_groups(&mut self, job: JobId, first: TaskId, groups: Vec<GroupSubmission>) {
+        let mut first = first;
+        for group in groups {
+            let tasks = TaskRange { first, count: group.count };
+            let row = Group {
+                job,
+                tasks,
+                priority: group.spec.priority,
+                queued_at_ms: self.rows.meta.time_ms,
+                pending: RangeSet::of(tasks),
+            };
+            self.rows.groups.insert(first, row);
+            self.rows.specs.insert(first, group.spec.into());
+            first = tasks.end();
+        }
+    }
+}
+
+fn full(what: &str, limit: u64) -> Stop {
+    Rejection::QueueFull { what: what.to_owned(), limit }.into()
+}

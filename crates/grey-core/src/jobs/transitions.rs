@@ -1,0 +1,246 @@
+//! Transitions of a task and their counters. No other module moves a task from one count to another.
+
+use super::rows::{Group, Job, LiveTask, Phase};
+use crate::model::{
+    AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, JobId, JobRecord, LostAttempt,
+    STOPPED_JOB_TIME_LEVEL, TaskId, TaskRange, TenantId, WorkerId, limits,
+};
+use crate::state::{Application, Stop};
+
+/// The run time of an attempt that leaves its worker, for which its tenant is charged.
+#[derive(Clone, Copy)]
+pub(crate) enum Ran {
+    /// The attempt never started, or its tenant lost it through no fault of its own.
+    Not,
+    /// The attempt ended by itself after this many microseconds, as its worker reported.
+    Ended(u64),
+    /// The attempt was stopped after this many microseconds.
+    Stopped(u64),
+}
+
+/// Selects a field of [`Counts`].
+pub(crate) type CountField = fn(&mut Counts) -> &mut u64;
+
+pub(crate) const PENDING: CountField = |counts| &mut counts.pending;
+
+pub(crate) const ASSIGNED: CountField = |counts| &mut counts.assigned;
+
+pub(crate) const RUNNING: CountField = |counts| &mut counts.running;
+
+const COMPLETED: CountField = |counts| &mut counts.completed;
+
+const FAILED: CountField = |counts| &mut counts.failed;
+
+pub(crate) const CANCELLED: CountField = |counts| &mut counts.cancelled;
+
+/// The final result of a task.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum End {
+    Completed,
+    Failed,
+    Cancelled,
+}
+
+pub(crate) fn take(count: &mut u64, amount: u64, what: &'static str) -> Result<(), Stop> {
+    *count = count.checked_sub(amount).ok_or(Stop::Bug(what))?;
+    Ok(())
+}
+
+impl Application<'_> {
+    pub(crate) fn job_mut(&mut self, job: JobId) -> Result<&mut Job, Stop> {
+        self.rows.jobs.get_mut(&job).ok_or(Stop::Bug("a group without its job"))
+    }
+
+    pub(crate) fn group_row(&self, group: TaskId) -> Result<&Group, Stop> {
+        self.rows.groups.get(&group).ok_or(Stop::Bug("a live task without its group"))
+    }
+
+    pub(crate) fn job_and_tenant(&self, group: TaskId) -> Result<(JobId, TenantId), Stop> {
+        let job = self.group_row(group)?.job;
+        let row = self.rows.jobs.get(&job).ok_or(Stop::Bug("a group without its job"))?;
+        Ok((job, row.info.tenant))
+    }
+
+    /// Moves `amount` tasks of a job from one count to another.
+    pub(crate) fn move_count(
+        &mut self,
+        job: JobId,
+        from: CountField,
+        to: CountField,
+        amount: u64,
+    ) -> Result<(), Stop> {
+        let counts = &mut self.job_mut(job)?.counts;
+        take(from(counts), amount, "a job's count fell below zero")?;
+        *to(counts) += amount;
+        Ok(())
+    }
+
+    /// Removes an attempt from its worker's charge and from its tenant's usage.
+    pub(crate) fn release(
+        &mut self,
+        worker: WorkerId,
+        task: TaskId,
+        group: TaskId,
+        ran: Ran,
+    ) -> Result<(), Stop> {
+        let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?.clone();
+        let resources = spec.resources;
+        let (job, tenant) = self.job_and_tenant(group)?;
+        self.settle_service(job, tenant, &spec, ran)?;
+        let row = self.worker_mut(worker)?;
+        row.release(&spec).ok_or(Stop::Bug("a worker's charge fell below zero"))?;
+        self.executor_released(worker, spec.executor, task);
+        let row = self.tenant_mut(tenant)?;
+        take(&mut row.held_tasks, 1, "a tenant's held tasks fell below zero")?;
+        row.usage = row.usage.checked_sub(&resources).ok_or(Stop::Bug("a tenant's usage fell below zero"))?;
+        Ok(())
+    }
+
+    /// Handles a lost attempt: its task waits in the phase `waiting`, or has failed permanently.
+    pub(crate) fn lose_until(&mut self, attempt: AttemptId, waiting: Phase, ran: Ran) -> Result<bool, Stop> {
+        let Some(live) = self.rows.live.get(&attempt.task).cloned() else { return Ok(false) };
+        let Some(worker) = live.phase.worker() else { return Ok(false) };
+        if live.epoch != attempt.epoch {
+            return Ok(false);
+        }
+        self.release(worker, attempt.task, live.group, ran)?;
+        let (job, _) = self.job_and_tenant(live.group)?;
+        let record = |was_cancelled| {
+            Effect::History(HistoryRecord::Lost(
+                attempt.task,
+                LostAttempt { job, epoch: attempt.epoch, was_cancelled },
+            ))
+        };
+        if let Phase::Stopping { .. } = live.phase {
+            self.effects.push(record(true));
+            self.stopped(attempt.task, job)?;
+            return Ok(true);
+        }
+        let from = held_count(live.phase);
+        let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
+        if live.losses >= spec.retries.infrastructure {
+            self.effects.push(record(false));
+            self.end_task(attempt.task, job, from, End::Failed)?;
+        } else {
+            self.wait_again(attempt.task, live.group, from, |live| {
+                live.losses += 1;
+                live.phase = waiting;
+            })?;
+        }
+        Ok(true)
+    }
+
+    /// Returns a task to the queue.
+    pub(crate) fn wait_again(
+        &mut self,
+        task: TaskId,
+        group: TaskId,
+        from: CountField,
+        change: impl FnOnce(&mut LiveTask),
+    ) -> Result<(), Stop> {
+        let (job, tenant) = self.job_and_tenant(group)?;
+        self.move_count(job, from, PENDING, 1)?;
+        self.tenant_mut(tenant)?.queued_tasks += 1;
+        let held_by = self.rows.live.get(&task).and_then(|live| live.phase.worker());
+        let avoids = self.rows.specs.get(&group).is_some_and(|spec| spec.options.avoided_nodes.is_some());
+        if let Some(worker) = held_by.filter(|_| avoids) {
+            self.keep_apart(job, worker, false)?;
+        }
+        let live = self.rows.live.get_mut(&task).ok_or(Stop::Bug("a live task disappeared"))?;
+        live.clock = None;
+        change(live);
+        Ok(())
+    }
+
+    /// Ends a live task.
+    pub(crate) fn end_task(
+        &mut self,
+        task: TaskId,
+        job: JobId,
+        from: CountField,
+        end: End,
+    ) -> Result<(), Stop> {
+        self.rows.live.remove(&task);
+        let to = match end {
+            End::Completed => COMPLETED,
+            End::Failed => FAILED,
+            End::Cancelled => CANCELLED,
+        };
+        self.move_count(job, from, to, 1)?;
+        self.note_ended(job, task, 1, end == End::Completed)
+    }
+
+    /// Removes the task of a cancelled attempt that has stopped.
+    pub(crate) fn stopped(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
+        self.rows.live.remove(&task);
+        take(&mut self.job_mut(job)?.stopping, 1, "a job's stopping attempts fell below zero")
+    }
+
+    /// Moves a job to history once all its tasks have ended.
+    pub(crate) fn end_job_if_done(&mut self, job: JobId, wall_ms: u64) -> Result<(), Stop> {
+        if !self.rows.jobs.contains(&job) {
+            return Ok(());
+        }
+        self.settle_flow(job)?;
+        let Some(row) = self.rows.jobs.get(&job).cloned() else { return Ok(()) };
+        if row.counts.live() == 0
+            && row.stopping > 0
+            && self.rows.meta.feature_level >= STOPPED_JOB_TIME_LEVEL
+            && grey_proof::utc(wall_ms).is_some()
+        {
+            // The job ends with the stop of its last attempt, for which the worker may report no time.
+            self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(wall_ms);
+        }
+        if row.counts.live() > 0 || row.stopping > 0 {
+            return Ok(());
+        }
+        let mut groups: Vec<(TaskRange, _)> = Vec::new();
+        for first in self.group_ids(&row) {
+            let group = self.group_row(first)?.tasks;
+            let spec = self.rows.specs.get(&first).ok_or(Stop::Bug("a group without its specification"))?;
+            groups.push((group, spec.as_ref().clone()));
+            self.rows.groups.remove(&first);
+            self.rows.specs.remove(&first);
+        }
+        if let Some(key) = &row.info.key {
+            let expires_at_ms = self.deadline_base_ms().saturating_add(limits::KEY_RETENTION_MS);
+            if let Some(record) = self.rows.keys.get_mut(&(row.info.tenant, key.clone())) {
+                record.expires_at_ms = Some(expires_at_ms);
+            }
+        }
+        self.rows.jobs.remove(&job);
+        self.rows.job_services.remove(&job);
+        if let Some((flow, broken)) = self.remove_flow(job) {
+            let record = FlowRecord { flow: flow.as_ref().clone(), broken };
+            self.effects.push(Effect::History(HistoryRecord::Flow(job, Box::new(record))));
+        }
+        // No report has the end of a job that is cancelled while it waits. Retention counts from this time, so it must
+        // not lie before the cancel.
+        let at_least_ms = self.rows.meta.wall_ms.max(row.info.created_at_ms);
+        let ended_at_ms = wall_ms.max(at_least_ms);
+        self.expire_storage(job, row.info.tenant, ended_at_ms);
+        self.note_job_end(job, &row.counts, ended_at_ms);
+        self.settle_verifications(job, ended_at_ms)?;
+        self.begin_webhook(job, row.info.tenant, &groups);
+        let record = JobRecord { info: row.info.as_ref().clone(), counts: row.counts, ended_at_ms, groups };
+        self.effects.push(Effect::History(HistoryRecord::Job(job, Box::new(record))));
+        let kind = EventKind::Ended(row.counts);
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        Ok(())
+    }
+
+    /// The first tasks of a job's groups, ascending.
+    pub(crate) fn group_ids(&self, job: &Job) -> Vec<TaskId> {
+        let tasks = job.info.tasks;
+        self.rows.base.groups.range(tasks.first..tasks.end()).map(|(first, _)| *first).collect()
+    }
+}
+
+/// The count that contains the task of a held attempt.
+pub(crate) fn held_count(phase: Phase) -> CountField {
+    match phase {
+        Phase::Assigned { .. } => ASSIGNED,
+        Phase::Running { .. } | Phase::Stopping { .. } => RUNNING,
+        Phase::Ready | Phase::Backoff { .. } => PENDING,
+    }
+}

@@ -1,0 +1,241 @@
+//! Limits of submissions. The server checks them before it proposes, and `apply` checks them again.
+
+use super::after_jobs::check_after_jobs;
+use super::submission::{GroupSubmission, Submit, check_flow};
+use crate::model::{
+    DUE_VARIABLE, Devices, ExecutorKind, JobWebhook, Rejection, SandboxLevel, TaskMounts, TaskOptions,
+    TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits,
+};
+
+/// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
+/// there.
+const TAKEN_VARIABLES: [&str; 3] = ["GREY_INDEX", "GREY_ITEM", DUE_VARIABLE];
+
+fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
+    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
+}
+
+fn at_most(field: &str, size: usize, limit: usize) -> Result<(), Rejection> {
+    if size > limit { refuse(field, "is too long", limit as u64) } else { Ok(()) }
+}
+
+fn no_nul(field: &str, text: &str) -> Result<(), Rejection> {
+    if text.contains('\0') { refuse(field, "contains a NUL byte", 0) } else { Ok(()) }
+}
+
+/// Checks all limits of a submission and returns the number of its tasks.
+pub fn submission(body: &Submit) -> Result<u32, Rejection> {
+    at_most("name", body.name.len(), limits::NAME_BYTES)?;
+    at_most("submitter", body.submitter.len(), limits::NAME_BYTES)?;
+    check_labels("labels", &body.labels)?;
+    if let Some(key) = &body.key {
+        at_most("idempotency_key", key.key.len(), limits::KEY_BYTES)?;
+        if key.key.is_empty() {
+            return refuse("idempotency_key", "is empty", 1);
+        }
+    }
+    if body.groups.is_empty() {
+        return refuse("tasks", "are missing", 1);
+    }
+    at_most("tasks", body.groups.len(), limits::BATCH_TASKS)?;
+    let mut total = 0u32;
+    for (number, submitted) in body.groups.iter().enumerate() {
+        total = group(submitted)
+            .and_then(|()| match total.checked_add(submitted.count) {
+                Some(total) if total <= limits::ARRAY_TASKS => Ok(total),
+                _ if total == 0 => refuse("count", "makes too many tasks", u64::from(limits::ARRAY_TASKS)),
+                _ => refuse(
+                    "count",
+                    "makes too many tasks together with the earlier ones of the job",
+                    u64::from(limits::ARRAY_TASKS),
+                ),
+            })
+            .map_err(|rejection| within(number, rejection))?;
+    }
+    let avoids = body.groups.iter().any(|group| group.spec.options.avoided_nodes.is_some());
+    if avoids && body.groups.len() > limits::REEXECUTIONS {
+        return refuse("tasks", "that avoid nodes are too many", limits::REEXECUTIONS as u64);
+    }
+    if body.groups.iter().skip(1).any(|group| group.spec.options.webhook.is_some()) {
+        return refuse("notify", "belongs to another group of tasks than the first one", 0);
+    }
+    let webhook = body.groups.first().and_then(|group| group.spec.options.webhook.as_ref());
+    webhook.map_or(Ok(()), JobWebhook::check)?;
+    check_flow(&body.flow, &body.groups)?;
+    check_after_jobs(&body.groups)?;
+    Ok(total)
+}
+
+fn within(number: usize, rejection: Rejection) -> Rejection {
+    match rejection {
+        Rejection::OutOfBounds { field, problem, limit } => {
+            Rejection::OutOfBounds { field: format!("tasks[{number}].{field}"), problem, limit }
+        }
+        other => other,
+    }
+}
+
+fn group(submitted: &GroupSubmission) -> Result<(), Rejection> {
+    if submitted.count == 0 {
+        return refuse("count", "is zero", 1);
+    }
+    if submitted.count > 1 && submitted.spec.options.avoided_nodes.is_some() {
+        return refuse("count", "is above 1, and the task avoids nodes", 1);
+    }
+    if submitted.spec.options.array_part.as_ref().is_some_and(|part| !part.is_valid(submitted.count)) {
+        return refuse(
+            "count",
+            "does not match the indexes of a part of an array",
+            u64::from(limits::ARRAY_TASKS),
+        );
+    }
+    spec(&submitted.spec)
+}
+
+fn sorted_and_unique(field: &str, pairs: &[(String, String)]) -> Result<(), Rejection> {
+    let ascending = pairs.windows(2).all(|pair| matches!(pair, [left, right] if left.0 < right.0));
+    if ascending { Ok(()) } else { refuse(field, "names a key twice or is not sorted", 0) }
+}
+
+/// Checks all limits of one specification.
+pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
+    at_most("name", spec.name.len(), limits::NAME_BYTES)?;
+    command(spec)?;
+    environment(spec)?;
+    at_most("outputs", spec.outputs.len(), limits::OUTPUT_PATTERNS)?;
+    for pattern in &spec.outputs {
+        relative_path("outputs", pattern)?;
+    }
+    at_most("inputs", spec.inputs.len(), limits::INPUT_FILES)?;
+    for input in &spec.inputs {
+        relative_path("inputs", &input.path)?;
+    }
+    distinct_places(spec)?;
+    let resources = &spec.resources;
+    for (field, amount) in [
+        ("cpu_millicores", resources.cpu_millicores),
+        ("memory_bytes", resources.memory_bytes),
+        ("disk_bytes", resources.disk_bytes),
+    ] {
+        if amount > limits::RESOURCE_TOTAL {
+            return refuse(field, "is too large", limits::RESOURCE_TOTAL);
+        }
+    }
+    check_devices(&spec.devices)?;
+    check_labels("constraints.labels", &spec.constraints.labels)?;
+    if spec.timeout_ms == 0 || spec.timeout_ms > limits::TIMEOUT_MS {
+        return refuse("timeout_ms", "is zero or too long", limits::TIMEOUT_MS);
+    }
+    if spec.output_limit_bytes > limits::OUTPUT_LIMIT_BYTES {
+        return refuse("output_limit_bytes", "is too large", limits::OUTPUT_LIMIT_BYTES);
+    }
+    if spec.options.stop_grace_ms.is_some_and(|grace_ms| grace_ms > limits::STOP_GRACE_MS) {
+        return refuse("stop_grace_ms", "is too long", limits::STOP_GRACE_MS);
+    }
+    if spec.options.reexecutions.is_some_and(|count| count == 0 || usize::from(count) > limits::REEXECUTIONS)
+    {
+        return refuse("verify", "demands no re-execution or too many", limits::REEXECUTIONS as u64);
+    }
+    if let Some(nodes) = &spec.options.avoided_nodes {
+        at_most("avoided_nodes", nodes.len(), limits::REEXECUTIONS)?;
+        if !nodes.is_sorted_by(|left, right| left < right) {
+            return refuse("avoided_nodes", "name a node twice or are not sorted", 0);
+        }
+    }
+    if spec.constraints.sandbox >= SandboxLevel::Limits {
+        return refuse("constraints.sandbox", "is above `pid-namespace`, which needs the option `limits`", 0);
+    }
+    if spec.options.full_isolation.is_some() && spec.options.limits.is_none() {
+        return refuse("full_isolation", "needs the option `limits`", 0);
+    }
+    spec.check_secrets()?;
+    surroundings(spec)?;
+    if spec.options.internet.is_some() && spec.options.full_isolation.is_none() {
+        return refuse("network", "is `internet`, which needs the sandbox level `full`", 0);
+    }
+    if spec.options.internet.is_some() && spec.options.host_network.is_some() {
+        return refuse("network", "is both `internet` and `host`", 0);
+    }
+    spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+/// Checks the directories that a task sees beside its own.
+fn surroundings(spec: &TaskSpec) -> Result<(), Rejection> {
+    let TaskOptions { mounts, trees, full_isolation, .. } = &*spec.options;
+    mounts.as_ref().map_or(Ok(()), TaskMounts::check)?;
+    trees.as_deref().map_or(Ok(()), check_trees)?;
+    let field = match (mounts, trees) {
+        (None, None) => return Ok(()),
+        (Some(_), _) => "mounts",
+        (None, Some(_)) => "trees",
+    };
+    if full_isolation.is_none() {
+        return refuse(field, "need the option `full_isolation`", 0);
+    }
+    let trees = trees.iter().flatten().filter(|tree| !tree.is_root()).map(|tree| tree.place.as_str());
+    check_places(field, &mounts.iter().flat_map(TaskMounts::places).chain(trees).collect::<Vec<_>>())
+}
+
+/// Refuses inputs with the same path, and a file whose path another input needs as a directory.
+fn distinct_places(spec: &TaskSpec) -> Result<(), Rejection> {
+    let mut paths: Vec<Vec<&str>> = spec.inputs.iter().map(|input| input.path.split('/').collect()).collect();
+    // In this order a path precedes the paths below it.
+    paths.sort_unstable();
+    match paths.array_windows::<2>().find(|[left, right]| right.starts_with(left)) {
+        None => Ok(()),
+        Some([left, right]) if left == right => {
+            refuse("inputs", &format!("name `{}` twice; give one of them another name", left.join("/")), 0)
+        }
+        Some([left, right]) => {
+            let (file, below) = (left.join("/"), right.join("/"));
+            refuse("inputs", &format!("name the file `{file}`, and `{below}` needs a directory there"), 0)
+        }
+    }
+}
+
+fn command(spec: &TaskSpec) -> Result<(), Rejection> {
+    let program_is_missing = spec.command.first().is_none_or(String::is_empty);
+    // An image can name the program.
+    let has_image = spec.command.is_empty() && spec.options.trees.iter().flatten().any(TaskTree::is_root);
+    if spec.executor == ExecutorKind::Process && program_is_missing && !has_image {
+        return refuse("command", "names no program", 0);
+    }
+    at_most("command", spec.command.len(), limits::COMMAND_WORDS)?;
+    at_most("command", spec.command.iter().map(String::len).sum(), limits::COMMAND_BYTES)?;
+    spec.command.iter().try_for_each(|word| no_nul("command", word))
+}
+
+fn environment(spec: &TaskSpec) -> Result<(), Rejection> {
+    at_most("env", spec.environment.len(), limits::ENVIRONMENT_VARIABLES)?;
+    let size = spec.environment.iter().map(|(name, value)| name.len() + value.len()).sum();
+    at_most("env", size, limits::COMMAND_BYTES)?;
+    for (name, value) in &spec.environment {
+        no_nul("env", name)?;
+        no_nul("env", value)?;
+        if name.is_empty() || name.contains('=') {
+            return refuse("env", "has a name that is empty or contains `=`", 0);
+        }
+        if name.starts_with("GREY_") && !TAKEN_VARIABLES.contains(&name.as_str()) {
+            return refuse("env", "sets a GREY_ variable, which Grey sets itself", 0);
+        }
+    }
+    sorted_and_unique("env", &spec.environment)
+}
+
+/// Checks the labels and devices of a worker, as its registration does.
+pub fn worker(labels: &[(String, String)], devices: &[Devices]) -> Result<(), Rejection> {
+    check_labels("labels", labels)?;
+    check_devices(devices)
+}
+
+/// Checks the path of an input file.
+pub fn input_path(path: &str) -> Result<(), Rejection> {
+    relative_path("inputs", path)
+}
+
+pub(crate) fn relative_path(field: &str, path: &str) -> Result<(), Rejection> {
+    no_nul(field, path)?;
+    at_most(field, path.len(), 1_024)?;
+    let leaves = path.split('/').any(|part| part == ".." || part == "." || part.is_empty());
+    if leaves { refuse(field, "must be a relative path without empty, `.` or `..` parts", 0) } else { Ok(()) }
+}

@@ -1,0 +1,206 @@
+//! Records of ended jobs and attempts. They leave the state for immutable history segments, so memory follows live
+//! work only.
+
+use std::sync::Arc;
+
+use grey_proof::{Digest, DigestBuilder};
+use serde::{Deserialize, Serialize};
+
+use super::attempt::Finished;
+use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
+use super::statement::StatementVersion;
+use super::task::{Broken, ExecutorKind, Flow, Stage, TaskSpec};
+
+/// The constant data of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobInfo {
+    pub tenant: TenantId,
+    /// The authenticated sender.
+    pub submitter: String,
+    /// The user's name for the job.
+    pub name: String,
+    /// Labels, sorted by key.
+    pub labels: Vec<(String, String)>,
+    /// Wall clock of the submission, milliseconds since 1970.
+    pub created_at_ms: u64,
+    pub tasks: TaskRange,
+    /// The idempotency key. It expires some time after the job's end.
+    pub key: Option<String>,
+}
+
+/// The tasks of a job by phase. Their sum is the job's size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Counts {
+    /// Waiting, also during a back-off.
+    pub pending: u64,
+    /// Assigned and not started.
+    pub assigned: u64,
+    pub running: u64,
+    /// Succeeded.
+    pub completed: u64,
+    /// Failed permanently.
+    pub failed: u64,
+    pub cancelled: u64,
+}
+
+impl Counts {
+    /// The number of all tasks. This sum and [`Counts::live`] saturate, because loading a state adds counts before it
+    /// has checked them.
+    pub fn total(&self) -> u64 {
+        let ended = [self.completed, self.failed, self.cancelled];
+        ended.into_iter().fold(self.live(), u64::saturating_add)
+    }
+
+    /// Tasks that have not ended.
+    pub fn live(&self) -> u64 {
+        self.pending.saturating_add(self.assigned).saturating_add(self.running)
+    }
+}
+
+/// The worker's signature over the statements of a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedRoot {
+    /// Merkle root over the statements, in the order of the report.
+    pub root: Digest,
+    /// The seed of each leaf's salt. A proof discloses only the salt of its leaf.
+    pub salt: [u8; 32],
+    /// Ed25519 signature of the report's envelope, 64 bytes.
+    pub signature: Vec<u8>,
+    /// The version of the statements. Entries, messages and records with version 2 have kinds of their own, because
+    /// the encoding of the fields above never changes.
+    #[serde(skip)]
+    pub version: StatementVersion,
+}
+
+/// The assignment behind the attempts of a [`Finished`] run, as their statements name it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunContext {
+    pub job: JobId,
+    pub tenant: Arc<str>,
+    pub executor: ExecutorKind,
+    /// Digest of everything that was executed, apart from the item.
+    pub exec_key: Digest,
+    /// The item of the first attempt in its array, from 0. Each further attempt has the next one. Unset without items.
+    pub first_item: Option<u32>,
+    /// Term and index of the entry that assigned each attempt, in order.
+    pub assigned: Vec<(u64, u64)>,
+}
+
+/// Attempts that ended together, with the data for their statements.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedRun {
+    /// The assignment of the attempts. Unset if all of them were refused, because the state knows nothing about them.
+    pub context: Option<RunContext>,
+    pub finished: Finished,
+}
+
+/// An accepted report. Its statements, its root and its place in the cluster's log are rebuilt from this record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportRecord {
+    /// Position in the cluster's log of reports, from 0. It is the key of the record.
+    pub position: u64,
+    pub node: Digest,
+    pub certificate: Digest,
+    pub incarnation: u64,
+    /// The report's number within the incarnation.
+    pub sequence: u64,
+    /// The signature over the statements.
+    pub signed: SignedRoot,
+    /// Term of the entry that accepted it.
+    pub term: u64,
+    /// Index of the entry that accepted it.
+    pub index: u64,
+    /// Leaves whose results were refused, ascending.
+    pub refused: Vec<u32>,
+    /// The attempts, in the order of the leaves.
+    pub runs: Vec<ReportedRun>,
+}
+
+/// The position of an attempt's record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptPointer {
+    pub position: u64,
+    pub leaf: u32,
+}
+
+/// A job that has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRecord {
+    pub info: JobInfo,
+    pub counts: Counts,
+    /// Wall clock of the last result, milliseconds since 1970. It is never before the job's submission, nor before the
+    /// latest submission or cancel of any job.
+    pub ended_at_ms: u64,
+    /// The specification of each group of tasks, in order. The encoded record has the options of all groups at its
+    /// end.
+    pub groups: Vec<(TaskRange, TaskSpec)>,
+}
+
+/// The flow of a job that has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlowRecord {
+    pub flow: Flow,
+    /// For each stage, the reason why it could not be completed, if there is one.
+    pub broken: Vec<Option<Broken>>,
+}
+
+/// An audit record, as it is in the cluster's log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuditLeaf {
+    /// The number of the record, from 1. It is the key of the record.
+    pub number: u64,
+    /// Position in the cluster's log, from 0.
+    pub position: u64,
+    /// The canonical bytes of a [`grey_proof::AuditRecord`].
+    pub bytes: Vec<u8>,
+}
+
+/// A record for the history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HistoryRecord {
+    /// The records of the attempts `first, first + 1, …` of `epoch` are the leaves `leaf, leaf + 1, …` of one report.
+    Attempts {
+        tasks: TaskRange,
+        epoch: u32,
+        /// The record of the first attempt.
+        pointer: AttemptPointer,
+    },
+    Report(Box<ReportRecord>),
+    Job(JobId, Box<JobRecord>),
+    /// The flow of an ended job, if it had one.
+    Flow(JobId, Box<FlowRecord>),
+    Audit(Box<AuditLeaf>),
+    Lost(TaskId, LostAttempt),
+}
+
+/// The last attempt of a task, if it was lost. Such an attempt usually has no report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostAttempt {
+    pub job: JobId,
+    pub epoch: Epoch,
+    /// Whether the task was cancelled before. Otherwise it has failed by this loss.
+    pub was_cancelled: bool,
+}
+
+impl RunContext {
+    /// Digest of everything that the attempt at `offset` executed, with its item if it has one.
+    pub fn exec_key_of(&self, offset: u32) -> Digest {
+        let Some(first) = self.first_item else { return self.exec_key };
+        let mut hash = DigestBuilder::domain("grey/exec-item/v1");
+        hash.field(&self.exec_key.0);
+        hash.number(u64::from(first) + u64::from(offset));
+        hash.finish()
+    }
+
+    /// The position of the item of a run's first task, which has this index, if its stage has items.
+    pub fn first_item_of(stage: Option<&Stage>, index: u32) -> Option<u32> {
+        stage?.items.map(|_| index)
+    }
+}
+
+impl JobRecord {
+    /// The specification of a task.
+    pub fn spec(&self, task: TaskId) -> Option<&TaskSpec> {
+        self.groups.iter().find(|(tasks, _)| tasks.contains(task)).map(|(_, spec)| spec)
+    }
+}

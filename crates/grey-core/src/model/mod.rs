@@ -1,0 +1,26 @@
+//! The values that all features share: ids, limits, specifications, results, records and effects. Nothing here reads the
+//! state.
+
+pub mod amount;
+mod attempt;
+mod effect;
+mod history;
+mod ids;
+mod level;
+pub mod limits;
+mod range_set;
+mod rate;
+mod rejection;
+mod statement;
+mod task;
+
+pub use attempt::*;
+pub use effect::*;
+pub use history::*;
+pub use ids::*;
+pub use level::*;
+pub use range_set::*;
+pub use rate::*;
+pub use rejection::*;
+pub use statement::*;
+pub use task::*;

@@ -1,0 +1,25 @@
+//! The specification of a task, and its options.
+
+mod array_part;
+mod constraint;
+mod flow;
+mod job_options;
+mod mounts;
+mod network;
+mod options;
+mod sandbox;
+mod secrets;
+mod spec;
+mod trees;
+
+pub use array_part::*;
+pub use constraint::*;
+pub use flow::*;
+pub use job_options::*;
+pub use mounts::*;
+pub use network::*;
+pub use options::*;
+pub use sandbox::*;
+pub use secrets::*;
+pub use spec::*;
+pub use trees::*;

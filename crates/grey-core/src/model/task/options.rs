@@ -1,0 +1,313 @@
+//! Options of a task: the part of its specification that later versions can extend.
+//!
+//! The fields of a specification are stored by position, so none can be added. An option is stored with its tag. A
+//! later version adds an option with a new tag and a new feature level, and the stored form of everything else stays
+//! the same. A task with an option is placed only on workers that announce its tag.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use grey_proof::Digest;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::ser::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::array_part::ArrayPart;
+use super::job_options::{AfterJob, JobWebhook};
+use super::mounts::TaskMounts;
+use super::sandbox::TaskLimits;
+use super::secrets::TaskSecrets;
+use super::spec::TaskSpec;
+use super::trees::TaskTree;
+use crate::model::ids::JobId;
+use crate::model::level::{
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
+    NETWORK_LEVEL, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL,
+    VERIFICATION_LEVEL,
+};
+
+/// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, ascending by
+/// tag. The second one is for the cluster alone, and is not sent to workers.
+macro_rules! task_options {
+    (
+        workers: { $($(#[$doc:meta])* $name:ident: $kind:ty = $tag:literal, since $level:expr;)+ }
+        cluster: {
+            $($(#[$own_doc:meta])* $own_name:ident: $own_kind:ty = $own_tag:literal, since $own_level:expr;)+
+        }
+    ) => {
+        #[derive(Debug, Clone, PartialEq, Eq, Default)]
+        pub struct TaskOptions {
+            $($(#[$doc])* pub $name: Option<$kind>,)+
+            $($(#[$own_doc])* pub $own_name: Option<$own_kind>,)+
+        }
+
+        static NO_OPTIONS: TaskOptions = TaskOptions { $($name: None,)+ $($own_name: None,)+ };
+
+        impl TaskOptions {
+            /// The tags of the options that workers of this version carry out, ascending.
+            pub const KNOWN_TAGS: &[u16] = &[$($tag),+];
+
+            /// The name and the tag of each option that a worker has to carry out, ascending by tag.
+            pub fn named(&self) -> impl Iterator<Item = (&'static str, u16)> {
+                [$(self.$name.is_some().then_some((stringify!($name), $tag))),+].into_iter().flatten()
+            }
+
+            /// The feature level that must be in force for these options.
+            pub fn feature_level(&self) -> u16 {
+                let levels = [
+                    $(if self.$name.is_some() { $level } else { OLDEST_FEATURE_LEVEL },)+
+                    $(if self.$own_name.is_some() { $own_level } else { OLDEST_FEATURE_LEVEL },)+
+                ];
+                levels.into_iter().fold(OLDEST_FEATURE_LEVEL, u16::max)
+            }
+
+            fn tagged(&self) -> Result<Vec<(u16, Vec<u8>)>, postcard::Error> {
+                let mut tagged = Vec::new();
+                $(if let Some(value) = &self.$name {
+                    tagged.push(($tag, postcard::to_allocvec(value)?));
+                })+
+                $(if let Some(value) = &self.$own_name {
+                    tagged.push(($own_tag, postcard::to_allocvec(value)?));
+                })+
+                tagged.sort_unstable_by_key(|(tag, _)| *tag);
+                Ok(tagged)
+            }
+
+            fn set(&mut self, tag: u16, value: &[u8]) -> Option<()> {
+                match tag {
+                    $($tag => self.$name = Some(whole(value)?),)+
+                    $($own_tag => self.$own_name = Some(whole(value)?),)+
+                    _ => return None,
+                }
+                Some(())
+            }
+
+            /// Whether an option is set that only the cluster needs.
+            fn has_own(&self) -> bool {
+                false $(|| self.$own_name.is_some())+
+            }
+
+            /// The options without those that only the cluster needs.
+            fn without_own(&self) -> TaskOptions {
+                TaskOptions { $($own_name: None,)+ ..self.clone() }
+            }
+        }
+    };
+}
+
+task_options! {
+    workers: {
+        /// The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds.
+        stop_grace_ms: u64 = 1, since OPTIONS_LEVEL;
+        /// Runs the task at the isolation level `limits`, with these caps.
+        limits: TaskLimits = 2, since TASK_LIMITS_LEVEL;
+        /// Runs the task at the isolation level `full`. Such a task also has the option `limits`.
+        full_isolation: () = 5, since FULL_ISOLATION_LEVEL;
+        /// Gives the task secrets of its tenant.
+        secrets: TaskSecrets = 6, since SECRETS_LEVEL;
+        /// Shows the task these directories of its worker. Such a task also has the option `full_isolation`.
+        mounts: TaskMounts = 8, since MOUNTS_LEVEL;
+        /// Shows the task the content of these archives, sorted by place. Such a task also has the option
+        /// `full_isolation`.
+        trees: Vec<TaskTree> = 9, since TREES_LEVEL;
+        /// Gives a task at the isolation level `full` a gateway to public addresses.
+        internet: () = 13, since NETWORK_LEVEL;
+        /// Gives a task at the isolation level `full` the network of its worker. Below that level it has it anyway.
+        host_network: () = 14, since NETWORK_LEVEL;
+        /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
+        array_part: ArrayPart = 20, since ARRAY_PART_LEVEL;
+    }
+    cluster: {
+        /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
+        /// another's nodes: an assignment adds its node to the others, and the loss of the attempt removes it.
+        avoided_nodes: Vec<Digest> = 3, since VERIFICATION_LEVEL;
+        /// The number of re-executions that verify the task's result at its end.
+        reexecutions: u16 = 4, since VERIFICATION_LEVEL;
+        /// The jobs that the whole job waits for, ascending. The first group of a job has them.
+        after_jobs: Vec<AfterJob> = 15, since AUTOMATION_LEVEL;
+        /// The job whose result cancelled the whole job. The state sets it in the first group.
+        unmet_job: JobId = 16, since AUTOMATION_LEVEL;
+        /// The webhook of the job. Only the first group of tasks has it.
+        webhook: JobWebhook = 18, since AUTOMATION_LEVEL;
+        /// The size of the files that only the job's lists of items name. The proposer sets it in the first group,
+        /// because the state cannot read lists.
+        listed_bytes: u64 = 19, since LISTED_FILES_LEVEL;
+    }
+}
+
+/// The options of a specification. They take almost no memory while none is set, as in most of the waiting tasks.
+#[derive(Debug, Clone, Default)]
+pub struct SpecOptions(Option<Box<TaskOptions>>);
+
+impl From<TaskOptions> for SpecOptions {
+    fn from(options: TaskOptions) -> SpecOptions {
+        SpecOptions((!options.is_empty()).then(|| Box::new(options)))
+    }
+}
+
+impl Deref for SpecOptions {
+    type Target = TaskOptions;
+
+    fn deref(&self) -> &TaskOptions {
+        self.0.as_deref().unwrap_or(&NO_OPTIONS)
+    }
+}
+
+impl DerefMut for SpecOptions {
+    fn deref_mut(&mut self) -> &mut TaskOptions {
+        self.0.get_or_insert_default()
+    }
+}
+
+impl PartialEq for SpecOptions {
+    fn eq(&self, other: &SpecOptions) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for SpecOptions {}
+
+impl Serialize for SpecOptions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (**self).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SpecOptions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SpecOptions, D::Error> {
+        TaskOptions::deserialize(deserializer).map(SpecOptions::from)
+    }
+}
+
+/// Decodes a value that must use all bytes.
+fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    match postcard::take_from_bytes(bytes) {
+        Ok((value, [])) => Some(value),
+        _ => None,
+    }
+}
+
+impl TaskOptions {
+    /// The tag of [`TaskOptions::limits`]. A worker announces it only if it can enforce limits.
+    pub const LIMITS_TAG: u16 = 2;
+
+    /// The tag of [`TaskOptions::full_isolation`]. A worker announces it only if it can enforce the level `full`.
+    pub const FULL_ISOLATION_TAG: u16 = 5;
+
+    /// The tag of [`TaskOptions::secrets`].
+    pub const SECRETS_TAG: u16 = 6;
+
+    /// The tag of [`TaskOptions::mounts`].
+    pub const MOUNTS_TAG: u16 = 8;
+
+    /// The tag of [`TaskOptions::internet`]. A worker announces it only if it can be a gateway.
+    pub const INTERNET_TAG: u16 = 13;
+
+    /// The tag of [`TaskOptions::host_network`].
+    pub const HOST_NETWORK_TAG: u16 = 14;
+
+    /// The tag of [`TaskOptions::trees`].
+    pub const TREES_TAG: u16 = 9;
+
+    /// The tag of [`TaskOptions::array_part`].
+    pub const ARRAY_PART_TAG: u16 = 20;
+
+    /// Whether no option is set.
+    pub fn is_empty(&self) -> bool {
+        *self == NO_OPTIONS
+    }
+
+    /// The tags of the options that a worker has to carry out, ascending.
+    pub fn tags(&self) -> impl Iterator<Item = u16> {
+        self.named().map(|(_, tag)| tag)
+    }
+
+    /// Whether both options leave a task the same workers.
+    pub(crate) fn suit_same_workers(&self, other: &TaskOptions) -> bool {
+        self.tags().eq(other.tags())
+            && self.avoided_nodes == other.avoided_nodes
+            && self.mounts == other.mounts
+    }
+
+    pub(crate) fn avoids(&self, node: &Digest) -> bool {
+        self.avoided_nodes.as_ref().is_some_and(|nodes| nodes.binary_search(node).is_ok())
+    }
+
+    /// Names and values that stand for the options in an execution key, as environment variables do.
+    pub(crate) fn stated(&self) -> Vec<(String, String)> {
+        let mounts = self.mounts.iter().flat_map(|mounts| &mounts.mounts);
+        let stated = mounts.map(|mount| {
+            let (place, mode) =
+                (mount.place.as_deref().unwrap_or(""), if mount.writable { "rw" } else { "ro" });
+            // No environment variable can have this name, so nothing else leads to the same key.
+            (format!("GREY_MOUNT={}", mount.name), format!("{mode} {place}"))
+        });
+        stated.chain(self.trees.iter().flatten().map(TaskTree::stated)).collect()
+    }
+}
+
+impl TaskSpec {
+    /// The specification as a worker gets it.
+    pub(crate) fn for_worker(self: Arc<TaskSpec>) -> Arc<TaskSpec> {
+        if !self.options.has_own() {
+            return self;
+        }
+        Arc::new(TaskSpec { options: self.options.without_own().into(), ..self.as_ref().clone() })
+    }
+}
+
+impl Serialize for TaskOptions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.tagged().map_err(S::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for TaskOptions {
+    /// Refuses an unknown tag. The feature level is checked earlier, so valid input has none.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TaskOptions, D::Error> {
+        let tagged = Vec::<(u16, Vec<u8>)>::deserialize(deserializer)?;
+        if !tagged.is_sorted_by(|left, right| left.0 < right.0) {
+            return Err(D::Error::custom("the options are not in the order of their tags"));
+        }
+        let mut options = TaskOptions::default();
+        for (tag, value) in &tagged {
+            options
+                .set(*tag, value)
+                .ok_or_else(|| D::Error::custom(format!("option {tag} is unknown or malformed")))?;
+        }
+        Ok(options)
+    }
+}
+
+/// The options of a list of specifications. They are stored behind the list, each with the index of its specification.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ListedOptions(Vec<(u32, TaskOptions)>);
+
+impl ListedOptions {
+    pub fn of<'a>(specs: impl Iterator<Item = &'a TaskSpec>) -> ListedOptions {
+        let listed = (0..).zip(specs).filter(|(_, spec)| !spec.options.is_empty());
+        ListedOptions(listed.map(|(place, spec)| (place, TaskOptions::clone(&spec.options))).collect())
+    }
+
+    /// Whether no specification has an option.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Restores the options of each specification. Returns `None` if the options are empty, or are not exactly those
+    /// that [`ListedOptions::of`] would return for the result.
+    pub fn put_into<'a>(self, specs: impl Iterator<Item = &'a mut TaskSpec>) -> Option<()> {
+        if self.is_empty() {
+            return None;
+        }
+        let mut specs = (0..).zip(specs);
+        for (place, options) in self.0 {
+            let (_, spec) = specs.find(|(number, _)| *number == place)?;
+            if options.is_empty() {
+                return None;
+            }
+            spec.options = options.into();
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,263 @@
+//! Isolation levels, the caps of a task, and the reasons why a worker cannot enforce a level.
+
+use serde::{Deserialize, Serialize};
+
+use super::options::TaskOptions;
+use super::spec::{ExecutorKind, TaskSpec};
+use crate::model::limits;
+use crate::model::rejection::Rejection;
+
+/// The isolation that an executor can enforce for an attempt. A higher level includes the lower ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SandboxLevel {
+    /// No isolation, because no program runs (`noop`).
+    None,
+    /// A separate process group. The worker kills every descendant that it can find.
+    ProcessGroup,
+    /// A separate pid namespace. The end of its init ends every descendant.
+    PidNamespace,
+    /// Also enforced limits of memory, processor time, processes, disk and open files. Reports of this level need
+    /// [`crate::TASK_LIMITS_LEVEL`]. Specifications and registrations state it by a tagged option.
+    Limits,
+    /// Also a private root file system, a user or user namespace of the attempt's own, no capabilities, a system-call
+    /// filter, and no network. Reports of this level need [`crate::FULL_ISOLATION_LEVEL`]. Specifications and
+    /// registrations state it by a tagged option.
+    Full,
+}
+
+impl SandboxLevel {
+    /// Every level, lowest first.
+    pub const ALL: [SandboxLevel; 5] = [
+        SandboxLevel::None,
+        SandboxLevel::ProcessGroup,
+        SandboxLevel::PidNamespace,
+        SandboxLevel::Limits,
+        SandboxLevel::Full,
+    ];
+
+    /// The name in statements and listings.
+    pub fn name(self) -> &'static str {
+        match self {
+            SandboxLevel::None => "none",
+            SandboxLevel::ProcessGroup => "process-group",
+            SandboxLevel::PidNamespace => "pid-namespace",
+            SandboxLevel::Limits => "limits",
+            SandboxLevel::Full => "full",
+        }
+    }
+}
+
+/// The caps that a task names. A task with them runs at the isolation level `limits`. The worker's default applies to
+/// an amount that is left out. The form is published, so a further cap becomes an option of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskLimits {
+    /// Thousandths of a processor core.
+    pub cpu_millicores: Option<u64>,
+    /// Memory of all processes together, in bytes.
+    pub memory_bytes: Option<u64>,
+    /// Files in the attempt's directory, in bytes.
+    pub disk_bytes: Option<u64>,
+    /// Processes and threads at the same time.
+    pub processes: Option<u32>,
+    /// Open files of each process.
+    pub open_files: Option<u32>,
+}
+
+impl TaskLimits {
+    /// Checks the bounds of the caps.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let least = [
+            ("cpu_millicores", self.cpu_millicores, limits::MIN_CPU_CAP_MILLICORES),
+            ("memory_bytes", self.memory_bytes, limits::MIN_MEMORY_CAP_BYTES),
+            ("processes", self.processes.map(u64::from), 1),
+            ("open_files", self.open_files.map(u64::from), limits::MIN_OPEN_FILES),
+        ];
+        for (field, amount, limit) in least {
+            if amount.is_some_and(|amount| amount < limit) {
+                let problem = "is below the least that a program needs".to_owned();
+                return Err(Rejection::OutOfBounds { field: field.to_owned(), problem, limit });
+            }
+        }
+        let most = [
+            ("cpu_millicores", self.cpu_millicores, limits::RESOURCE_TOTAL),
+            ("memory_bytes", self.memory_bytes, limits::RESOURCE_TOTAL),
+            ("disk_bytes", self.disk_bytes, limits::RESOURCE_TOTAL),
+            ("processes", self.processes.map(u64::from), limits::PROCESSES),
+            ("open_files", self.open_files.map(u64::from), limits::OPEN_FILES),
+        ];
+        for (field, amount, limit) in most {
+            if amount.is_some_and(|amount| amount > limit) {
+                let problem = "is too large".to_owned();
+                return Err(Rejection::OutOfBounds { field: field.to_owned(), problem, limit });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Why a worker cannot enforce limits. A worker announces it beside the tags of its task options, and no task has an
+/// option with such a tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LimitsObstacle {
+    /// The system has no control groups, or does not show them.
+    NoControlGroups,
+    /// A controller is missing: memory, processes or processor time.
+    MissingController,
+    /// Grey may not create control groups.
+    NotDelegated,
+    /// Other programs run in the control group in which Grey was started.
+    SharedGroup,
+    /// Tasks have no pid namespace, so their processes cannot be ended together.
+    NoNamespace,
+}
+
+impl LimitsObstacle {
+    const ALL: [LimitsObstacle; 5] = [
+        LimitsObstacle::NoControlGroups,
+        LimitsObstacle::MissingController,
+        LimitsObstacle::NotDelegated,
+        LimitsObstacle::SharedGroup,
+        LimitsObstacle::NoNamespace,
+    ];
+
+    /// The announced tag. It never changes.
+    pub fn tag(self) -> u16 {
+        match self {
+            LimitsObstacle::NoControlGroups => 0xf001,
+            LimitsObstacle::MissingController => 0xf002,
+            LimitsObstacle::NotDelegated => 0xf003,
+            LimitsObstacle::SharedGroup => 0xf004,
+            LimitsObstacle::NoNamespace => 0xf005,
+        }
+    }
+
+    /// The obstacle among the tags that a worker has announced.
+    pub fn among(tags: &[u16]) -> Option<LimitsObstacle> {
+        LimitsObstacle::ALL.into_iter().find(|obstacle| tags.contains(&obstacle.tag()))
+    }
+
+    /// The obstacle and its remedy, for people.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            LimitsObstacle::NoControlGroups => {
+                "the system shows no control groups; mount them at /sys/fs/cgroup"
+            }
+            LimitsObstacle::MissingController => {
+                "the control groups lack a controller for memory, processes or processor time; enable it in the group above Grey's"
+            }
+            LimitsObstacle::NotDelegated => {
+                "Grey may not create control groups; with version 2 of them, start it as a systemd service with Delegate=yes; version 1 needs root"
+            }
+            LimitsObstacle::SharedGroup => {
+                "other programs run in Grey's control group; start Grey as a systemd service, or with `systemd-run --user --scope -p Delegate=yes`"
+            }
+            LimitsObstacle::NoNamespace => "tasks have no pid namespace here",
+        }
+    }
+}
+
+/// Why a worker cannot enforce the level `full`. A worker announces it as it announces a [`LimitsObstacle`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FullObstacle {
+    /// The level `limits`, which `full` includes, cannot be enforced.
+    NoLimits,
+    /// The system refuses namespaces to Grey.
+    NoNamespaces,
+    /// The system refuses the mounts of a private root file system.
+    NoPrivateRoot,
+    /// The system refuses to give up Grey's user or privileges.
+    NoOwnUser,
+    /// The system has no system-call filters.
+    NoFilter,
+    /// Grey has no system-call filter for this processor.
+    UnknownProcessor,
+    /// Grey's data lies in a directory that every task sees.
+    DataIsVisible,
+}
+
+impl FullObstacle {
+    const ALL: [FullObstacle; 7] = [
+        FullObstacle::NoLimits,
+        FullObstacle::NoNamespaces,
+        FullObstacle::NoPrivateRoot,
+        FullObstacle::NoOwnUser,
+        FullObstacle::NoFilter,
+        FullObstacle::UnknownProcessor,
+        FullObstacle::DataIsVisible,
+    ];
+
+    /// The announced tag. It never changes.
+    pub fn tag(self) -> u16 {
+        match self {
+            FullObstacle::NoLimits => 0xf101,
+            FullObstacle::NoNamespaces => 0xf102,
+            FullObstacle::NoPrivateRoot => 0xf103,
+            FullObstacle::NoOwnUser => 0xf104,
+            FullObstacle::NoFilter => 0xf105,
+            FullObstacle::UnknownProcessor => 0xf106,
+            FullObstacle::DataIsVisible => 0xf107,
+        }
+    }
+
+    /// The obstacle among the tags that a worker has announced.
+    pub fn among(tags: &[u16]) -> Option<FullObstacle> {
+        FullObstacle::ALL.into_iter().find(|obstacle| tags.contains(&obstacle.tag()))
+    }
+
+    /// The obstacle and its remedy, for people.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            FullObstacle::NoLimits => "it includes the level `limits`, which cannot be enforced either",
+            FullObstacle::NoNamespaces => {
+                "the system refuses namespaces to Grey; run Grey as root, or allow it user namespaces (on Ubuntu by an AppArmor profile)"
+            }
+            FullObstacle::NoPrivateRoot => {
+                "the system refuses the mounts of a private root file system, which need Linux 5.12; run Grey outside of a container"
+            }
+            FullObstacle::NoOwnUser => {
+                "Grey runs as root and may not change to another user; run it with all privileges of root, or as an ordinary user"
+            }
+            FullObstacle::NoFilter => "the system has no system-call filters; it needs CONFIG_SECCOMP_FILTER",
+            FullObstacle::UnknownProcessor => "it works on x86-64 and ARM64 processors",
+            FullObstacle::DataIsVisible => {
+                "Grey's data directory lies among the programs that every task sees; move it, for example below /var/lib"
+            }
+        }
+    }
+}
+
+/// The isolation that a worker can enforce, from its announced level and tags.
+pub fn isolation_of(sandbox: SandboxLevel, tags: &[u16]) -> SandboxLevel {
+    let has = |tag: u16| tags.contains(&tag);
+    match has(TaskOptions::LIMITS_TAG) && sandbox >= SandboxLevel::PidNamespace {
+        true if has(TaskOptions::FULL_ISOLATION_TAG) => SandboxLevel::Full,
+        true => sandbox.max(SandboxLevel::Limits),
+        false => sandbox,
+    }
+}
+
+impl TaskSpec {
+    /// The least isolation that the task accepts.
+    pub fn least_isolation(&self) -> SandboxLevel {
+        match (self.options.full_isolation, self.options.limits) {
+            (Some(()), _) => SandboxLevel::Full,
+            (None, Some(_)) => SandboxLevel::Limits,
+            (None, None) => self.constraints.sandbox,
+        }
+    }
+
+    /// Raises the least isolation of a task that runs processes. `limits` and `full` are options, because the
+    /// constraints are also sent to workers that do not know these levels.
+    pub fn demand(&mut self, least: SandboxLevel) {
+        if self.executor != ExecutorKind::Process {
+            return;
+        }
+        self.constraints.sandbox = self.constraints.sandbox.max(least).min(SandboxLevel::PidNamespace);
+        if least >= SandboxLevel::Limits {
+            self.options.limits.get_or_insert_default();
+        }
+        if least >= SandboxLevel::Full {
+            self.options.full_isolation = Some(());
+        }
+    }
+}

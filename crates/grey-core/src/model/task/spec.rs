@@ -1,0 +1,259 @@
+//! The specification of a task: the part of a submission that workers receive.
+
+use grey_proof::{Digest, ExecInputs, exec_key};
+use serde::{Deserialize, Serialize};
+
+use super::constraint::{Constraints, Devices};
+use super::flow::Stage;
+use super::options::SpecOptions;
+use crate::model::ids::TaskId;
+use crate::model::level::AUTOMATION_LEVEL;
+
+/// Resources in integers, as a task requires, a worker has or a tenant uses them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct Resources {
+    /// Thousandths of a processor core.
+    pub cpu_millicores: u64,
+    /// Memory in bytes.
+    pub memory_bytes: u64,
+    /// Scratch disk in bytes.
+    pub disk_bytes: u64,
+}
+
+impl Resources {
+    /// Whether `self` fits into `room` in every dimension.
+    pub fn fits(&self, room: &Resources) -> bool {
+        self.cpu_millicores <= room.cpu_millicores
+            && self.memory_bytes <= room.memory_bytes
+            && self.disk_bytes <= room.disk_bytes
+    }
+
+    /// The sum, or `None` if a dimension would overflow.
+    pub fn checked_add(&self, other: &Resources) -> Option<Resources> {
+        Some(Resources {
+            cpu_millicores: self.cpu_millicores.checked_add(other.cpu_millicores)?,
+            memory_bytes: self.memory_bytes.checked_add(other.memory_bytes)?,
+            disk_bytes: self.disk_bytes.checked_add(other.disk_bytes)?,
+        })
+    }
+
+    /// The difference, or `None` if a dimension would fall below zero.
+    pub fn checked_sub(&self, other: &Resources) -> Option<Resources> {
+        Some(Resources {
+            cpu_millicores: self.cpu_millicores.checked_sub(other.cpu_millicores)?,
+            memory_bytes: self.memory_bytes.checked_sub(other.memory_bytes)?,
+            disk_bytes: self.disk_bytes.checked_sub(other.disk_bytes)?,
+        })
+    }
+
+    pub(crate) fn saturating_add(&self, other: &Resources) -> Resources {
+        Resources {
+            cpu_millicores: self.cpu_millicores.saturating_add(other.cpu_millicores),
+            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
+            disk_bytes: self.disk_bytes.saturating_add(other.disk_bytes),
+        }
+    }
+
+    pub(crate) fn saturating_sub(&self, other: &Resources) -> Resources {
+        Resources {
+            cpu_millicores: self.cpu_millicores.saturating_sub(other.cpu_millicores),
+            memory_bytes: self.memory_bytes.saturating_sub(other.memory_bytes),
+            disk_bytes: self.disk_bytes.saturating_sub(other.disk_bytes),
+        }
+    }
+}
+
+/// The executor of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ExecutorKind {
+    /// A native process on the worker.
+    Process,
+    /// No program. The task succeeds at once, which measures the control plane.
+    Noop,
+}
+
+impl ExecutorKind {
+    /// The name in task files, statements and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            ExecutorKind::Process => "process",
+            ExecutorKind::Noop => "noop",
+        }
+    }
+}
+
+/// Content named by its digest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlobReference {
+    /// SHA-256 of the content.
+    pub digest: Digest,
+    /// The content's length in bytes.
+    pub size_bytes: u64,
+}
+
+/// A file that is placed into the task's working directory before the start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputFile {
+    /// Relative path below the working directory, without `..`.
+    pub path: String,
+    pub blob: BlobReference,
+    /// Whether the owner may execute it.
+    pub executable: bool,
+}
+
+/// The number of retries, by cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retries {
+    /// Retries after a failure of the task itself: exit status, timeout or limit.
+    pub failure: u16,
+    /// Retries after the loss of its worker, or a failure of the worker.
+    pub infrastructure: u16,
+}
+
+impl Default for Retries {
+    fn default() -> Retries {
+        Retries { failure: 0, infrastructure: 5 }
+    }
+}
+
+/// One task, or the template of a run of equal tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskSpec {
+    /// The user's name for the task within the job; may be empty.
+    pub name: String,
+    pub executor: ExecutorKind,
+    /// Program and arguments; empty only for `noop`.
+    pub command: Vec<String>,
+    /// Environment variables, sorted by name, no name twice.
+    pub environment: Vec<(String, String)>,
+    /// Standard input. Empty if unset.
+    pub stdin: Option<BlobReference>,
+    /// Files that are placed into the working directory.
+    pub inputs: Vec<InputFile>,
+    /// Patterns of output files to store, relative to `GREY_OUT`.
+    pub outputs: Vec<String>,
+    /// Resources of one attempt.
+    pub resources: Resources,
+    /// Devices that an attempt has for itself, sorted by name.
+    pub devices: Vec<Devices>,
+    /// Requirements for the worker.
+    pub constraints: Constraints,
+    /// The priority from 0 to 255, higher first.
+    pub priority: u8,
+    pub retries: Retries,
+    /// The timeout of an attempt by the worker's monotonic clock, in milliseconds.
+    pub timeout_ms: u64,
+    /// The limit for stdout, stderr and the output files of an attempt together, in bytes.
+    pub output_limit_bytes: u64,
+    /// The task's options. They are stored and sent separately, because the encoding of the fields above never
+    /// changes.
+    #[serde(skip)]
+    pub options: SpecOptions,
+}
+
+impl TaskSpec {
+    /// Adds the file of a task's item to its inputs, unless a directory among them has it, too.
+    pub fn add_file_of_item(&mut self, file: Option<InputFile>) {
+        let is_given = |file: &InputFile| {
+            self.inputs.iter().any(|given| given.path == file.path && given.blob == file.blob)
+        };
+        let file = file.filter(|file| !is_given(file));
+        self.inputs.extend(file);
+    }
+
+    /// Whether an attempt needs more of its worker than a slot.
+    pub(crate) fn needs_room(&self) -> bool {
+        self.resources != Resources::default() || !self.devices.is_empty()
+    }
+
+    /// Whether both tasks require the same of a worker, apart from their resources.
+    pub(crate) fn is_of_same_kind(&self, other: &TaskSpec) -> bool {
+        self.executor == other.executor
+            && self.devices == other.devices
+            && self.constraints == other.constraints
+            && self.options.suit_same_workers(&other.options)
+    }
+
+    /// Whether this task suits every worker that `other` suits, because it is of the same kind and no larger.
+    pub(crate) fn suits_workers_of(&self, other: &TaskSpec) -> bool {
+        self.resources.fits(&other.resources) && self.is_of_same_kind(other)
+    }
+
+    /// The blobs of its standard input, its input files and its trees.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
+        let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
+        self.stdin.into_iter().chain(self.inputs.iter().map(|input| input.blob)).chain(trees)
+    }
+
+    /// The position of a task in its array. `group` is the first task of its group.
+    pub fn index_of(&self, group: TaskId, task: TaskId) -> u32 {
+        let distance = u32::try_from(task.0.saturating_sub(group.0)).unwrap_or(u32::MAX);
+        self.options.array_part.as_ref().map_or(distance, |part| part.index_of(distance))
+    }
+
+    /// The digest of everything that a task executes. Apart from it, a task only sees its identity: `GREY_TASK`,
+    /// `GREY_JOB`, `GREY_ATTEMPT`, and its index among equal tasks in `GREY_INDEX`.
+    /// Output files of other tasks count by the ids of those tasks, whose proofs cover the files. A range of items
+    /// counts by its first number, a list of items by its digest. A secret counts by its name, as a variable that no
+    /// task can set.
+    pub fn exec_key(&self, stage: Option<&Stage>) -> Digest {
+        let mut inputs: Vec<(String, Digest, bool)> = self
+            .inputs
+            .iter()
+            .map(|input| (input.path.clone(), input.blob.digest, input.executable))
+            .collect();
+        let gathered = stage.into_iter().flat_map(|stage| &stage.inputs);
+        inputs.extend(gathered.map(|outputs| (outputs.path.clone(), outputs.digest(), false)));
+        let mut environment = self.environment.clone();
+        environment.extend(stage.and_then(|stage| stage.items).map(|items| items.stated()));
+        if let Some(secrets) = &self.options.secrets {
+            let stated = |name: &String, form: &str| (format!("GREY_SECRET={name}"), form.to_owned());
+            environment.extend(secrets.variables.iter().map(|name| stated(name, "variable")));
+            environment.extend(secrets.files.iter().map(|name| stated(name, "file")));
+        }
+        environment.extend(self.options.stated());
+        exec_key(&ExecInputs {
+            executor: self.executor.name(),
+            command: &self.command,
+            environment: &environment,
+            stdin: self.stdin.map(|blob| blob.digest),
+            inputs: &inputs,
+            outputs: &self.outputs,
+        })
+    }
+}
+
+/// Values for the fields that a task leaves unset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskDefaults {
+    /// Resources of one attempt.
+    pub resources: Resources,
+    /// Timeout of an attempt in milliseconds.
+    pub timeout_ms: u64,
+    /// Output limit of an attempt in bytes.
+    pub output_limit_bytes: u64,
+    /// Priority, 0–255.
+    pub priority: u8,
+}
+
+/// The variable with the due time of a run, in UTC.
+pub(crate) const DUE_VARIABLE: &str = "GREY_DUE";
+
+impl TaskSpec {
+    /// The feature level that must be in force for the task. Earlier versions refuse the variable of scheduled runs.
+    pub(crate) fn feature_level(&self) -> u16 {
+        let of_options = self.options.feature_level();
+        let is_due = |(name, _): &(String, String)| name == DUE_VARIABLE;
+        if self.environment.iter().any(is_due) { of_options.max(AUTOMATION_LEVEL) } else { of_options }
+    }
+}
+
+/// The resources of `count` equal tasks.
+pub(crate) fn multiplied(resources: &Resources, count: u32) -> Option<Resources> {
+    let count = u64::from(count);
+    Some(Resources {
+        cpu_millicores: resources.cpu_millicores.checked_mul(count)?,
+        memory_bytes: resources.memory_bytes.checked_mul(count)?,
+        disk_bytes: resources.disk_bytes.checked_mul(count)?,
+    })
+}

@@ -1,0 +1,275 @@
+//! Quotas of what a tenant's tasks hold: memory, processor time, devices, stored content, and their number.
+//!
+//! An attempt counts from its assignment until its worker confirms the end. No entry takes a tenant above a limit. A
+//! lower limit ends no attempt: the tenant gets no new ones until it is below again.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::{
+    Answer, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, STORAGE_LEVEL, TaskSpec, TenantId,
+    limits,
+};
+use crate::state::{Application, State, Stop};
+
+/// The key of the row with the cluster's default. Tenants are numbered from 1.
+pub(crate) const DEFAULT_QUOTA: TenantId = TenantId(0);
+
+/// A resource that a quota limits. It is stored with a tag that never changes its meaning, so that later versions can
+/// add more of them at a higher feature level.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "(u16, String)", try_from = "(u16, String)")]
+pub enum Limited {
+    /// Bytes of memory.
+    Memory,
+    /// Thousandths of processor cores.
+    Cpu,
+    /// Tasks that are assigned or run.
+    ConcurrentTasks,
+    /// Devices of a kind.
+    Devices(String),
+    /// Waiting tasks. Only the cluster's default has this limit and the next ones; tenants have [`crate::Quota`].
+    QueuedTasks,
+    /// Submitted tasks a second.
+    TasksPerSecond,
+    /// Submitted tasks at once after a pause. Without this limit, the tasks of a second.
+    BurstTasks,
+    /// Bytes of stored content, and of the output that running tasks may still store.
+    Storage,
+}
+
+impl From<Limited> for (u16, String) {
+    fn from(limited: Limited) -> (u16, String) {
+        match limited {
+            Limited::Memory => (1, String::new()),
+            Limited::Cpu => (2, String::new()),
+            Limited::ConcurrentTasks => (3, String::new()),
+            Limited::Devices(name) => (4, name),
+            Limited::QueuedTasks => (5, String::new()),
+            Limited::TasksPerSecond => (6, String::new()),
+            Limited::BurstTasks => (7, String::new()),
+            Limited::Storage => (8, String::new()),
+        }
+    }
+}
+
+impl TryFrom<(u16, String)> for Limited {
+    type Error = &'static str;
+
+    fn try_from((tag, name): (u16, String)) -> Result<Limited, &'static str> {
+        match (tag, name.is_empty()) {
+            (1, true) => Ok(Limited::Memory),
+            (2, true) => Ok(Limited::Cpu),
+            (3, true) => Ok(Limited::ConcurrentTasks),
+            (4, _) => Ok(Limited::Devices(name)),
+            (5, true) => Ok(Limited::QueuedTasks),
+            (6, true) => Ok(Limited::TasksPerSecond),
+            (7, true) => Ok(Limited::BurstTasks),
+            (8, true) => Ok(Limited::Storage),
+            _ => Err("unknown limit of a quota"),
+        }
+    }
+}
+
+impl Limited {
+    /// The name of the limit, as in the API.
+    pub fn name(&self) -> String {
+        match self {
+            Limited::Memory => "max_memory_bytes".to_owned(),
+            Limited::Cpu => "max_cpu_units".to_owned(),
+            Limited::ConcurrentTasks => "max_concurrent_tasks".to_owned(),
+            Limited::Devices(name) => format!("max_devices.{name}"),
+            Limited::QueuedTasks => "max_queued_tasks".to_owned(),
+            Limited::TasksPerSecond => "max_tasks_per_second".to_owned(),
+            Limited::BurstTasks => "max_burst_tasks".to_owned(),
+            Limited::Storage => "max_storage_bytes".to_owned(),
+        }
+    }
+
+    /// Whether the limit concerns what the tenant's assigned and running tasks hold.
+    pub(crate) fn is_held(&self) -> bool {
+        !matches!(self, Limited::QueuedTasks | Limited::TasksPerSecond | Limited::BurstTasks)
+    }
+
+    /// The bounds of the limit.
+    fn bounds(&self) -> (u64, u64) {
+        match self {
+            Limited::QueuedTasks => (0, limits::TENANT_QUEUED_TASKS),
+            Limited::TasksPerSecond => (1, limits::RATE_TASKS_PER_SECOND),
+            Limited::BurstTasks => (1, limits::RATE_BURST_TASKS),
+            _ => (0, limits::QUOTA_AMOUNT),
+        }
+    }
+
+    /// The field of a task that the limit concerns, as in the API.
+    pub(crate) fn field(&self) -> String {
+        match self {
+            Limited::Memory => "memory_bytes".to_owned(),
+            Limited::Cpu => "cpu_millicores".to_owned(),
+            Limited::Devices(name) => format!("devices.{name}"),
+            Limited::Storage => "output_limit_bytes".to_owned(),
+            _ => "count".to_owned(),
+        }
+    }
+
+    /// The amount that 1 attempt of a task holds.
+    pub fn needed_by(&self, spec: &TaskSpec) -> u64 {
+        match self {
+            Limited::Memory => spec.resources.memory_bytes,
+            Limited::Cpu => spec.resources.cpu_millicores,
+            Limited::ConcurrentTasks => 1,
+            Limited::Devices(name) => {
+                let kind = spec.devices.iter().find(|kind| kind.name == *name);
+                kind.map_or(0, |kind| kind.count.into())
+            }
+            // A `noop` task has no output.
+            Limited::Storage if spec.executor == ExecutorKind::Process => spec.output_limit_bytes,
+            Limited::Storage | Limited::QueuedTasks | Limited::TasksPerSecond | Limited::BurstTasks => 0,
+        }
+    }
+
+    fn check(&self) -> Result<(), Rejection> {
+        let Limited::Devices(name) = self else { return Ok(()) };
+        let kind = crate::model::Devices { name: name.clone(), count: 1 };
+        crate::model::check_devices(&[kind])
+    }
+}
+
+/// The limits of a tenant, or the cluster's default for tenants without their own. At most
+/// [`limits::QUOTA_LIMITS`], each at most [`limits::QUOTA_AMOUNT`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResourceQuota(BTreeMap<Limited, u64>);
+
+impl ResourceQuota {
+    pub fn get(&self, limited: &Limited) -> Option<u64> {
+        self.0.get(limited).copied()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Limited, u64)> {
+        self.0.iter().map(|(limited, amount)| (limited, *amount))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The quota after a change.
+    ///
+    /// # Errors
+    /// [`Rejection::OutOfBounds`] for the first wrong limit.
+    pub(crate) fn changed(mut self, change: &SetResourceQuota) -> Result<ResourceQuota, Rejection> {
+        let refuse = |field: String, problem: &str, limit| {
+            Err(Rejection::OutOfBounds { field, problem: problem.to_owned(), limit })
+        };
+        for (limited, amount) in &change.limits {
+            limited.check()?;
+            if !limited.is_held() && change.tenant.is_some() {
+                return refuse(limited.name(), "is a limit of the cluster's default only", 0);
+            }
+            let (least, most) = limited.bounds();
+            match amount {
+                Some(amount) if *amount < least => return refuse(limited.name(), "is zero", most),
+                Some(amount) if *amount > most => return refuse(limited.name(), "is too large", most),
+                Some(amount) => drop(self.0.insert(limited.clone(), *amount)),
+                None => drop(self.0.remove(limited)),
+            }
+        }
+        if self.0.len() > limits::QUOTA_LIMITS {
+            return refuse(
+                "max_devices".to_owned(),
+                "has too many kinds of devices",
+                limits::QUOTA_LIMITS as u64,
+            );
+        }
+        Ok(self)
+    }
+}
+
+impl SetResourceQuota {
+    /// Checks the new values, apart from their number together with others.
+    ///
+    /// # Errors
+    /// [`Rejection::OutOfBounds`] for the first wrong one.
+    pub fn check(&self) -> Result<(), Rejection> {
+        ResourceQuota::default().changed(self).map(drop)
+    }
+}
+
+/// Changes limits of a tenant, or of the cluster's default. Limits that the change does not name stay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetResourceQuota {
+    /// The tenant; `None` for the cluster's default.
+    pub tenant: Option<TenantId>,
+    /// The new amounts. `None` removes a limit.
+    pub limits: BTreeMap<Limited, Option<u64>>,
+}
+
+impl State {
+    /// The tenant's own limits, or the cluster's default for `None`.
+    pub fn resource_quota(&self, tenant: Option<TenantId>) -> Option<&ResourceQuota> {
+        self.resource_quotas.get(&tenant.unwrap_or(DEFAULT_QUOTA))
+    }
+
+    /// The tenant's limit of a resource: its own, or the cluster's default. `None` without a limit.
+    pub fn limit_of(&self, tenant: TenantId, limited: &Limited) -> Option<u64> {
+        let own = self.resource_quota(Some(tenant)).and_then(|quota| quota.get(limited));
+        own.or_else(|| self.resource_quota(None)?.get(limited))
+    }
+
+    /// The limit of waiting tasks of tenants without their own.
+    pub fn default_queued_tasks(&self) -> u64 {
+        let usual = self.resource_quota(None).and_then(|quota| quota.get(&Limited::QueuedTasks));
+        usual.unwrap_or(limits::TENANT_QUEUED_TASKS)
+    }
+
+    /// The submission rate of tenants without their own. If unset, only the servers' own limits apply.
+    pub fn default_rate(&self) -> Option<RateLimit> {
+        let usual = self.resource_quota(None)?;
+        let tasks_per_second = usual.get(&Limited::TasksPerSecond)?;
+        let burst = usual.get(&Limited::BurstTasks).unwrap_or(tasks_per_second);
+        Some(RateLimit { tasks_per_second, burst })
+    }
+
+    /// The submission rate of a tenant: its own, or else the default. If unset, only the servers' own limits apply.
+    pub fn rate_of(&self, tenant: TenantId) -> Option<RateLimit> {
+        self.quota(tenant).and_then(|row| row.quota.rate).or_else(|| self.default_rate())
+    }
+
+    pub(crate) fn check_resource_quotas(&self) -> Result<(), String> {
+        for (id, quota) in &self.resource_quotas {
+            let is_default = *id == DEFAULT_QUOTA;
+            let is_known = is_default || self.tenants.contains_key(id);
+            let is_valid = |(limited, amount): (&Limited, u64)| {
+                let (least, most) = limited.bounds();
+                (least..=most).contains(&amount) && (is_default || limited.is_held())
+            };
+            let in_bounds = quota.0.len() <= limits::QUOTA_LIMITS && quota.iter().all(is_valid);
+            let level =
+                if quota.get(&Limited::Storage).is_some() { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
+            if !is_known || quota.is_empty() || !in_bounds || self.meta.feature_level < level {
+                return Err(format!(
+                    "the resource quota of tenant {id} is of no tenant, or says nothing, or is not in force"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn set_resource_quota(&mut self, body: &SetResourceQuota) -> Result<Answer, Stop> {
+        if let Some(tenant) = body.tenant.filter(|tenant| !self.rows.tenants.contains(tenant)) {
+            return Err(Rejection::UnknownTenant(tenant).into());
+        }
+        let key = body.tenant.unwrap_or(DEFAULT_QUOTA);
+        let quota = self.rows.resource_quotas.get(&key).cloned().unwrap_or_default().changed(body)?;
+        self.return_after_quota(body.tenant);
+        if quota.is_empty() {
+            self.rows.resource_quotas.remove(&key);
+        } else {
+            self.rows.resource_quotas.insert(key, quota);
+        }
+        Ok(Answer::Identity)
+    }
+}

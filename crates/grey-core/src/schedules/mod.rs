@@ -1,0 +1,7 @@
+//! Schedules.
+
+mod apply;
+mod rows;
+
+pub use apply::*;
+pub use rows::*;

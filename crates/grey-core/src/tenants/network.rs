@@ -1,0 +1,90 @@
+//! The widest network that a cluster or a tenant allows.
+
+use serde::{Deserialize, Serialize};
+
+use super::isolation::setting_digest;
+use crate::jobs::Submit;
+use crate::model::{
+    Answer, ExecutorKind, NETWORK_LEVEL, Rejection, SandboxLevel, TaskNetwork, TaskSpec, TenantId,
+};
+use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+
+/// Sets the widest network of a tenant's tasks, or of the tasks of all tenants without a setting. It applies to jobs
+/// that are submitted afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetNetwork {
+    /// The tenant; without one, the whole cluster.
+    pub tenant: Option<TenantId>,
+    /// The widest network; `None` removes the setting.
+    pub widest: Option<TaskNetwork>,
+}
+
+/// The widest network without any setting. A network of its own gives a task no access to machines of the cluster.
+const USUAL: TaskNetwork = TaskNetwork::Internet;
+
+fn network_key(tenant: Option<TenantId>) -> IdentityKey {
+    IdentityKey::Network(setting_digest(tenant))
+}
+
+impl SetNetwork {
+    /// The row of the setting.
+    pub(crate) fn row(&self) -> (IdentityKey, Option<IdentityRow>) {
+        (network_key(self.tenant), self.widest.map(IdentityRow::Network))
+    }
+}
+
+impl State {
+    /// The widest network that is set for a tenant, or for the cluster.
+    pub fn network_setting(&self, tenant: Option<TenantId>) -> Option<TaskNetwork> {
+        match self.identity.rows.get(&network_key(tenant)) {
+            Some(IdentityRow::Network(widest)) => Some(*widest),
+            _ => None,
+        }
+    }
+
+    /// The widest network of the tasks that a tenant submits now. Its own setting replaces that of the cluster.
+    pub fn widest_network(&self, tenant: TenantId) -> TaskNetwork {
+        self.network_setting(Some(tenant)).or_else(|| self.network_setting(None)).unwrap_or(USUAL)
+    }
+
+    /// Refuses tasks at the isolation level `full` with a network that their tenant may not use.
+    pub(crate) fn check_networks(&self, body: &Submit) -> Result<(), Rejection> {
+        let (widest, least) = (self.widest_network(body.tenant), self.least_isolation(body.tenant));
+        let is_refused = |spec: &TaskSpec| {
+            let is_full = spec.least_isolation().max(least) >= SandboxLevel::Full;
+            is_full && spec.executor == ExecutorKind::Process && spec.network() > widest
+        };
+        let Some(number) = body.groups.iter().position(|group| is_refused(&group.spec)) else {
+            return Ok(());
+        };
+        let network = body.groups.get(number).map_or(TaskNetwork::None, |group| group.spec.network()).name();
+        let tenant = self.tenants.get(&body.tenant).map_or_else(String::new, |row| row.name.to_string());
+        let problem = format!(
+            "is `{network}`, and the widest network of the tenant is `{}`; an operator can allow it: `grey tenant network {tenant} {network}`",
+            widest.name()
+        );
+        Err(Rejection::OutOfBounds { field: format!("tasks[{number}].network"), problem, limit: 0 })
+    }
+
+    pub(crate) fn check_network_setting(&self) -> Result<(), String> {
+        if self.meta.feature_level < NETWORK_LEVEL {
+            return Err("the state has a widest network, which came with a later feature level".to_owned());
+        }
+        Ok(())
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn set_network(&mut self, body: &SetNetwork) -> Result<Answer, Stop> {
+        if let Some(tenant) = body.tenant
+            && self.rows.tenants.get(&tenant).is_none()
+        {
+            return Err(Rejection::UnknownTenant(tenant).into());
+        }
+        match body.row() {
+            (key, Some(row)) => self.rows.identity.insert(key, row),
+            (key, None) => self.rows.identity.remove(&key),
+        }
+        Ok(Answer::Identity)
+    }
+}

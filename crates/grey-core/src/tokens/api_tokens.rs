@@ -1,0 +1,154 @@
+//! Tokens of the client API. The state stores only the digests of their secrets.
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use crate::model::{Answer, EXPIRED_TOKENS_LEVEL, Rejection, TenantId, limits};
+use crate::state::{Application, FIRST, IdentityKey, IdentityRow, LAST, State, Stop, full, name, refuse};
+
+/// The role of a principal with a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum TokenRole {
+    /// Reads the data of the tenant.
+    Viewer,
+    /// Also submits and cancels jobs of the tenant.
+    Submitter,
+    /// Also creates tokens of the tenant.
+    TenantAdmin,
+    /// Manages the cluster.
+    Operator,
+    /// Reads everything and changes nothing.
+    Auditor,
+    /// Reads audit records and nothing else. It needs [`crate::AUDIT_LEVEL`].
+    AuditReader,
+}
+
+impl TokenRole {
+    pub const ALL: [TokenRole; 6] = [
+        TokenRole::Viewer,
+        TokenRole::Submitter,
+        TokenRole::TenantAdmin,
+        TokenRole::Operator,
+        TokenRole::Auditor,
+        TokenRole::AuditReader,
+    ];
+
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            TokenRole::Viewer => "viewer",
+            TokenRole::Submitter => "submitter",
+            TokenRole::TenantAdmin => "tenant-admin",
+            TokenRole::Operator => "operator",
+            TokenRole::Auditor => "auditor",
+            TokenRole::AuditReader => "audit-reader",
+        }
+    }
+
+    /// Whether the role applies to a single tenant.
+    pub fn is_of_tenant(self) -> bool {
+        matches!(self, TokenRole::Viewer | TokenRole::Submitter | TokenRole::TenantAdmin)
+    }
+}
+
+/// A token of the client API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRow {
+    /// Digest of the secret.
+    pub id: Digest,
+    /// The name for people.
+    pub name: String,
+    pub role: TokenRole,
+    /// The tenant, if the role applies to a single one.
+    pub tenant: Option<TenantId>,
+    /// The expiry, milliseconds since 1970.
+    pub expires_wall_ms: u64,
+    /// The time of its creation, milliseconds since 1970.
+    pub created_wall_ms: u64,
+    /// The principal that created the token.
+    pub created_by: String,
+}
+
+/// Creates a token of the client API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateToken {
+    pub token: TokenRow,
+}
+
+/// Revokes a token of the client API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevokeToken {
+    /// Digest of its secret.
+    pub id: Digest,
+}
+
+impl State {
+    /// Tokens of the client API. Some may have expired.
+    pub fn tokens(&self) -> impl Iterator<Item = &TokenRow> {
+        let range = IdentityKey::Token(FIRST)..=IdentityKey::Token(LAST);
+        self.identity.rows.range(range).filter_map(|(_, row)| match row {
+            IdentityRow::Token(row) => Some(row),
+            _ => None,
+        })
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn check_token(&self, token: &TokenRow) -> Result<(), Stop> {
+        name("name", &token.name)?;
+        if token.created_by.len() > limits::NAME_BYTES {
+            return refuse("created_by", "is too long", limits::NAME_BYTES as u64);
+        }
+        if token.role.is_of_tenant() != token.tenant.is_some() {
+            return refuse("tenant", "is missing for a role within a tenant, or given for another role", 0);
+        }
+        if let Some(tenant) = token.tenant.filter(|tenant| !self.rows.tenants.contains(tenant)) {
+            return Err(Rejection::UnknownTenant(tenant).into());
+        }
+        let longest = token.created_wall_ms.saturating_add(limits::TOKEN_MS);
+        if token.expires_wall_ms <= token.created_wall_ms || token.expires_wall_ms > longest {
+            return refuse("expires", "is in the past, or too far in the future", limits::TOKEN_MS);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn create_token(&mut self, body: CreateToken) -> Result<Answer, Stop> {
+        self.sweep(body.token.created_wall_ms);
+        self.check_token(&body.token)?;
+        let key = IdentityKey::Token(body.token.id);
+        if self.rows.identity.get(&key).is_some() {
+            return refuse("id", "is taken", 0);
+        }
+        let wall_ms = body.token.created_wall_ms;
+        let counts_expired = self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL;
+        let (mut all, mut alike) = (0_usize, 0);
+        for row in self.rows.base.tokens() {
+            all += 1;
+            let counts = counts_expired || row.expires_wall_ms >= wall_ms;
+            alike += usize::from(counts && row.tenant == body.token.tenant);
+        }
+        if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, IdentityKey::Token(_))))
+            >= limits::TOKENS
+        {
+            return full("tokens", limits::TOKENS);
+        }
+        if alike >= limits::TENANT_TOKENS {
+            // Audit records have this text, so earlier levels keep theirs.
+            return full(
+                if counts_expired { "tokens of the tenant" } else { "valid tokens" },
+                limits::TENANT_TOKENS,
+            );
+        }
+        self.rows.identity.insert(key, IdentityRow::Token(body.token));
+        Ok(Answer::Identity)
+    }
+
+    pub(crate) fn revoke_token(&mut self, body: &RevokeToken) -> Result<Answer, Stop> {
+        let key = IdentityKey::Token(body.id);
+        if self.rows.identity.get(&key).is_none() {
+            return Err(Rejection::UnknownToken(body.id).into());
+        }
+        self.rows.identity.remove(&key);
+        Ok(Answer::Identity)
+    }
+}

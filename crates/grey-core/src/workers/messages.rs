@@ -1,0 +1,119 @@
+//! Messages between a worker and the leader.
+//!
+//! A worker opens a session when it registers. The leader numbers its messages within a session, so the worker notices
+//! a missing one. It then registers again, which repairs the effects of the lost message.
+
+use serde::{Deserialize, Serialize};
+
+use super::register::RegisterWorker;
+use super::report::Report;
+use super::revoke::Revoked;
+use crate::model::{Assignment, AttemptId, WorkerId};
+
+/// The reason why a worker offers no slots. It stands among the tags of the worker's task options.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Closure {
+    /// The worker's process ends soon.
+    Stopping,
+    DiskFull,
+}
+
+impl Closure {
+    /// The announced tag. It never changes.
+    pub fn tag(self) -> u16 {
+        match self {
+            Closure::Stopping => 0xf401,
+            Closure::DiskFull => 0xf402,
+        }
+    }
+
+    /// The reason among the tags that a worker has announced. Workers of earlier versions announce none.
+    pub fn among(tags: &[u16]) -> Option<Closure> {
+        [Closure::Stopping, Closure::DiskFull].into_iter().find(|closure| tags.contains(&closure.tag()))
+    }
+
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Closure::Stopping => "stopping",
+            Closure::DiskFull => "disk_full",
+        }
+    }
+}
+
+/// A heartbeat. Its answer extends the worker's lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub worker: WorkerId,
+    pub incarnation: u64,
+    pub session: u64,
+    /// The number of the heartbeat within the session, from 1.
+    pub number: u64,
+}
+
+/// The messages of a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FromWorker {
+    Register(RegisterWorker),
+    Report(Report),
+    /// Returned attempts. The message may get lost: the leader asks for the attempts again, or they are lost with this
+    /// incarnation.
+    Revoked(Revoked),
+    Heartbeat(Heartbeat),
+}
+
+/// A message of the leader to a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ToWorker {
+    /// The incarnation of the receiver.
+    pub incarnation: u64,
+    /// The session of the receiver.
+    pub session: u64,
+    /// The number of the message within the session, from 0 without gaps.
+    pub number: u64,
+    pub message: WorkerMessage,
+}
+
+/// The kinds of [`ToWorker`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WorkerMessage {
+    /// The worker is registered.
+    Registered {
+        /// The worker's number.
+        worker: WorkerId,
+        /// Attempts that the worker holds and the state does not have. The worker must stop them.
+        unknown: Vec<AttemptId>,
+    },
+    Assign(Box<Assignment>),
+    /// Stop a cancelled attempt.
+    Stop(AttemptId),
+    /// Change the timeout of attempts, in milliseconds.
+    ChangeTimeout(Vec<AttemptId>, u64),
+    /// Return these attempts if they have not started.
+    Revoke(Vec<AttemptId>),
+    /// The answer to the report with this number.
+    Reported(u64, ReportAnswer),
+    /// The answer to the heartbeat with this number. The sender has confirmed after its arrival that it is the leader.
+    Heard(u64),
+    /// The server cannot serve the worker. `leader` is the server that may, or 0 if none is known. The message ends
+    /// the session, whatever its number.
+    Unavailable {
+        leader: u64,
+    },
+    /// Sign statements of version 2 until the session ends. Only for workers that announced
+    /// [`crate::SIGNS_V2_TAG`].
+    SignVersion2,
+}
+
+/// The cluster's answer to a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReportAnswer {
+    /// The report is accepted, or was accepted before. The worker can delete it.
+    Accepted,
+    /// The worker does not hold these attempts. It sends the report again without them.
+    NotHeld(Vec<AttemptId>),
+    /// An earlier report is missing. The worker sends this one again after it.
+    TooEarly,
+    /// The worker is unknown, or has registered again since. It must register.
+    Unregistered,
+}

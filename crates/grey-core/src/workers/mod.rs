@@ -1,0 +1,25 @@
+//! Workers: their registration and health, and the attempts that they get and report.
+
+mod breaker;
+mod capacity_index;
+mod messages;
+mod place;
+mod presence;
+mod quarantine;
+mod register;
+mod report;
+mod report_check;
+mod revoke;
+mod rows;
+
+pub use breaker::*;
+pub(crate) use capacity_index::*;
+pub use messages::*;
+pub use place::*;
+pub use presence::*;
+pub use quarantine::*;
+pub use register::*;
+pub use report::*;
+pub use report_check::*;
+pub use revoke::*;
+pub use rows::*;

@@ -1,0 +1,212 @@
+//! Workers without heartbeats. They are suspected first, and lost once their lease has expired.
+
+use std::collections::BTreeSet;
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, WorkerHealth};
+use super::rows::{Presence, Worker};
+use crate::jobs::Phase;
+use crate::model::{
+    Answer, AttemptId, DRAINED_LOSS_LEVEL, ENTRY_TIME_LEVEL, Effect, Event, EventKind, JobId,
+    QUARANTINE_TIME_LEVEL, Rejection, TaskId, WORKER_RECOVERY_LEVEL, WorkerId, limits,
+};
+use crate::state::{Application, Stop};
+
+/// Marks a worker as suspect after missing heartbeats, or clears the mark. A suspect worker gets no new tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuspectWorker {
+    pub worker: WorkerId,
+    pub incarnation: u64,
+    pub session: u64,
+    /// Whether the worker becomes suspect.
+    pub suspected: bool,
+}
+
+/// Declares a worker lost. Its lease has expired, so it runs nothing any more. Its tasks return to the queue and get a
+/// new epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoseWorker {
+    pub worker: WorkerId,
+    pub incarnation: u64,
+    /// The session that is lost. A later session is not affected.
+    pub session: u64,
+}
+
+/// Quarantines a worker that keeps failing through no fault of its tasks. It gets no tasks for a while, and only a few
+/// at first afterwards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuarantineWorker {
+    pub worker: WorkerId,
+    pub incarnation: u64,
+    pub session: u64,
+}
+
+/// An operator's order to quarantine a worker, or to end its quarantine or probation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetQuarantine {
+    /// The worker's node.
+    pub node: Digest,
+    /// Whether the worker is in quarantine afterwards.
+    pub quarantined: bool,
+}
+
+impl Application<'_> {
+    /// Refuses messages of or about an earlier session of a worker, and of a lost worker.
+    pub(crate) fn check_session(&self, worker: WorkerId, session: u64) -> Result<(), Rejection> {
+        let row = self.rows.workers.get(&worker).ok_or(Rejection::UnknownWorker(worker))?;
+        if row.session != session {
+            return Err(Rejection::StaleSession { worker, given: session, present: row.session });
+        }
+        if row.presence == Presence::Lost { Err(Rejection::WorkerLost(worker)) } else { Ok(()) }
+    }
+
+    fn check_life(&self, worker: WorkerId, incarnation: u64, session: u64) -> Result<(), Rejection> {
+        let row = self.rows.workers.get(&worker).ok_or(Rejection::UnknownWorker(worker))?;
+        if row.incarnation != incarnation {
+            let present = row.incarnation;
+            return Err(Rejection::StaleIncarnation { worker, given: incarnation, present });
+        }
+        self.check_session(worker, session)
+    }
+
+    pub(crate) fn suspect_worker(&mut self, body: &SuspectWorker) -> Result<Answer, Stop> {
+        self.check_life(body.worker, body.incarnation, body.session)?;
+        let event = if body.suspected { HealthEvent::Suspected } else { HealthEvent::Heard };
+        self.judge(body.worker, event)?;
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn quarantine_worker(&mut self, body: &QuarantineWorker) -> Result<Answer, Stop> {
+        self.check_life(body.worker, body.incarnation, body.session)?;
+        self.judge(body.worker, HealthEvent::Failed)?;
+        Ok(Answer::Done)
+    }
+
+    /// An operator's order. It names the node, because it concerns the machine and not one session of its worker.
+    pub(crate) fn set_quarantine(&mut self, body: &SetQuarantine) -> Result<Answer, Stop> {
+        let known = self.rows.base.workers.iter().find(|(_, row)| row.node == body.node);
+        let Some((worker, _)) = known else {
+            return match self.rows.base.node(&body.node) {
+                Some(_) => {
+                    Err(Rejection::NotAdmitted("the node has not registered as a worker".to_owned()).into())
+                }
+                None => Err(Rejection::UnknownNode(body.node).into()),
+            };
+        };
+        let event = if body.quarantined { HealthEvent::QuarantineOrdered } else { HealthEvent::Released };
+        self.judge(*worker, event)?;
+        Ok(Answer::Identity)
+    }
+
+    /// Applies the quarantine policy to an event of a worker.
+    pub(crate) fn judge(&mut self, worker: WorkerId, event: HealthEvent) -> Result<(), Stop> {
+        let options = QuarantineOptions::default();
+        let room = event != HealthEvent::Failed || self.has_quarantine_room(worker, &options);
+        let begins = matches!(event, HealthEvent::Failed | HealthEvent::QuarantineOrdered);
+        let now_ms = match begins && self.rows.meta.feature_level >= QUARANTINE_TIME_LEVEL {
+            true => self.deadline_base_ms(),
+            false => self.rows.meta.time_ms,
+        };
+        let row = self.worker_mut(worker)?;
+        let (quarantine, consequence) = row.quarantine.after(event, now_ms, room, &options);
+        row.quarantine = quarantine;
+        if consequence == HealthTransition::Alert {
+            self.rows.meta.quarantine_alerts = self.rows.meta.quarantine_alerts.saturating_add(1);
+        }
+        Ok(())
+    }
+
+    fn has_quarantine_room(&self, judged: WorkerId, options: &QuarantineOptions) -> bool {
+        let workers = &self.rows.base.workers;
+        let in_quarantine =
+            |row: &Worker| matches!(row.quarantine.standing, WorkerHealth::Quarantined { .. });
+        let counts_all = self.rows.meta.feature_level < DRAINED_LOSS_LEVEL;
+        let counted = workers.iter().filter(|(id, row)| {
+            counts_all || **id == judged || row.presence != Presence::Lost || in_quarantine(row)
+        });
+        options.has_room(
+            workers.values().filter(|row| in_quarantine(row)).count() as u64,
+            counted.count() as u64,
+        )
+    }
+
+    /// Whether any other worker is reachable. If none is, the fault is not this worker's, and no other worker could
+    /// take over its tasks.
+    pub(crate) fn is_another_heard(&self, worker: WorkerId) -> bool {
+        let mut others = self.rows.base.workers.iter().filter(|(other, _)| **other != worker);
+        others.any(|(_, row)| row.presence == Presence::Present && !row.is_suspect())
+    }
+
+    /// Returns all tasks of a lost worker to the queue.
+    pub(crate) fn lose_worker(&mut self, body: &LoseWorker) -> Result<Answer, Stop> {
+        self.check_life(body.worker, body.incarnation, body.session)?;
+        let worker = body.worker;
+        let held: Vec<AttemptId> = self
+            .rows
+            .base
+            .live
+            .iter()
+            .filter(|(_, live)| live.phase.worker() == Some(worker))
+            .map(|(task, live)| AttemptId { task: *task, epoch: live.epoch })
+            .collect();
+        let level = self.rows.meta.feature_level;
+        let was_drained = level >= DRAINED_LOSS_LEVEL
+            && held.is_empty()
+            && self.rows.workers.get(&worker).is_some_and(|row| row.slots == 0);
+        let mut jobs = BTreeSet::new();
+        for attempt in held {
+            jobs.insert(self.lose_held(attempt)?);
+        }
+        self.worker_mut(worker)?.presence = Presence::Lost;
+        self.judge(worker, HealthEvent::Suspected)?;
+        if level < WORKER_RECOVERY_LEVEL || !was_drained && self.is_another_heard(worker) {
+            self.judge(worker, HealthEvent::Failed)?;
+        }
+        for job in jobs {
+            let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
+            self.end_job_if_done(job, wall_ms)?;
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Loses an attempt that a worker holds, and notifies the watchers of its job.
+    pub(crate) fn lose_held(&mut self, attempt: AttemptId) -> Result<JobId, Stop> {
+        self.lose_held_until(attempt, Phase::Ready)
+    }
+
+    /// Like [`Application::lose_held`], with the phase in which the task waits.
+    pub(crate) fn lose_held_until(&mut self, attempt: AttemptId, waiting: Phase) -> Result<JobId, Stop> {
+        let live = self.rows.live.get(&attempt.task).ok_or(Stop::Bug("a live task disappeared"))?;
+        let (job, _) = self.job_and_tenant(live.group)?;
+        self.lose_until(attempt, waiting, self.ran_in_vain(live))?;
+        let retry = self.rows.live.contains(&attempt.task);
+        let kind = EventKind::AttemptEnded { task: attempt.task, outcome: "lost", exit_code: None, retry };
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        Ok(job)
+    }
+
+    /// Handles an attempt that its worker did not end at its timeout. The cluster asks the worker again after each
+    /// grace period, and quarantines it if another worker is there. The attempt stays charged until the worker reports
+    /// it or is lost, because it may still run.
+    pub(crate) fn overdue(&mut self, task: TaskId) -> Result<(), Stop> {
+        let again_ms = self.rows.meta.time_ms.saturating_add(limits::TIMEOUT_GRACE_MS);
+        let live = self.rows.live.get_mut(&task).ok_or(Stop::Bug("a clock without its task"))?;
+        let Phase::Running { worker } = live.phase else {
+            return Err(Stop::Bug("a clock of an attempt that does not run"));
+        };
+        if let Some(clock) = &mut live.clock {
+            clock.overdue_ms = again_ms;
+        }
+        let (attempt, group, changed_ms) =
+            (AttemptId { task, epoch: live.epoch }, live.group, live.timeout_ms);
+        let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;
+        let timeout_ms = changed_ms.unwrap_or(spec.timeout_ms);
+        self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
+        if self.rows.meta.feature_level < ENTRY_TIME_LEVEL || self.is_another_heard(worker) {
+            self.judge(worker, HealthEvent::Failed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,393 @@
+//! Reports of workers about started and finished attempts. At most 1 result of a task is accepted.
+
+use std::collections::BTreeSet;
+
+use grey_proof::{LogEntry, leaf_hash};
+use serde::{Deserialize, Serialize};
+
+use super::quarantine::{HealthEvent, WorkerHealth};
+use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
+use crate::model::{
+    Answer, AttemptId, AttemptPointer, Effect, Event, EventKind, ExecutorKind, Finished, HistoryRecord,
+    JobId, Outcome, Rejection, ReportRecord, ReportedRun, RunContext, SignedRoot, StatementVersion, TaskId,
+    TaskRange, WORKER_RECOVERY_LEVEL, WorkerId, limits, report_digest,
+};
+use crate::state::{Application, Stop};
+
+/// Attempts of a worker that started or ended since its last report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub worker: WorkerId,
+    pub incarnation: u64,
+    /// The session of the worker. Reports of earlier sessions are refused.
+    pub session: u64,
+    /// The number of the report within the incarnation. It increases by 1.
+    pub sequence: u64,
+    /// The number of attempts that the worker wants to hold from this report on.
+    pub slots: u32,
+    /// Attempts that have started and have not ended.
+    pub started: Vec<AttemptId>,
+    /// Attempts that have ended.
+    pub finished: Vec<Finished>,
+    /// The signature over `finished`; absent exactly when nothing finished.
+    pub signed: Option<SignedRoot>,
+}
+
+impl Report {
+    /// The version of its statements. A report without results has none, and counts as version 1.
+    pub fn version(&self) -> StatementVersion {
+        self.signed.as_ref().map_or(StatementVersion::V1, |signed| signed.version)
+    }
+
+    /// Restores the version of a decoded report with statements of version 2. `None` if it has no results, because
+    /// such reports are encoded as version 1.
+    pub fn of_version_2(mut self) -> Option<Report> {
+        self.signed.as_mut()?.version = StatementVersion::V2;
+        Some(self)
+    }
+}
+
+/// The results of a report's finished runs.
+#[derive(Default)]
+struct Tally {
+    runs: Vec<ReportedRun>,
+    refused: Vec<u32>,
+    pointers: Vec<(TaskRange, u32, u32)>,
+    jobs: BTreeSet<JobId>,
+    latest_wall_ms: u64,
+}
+
+impl Application<'_> {
+    pub(crate) fn report(&mut self, body: Report) -> Result<Answer, Stop> {
+        check_shape(&body)?;
+        let row = self.rows.workers.get(&body.worker).ok_or(Rejection::UnknownWorker(body.worker))?;
+        if row.incarnation != body.incarnation {
+            return Err(Rejection::StaleIncarnation {
+                worker: body.worker,
+                given: body.incarnation,
+                present: row.incarnation,
+            }
+            .into());
+        }
+        let (node, last_sequence) = (row.node, row.last_sequence);
+        self.check_session(body.worker, body.session)?;
+        self.check_not_blocked(&node)?;
+        if body.sequence <= last_sequence {
+            #[cfg(feature = "mutants")]
+            if self.rows.base.mutant == Some(crate::Mutant::ReplayCompletion) {
+                for run in &body.finished {
+                    let pointer = AttemptPointer { position: 0, leaf: 0 };
+                    let (tasks, epoch) = (run.tasks, run.epoch.0);
+                    self.effects.push(Effect::History(HistoryRecord::Attempts { tasks, epoch, pointer }));
+                }
+            }
+            return Ok(Answer::Reported { duplicate: true });
+        }
+        let expected = last_sequence.saturating_add(1);
+        if body.sequence != expected {
+            return Err(
+                Rejection::ReportOutOfOrder { worker: body.worker, given: body.sequence, expected }.into()
+            );
+        }
+        let worker = self.worker_mut(body.worker)?;
+        worker.last_sequence = body.sequence;
+        worker.slots = body.slots.min(limits::WORKER_SLOTS);
+        for attempt in &body.started {
+            self.start(body.worker, *attempt)?;
+        }
+        if let Some(signed) = body.signed {
+            self.finish_all(body.worker, body.sequence, signed, body.finished)?;
+        }
+        Ok(Answer::Reported { duplicate: false })
+    }
+
+    fn start(&mut self, worker: WorkerId, attempt: AttemptId) -> Result<(), Stop> {
+        let Some(live) = self.rows.live.get(&attempt.task) else { return Ok(()) };
+        if live.epoch != attempt.epoch || live.phase != (Phase::Assigned { worker }) {
+            return Ok(());
+        }
+        if self.lacks_tier(worker, live.group)? {
+            self.effects.push(Effect::Stop { worker, attempt });
+            return Ok(());
+        }
+        let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
+        let executor = spec.executor;
+        let clock = self.run_clock(live.timeout_ms, spec);
+        let (job, _) = self.job_and_tenant(live.group)?;
+        self.move_count(job, ASSIGNED, RUNNING, 1)?;
+        if let Some(live) = self.rows.live.get_mut(&attempt.task) {
+            live.phase = Phase::Running { worker };
+            live.clock = Some(clock);
+        }
+        self.executor_started(worker, executor, attempt.task);
+        self.note_started(job, attempt);
+        Ok(())
+    }
+
+    fn note_started(&mut self, job: JobId, attempt: AttemptId) {
+        let kind = EventKind::AttemptStarted(attempt);
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+    }
+
+    fn finish_all(
+        &mut self,
+        worker: WorkerId,
+        sequence: u64,
+        signed: SignedRoot,
+        finished: Vec<Finished>,
+    ) -> Result<(), Stop> {
+        let mut tally = Tally::default();
+        let mut leaf = 0u32;
+        for run in finished {
+            let count = run.tasks.count;
+            self.finish_run(worker, run, leaf, &mut tally)?;
+            leaf = leaf.saturating_add(count);
+        }
+        self.append_to_log(worker, sequence, signed, leaf, &mut tally)?;
+        for job in tally.jobs {
+            self.end_job_if_done(job, tally.latest_wall_ms)?;
+        }
+        Ok(())
+    }
+
+    fn finish_run(
+        &mut self,
+        worker: WorkerId,
+        run: Finished,
+        leaf: u32,
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        let mut context: Option<RunContext> = None;
+        let mut group: Option<TaskId> = None;
+        let mut assigned = Vec::with_capacity(run.usage.len());
+        let mut accepted: Option<(TaskRange, u32)> = None;
+        for (offset, task) in (0u32..).zip(run.tasks.tasks()) {
+            let attempt = AttemptId { task, epoch: run.epoch };
+            let duration_us = run.usage.get(offset as usize).map_or(0, |usage| usage.duration_us);
+            // A run belongs to 1 group, because its attempts share a context. Attempts of other groups are refused.
+            let live = self
+                .held_attempt(worker, attempt)
+                .filter(|live| group.is_none_or(|group| group == live.group));
+            assigned.push(live.as_ref().map_or((0, 0), |live| (live.assigned_term, live.assigned_index)));
+            if let (Some(live), None) = (&live, &context) {
+                context = Some(self.context(live.group, run.tasks.first)?);
+                group = Some(live.group);
+            }
+            if let Some(live) = &live {
+                self.charge_output(live.group, &run.result)?;
+            }
+            let live = live.filter(|live| !matches!(live.phase, Phase::Stopping { .. }));
+            let Some(live) = live else {
+                self.refuse_result(worker, attempt, Ran::Stopped(duration_us))?;
+                tally.refused.push(leaf.saturating_add(offset));
+                if let Some((tasks, first_leaf)) = accepted.take() {
+                    tally.pointers.push((tasks, run.epoch.0, first_leaf));
+                }
+                continue;
+            };
+            if self.lacks_tier(worker, live.group)? {
+                self.rows.meta.refused_results = self.rows.meta.refused_results.saturating_add(1);
+                tally.jobs.insert(self.lose_held(attempt)?);
+                tally.refused.push(leaf.saturating_add(offset));
+                if let Some((tasks, first_leaf)) = accepted.take() {
+                    tally.pointers.push((tasks, run.epoch.0, first_leaf));
+                }
+                continue;
+            }
+            match &mut accepted {
+                Some((tasks, _)) => tasks.count += 1,
+                None => accepted = Some((TaskRange::single(task), leaf.saturating_add(offset))),
+            }
+            let job = self.finish_one(worker, attempt, &live, (run.result.outcome, duration_us))?;
+            self.compare_result(worker, attempt, (job, live.group), &run.result)?;
+            tally.jobs.insert(job);
+        }
+        if let Some((tasks, first_leaf)) = accepted {
+            tally.pointers.push((tasks, run.epoch.0, first_leaf));
+        }
+        let latest = run.usage.iter().map(|usage| usage.completed_at_ms()).max().unwrap_or(0);
+        tally.latest_wall_ms = tally.latest_wall_ms.max(latest);
+        if let Some(context) = &mut context {
+            context.assigned = assigned;
+        }
+        tally.runs.push(ReportedRun { context, finished: run });
+        Ok(())
+    }
+
+    /// The live task of an attempt that this worker holds, even if it is cancelled.
+    fn held_attempt(&self, worker: WorkerId, attempt: AttemptId) -> Option<LiveTask> {
+        let live = self.rows.live.get(&attempt.task)?;
+        #[cfg(feature = "mutants")]
+        if self.rows.base.mutant == Some(crate::Mutant::AcceptStaleEpoch) && live.phase.worker().is_some() {
+            return Some(live.clone());
+        }
+        (live.phase.worker() == Some(worker) && live.epoch == attempt.epoch).then(|| live.clone())
+    }
+
+    /// Refuses a late result. It still proves that a cancelled attempt has stopped.
+    fn refuse_result(&mut self, worker: WorkerId, attempt: AttemptId, ran: Ran) -> Result<(), Stop> {
+        self.rows.meta.refused_results = self.rows.meta.refused_results.saturating_add(1);
+        let Some(live) = self.rows.live.get(&attempt.task).cloned() else { return Ok(()) };
+        if live.epoch != attempt.epoch || live.phase != (Phase::Stopping { worker }) {
+            return Ok(());
+        }
+        let (job, _) = self.job_and_tenant(live.group)?;
+        self.release(worker, attempt.task, live.group, ran)?;
+        self.stopped(attempt.task, job)?;
+        let outcome = Outcome::Cancelled.class();
+        let kind = EventKind::AttemptEnded { task: attempt.task, outcome, exit_code: None, retry: false };
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
+        self.end_job_if_done(job, wall_ms)
+    }
+
+    fn context(&self, group: TaskId, first: TaskId) -> Result<RunContext, Stop> {
+        let (job, tenant) = self.job_and_tenant(group)?;
+        let tenant = self.rows.tenants.get(&tenant).ok_or(Stop::Bug("a job without its tenant"))?;
+        let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;
+        let stage = self.stage_of(job, group);
+        Ok(RunContext {
+            job,
+            tenant: tenant.name.clone(),
+            executor: spec.executor,
+            exec_key: spec.exec_key(stage.as_deref()),
+            first_item: RunContext::first_item_of(stage.as_deref(), spec.index_of(group, first)),
+            assigned: Vec::new(),
+        })
+    }
+
+    fn finish_one(
+        &mut self,
+        worker: WorkerId,
+        attempt: AttemptId,
+        live: &LiveTask,
+        (outcome, duration_us): (Outcome, u64),
+    ) -> Result<JobId, Stop> {
+        let (job, _) = self.job_and_tenant(live.group)?;
+        let from = held_count(live.phase);
+        let spec =
+            self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?.clone();
+        // Workers do not report the start of a short attempt. A `noop` runs nothing.
+        let has_run = spec.executor == ExecutorKind::Process && outcome != Outcome::Infrastructure;
+        if has_run && matches!(live.phase, Phase::Assigned { .. }) {
+            self.note_started(job, attempt);
+        }
+        let mut retry = false;
+        self.executor_ended(worker, spec.executor, live, outcome)?;
+        if outcome == Outcome::Infrastructure {
+            retry = live.losses < spec.retries.infrastructure;
+            let waiting = self.phase_after_loss(attempt, live.losses);
+            self.lose_until(attempt, waiting, Ran::Stopped(duration_us))?;
+        } else {
+            self.release(worker, attempt.task, live.group, Ran::Ended(duration_us))?;
+            if outcome.is_success() {
+                if matches!(self.worker_mut(worker)?.quarantine.standing, WorkerHealth::Probation { .. }) {
+                    self.judge(worker, HealthEvent::Succeeded)?;
+                }
+                self.end_task(attempt.task, job, from, End::Completed)?;
+            } else if live.failures < spec.retries.failure {
+                retry = true;
+                let until_ms = self.deadline_base_ms().saturating_add(backoff_ms(attempt, live.failures));
+                self.wait_again(attempt.task, live.group, from, |live| {
+                    live.failures += 1;
+                    live.phase = Phase::Backoff { until_ms };
+                })?;
+            } else {
+                self.end_task(attempt.task, job, from, End::Failed)?;
+            }
+        }
+        let (class, exit_code) = (outcome.class(), Some(outcome.exit_code()));
+        let kind = EventKind::AttemptEnded { task: attempt.task, outcome: class, exit_code, retry };
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        Ok(job)
+    }
+
+    /// The phase of a task after its worker could not run it. Without a back-off the task might return to the same
+    /// worker before the worker's fault is detected, and a few broken workers would use up all its retries.
+    fn phase_after_loss(&self, attempt: AttemptId, losses: u16) -> Phase {
+        if self.rows.meta.feature_level < WORKER_RECOVERY_LEVEL {
+            return Phase::Ready;
+        }
+        Phase::Backoff { until_ms: self.deadline_base_ms().saturating_add(backoff_ms(attempt, losses)) }
+    }
+
+    /// Appends 1 leaf for the whole report to the cluster's log, and emits the records from which proofs are rebuilt.
+    fn append_to_log(
+        &mut self,
+        worker: WorkerId,
+        sequence: u64,
+        signed: SignedRoot,
+        leaf_count: u32,
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        let row = self.worker_mut(worker)?;
+        let (node, certificate, incarnation) = (row.node, row.certificate, row.incarnation);
+        let cluster = self.rows.meta.cluster.ok_or(Stop::Bug("a report before the founding"))?;
+        let position = self.rows.meta.log.size();
+        let record = ReportRecord {
+            position,
+            node,
+            certificate,
+            incarnation,
+            sequence,
+            signed,
+            term: self.term,
+            index: self.index,
+            refused: core::mem::take(&mut tally.refused),
+            runs: core::mem::take(&mut tally.runs),
+        };
+        let entry = LogEntry {
+            report_digest: report_digest(cluster, &record, leaf_count),
+            term: self.term,
+            index: self.index,
+            refused: record.refused.clone(),
+        };
+        let encoded = entry.encode_v1().map_err(|_| Stop::Bug("a log entry's index is out of range"))?;
+        let hashes = self.rows.meta.log.append(leaf_hash(&encoded));
+        self.effects.push(Effect::LogGrew { position, hashes });
+        for (tasks, epoch, leaf) in tally.pointers.drain(..) {
+            let pointer = AttemptPointer { position, leaf };
+            self.effects.push(Effect::History(HistoryRecord::Attempts { tasks, epoch, pointer }));
+        }
+        self.effects.push(Effect::History(HistoryRecord::Report(Box::new(record))));
+        Ok(())
+    }
+}
+
+/// The wait before a retry, after this many earlier failures. It doubles up to a limit, and is shortened by up to 25 %
+/// so that neighbouring tasks do not return together. The attempt determines the jitter, so every replica computes the
+/// same.
+fn backoff_ms(attempt: AttemptId, failures: u16) -> u64 {
+    let doubled = limits::BACKOFF_FIRST_MS << u32::from(failures).min(16);
+    let whole = doubled.min(limits::BACKOFF_LONGEST_MS);
+    let spread = (attempt.task.0 ^ u64::from(attempt.epoch.0).rotate_left(32))
+        .wrapping_mul(0x9E37_79B9_7F4A_7C15)
+        >> 32;
+    whole - whole / 4 + spread % (whole / 4 + 1)
+}
+
+fn check_shape(body: &Report) -> Result<(), Rejection> {
+    let refuse = |field: &str, problem: &str, limit: u64| {
+        Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
+    };
+    if body.started.len() > limits::WORKER_SLOTS as usize {
+        return refuse("started", "is too long", u64::from(limits::WORKER_SLOTS));
+    }
+    let mut attempts = 0usize;
+    for run in &body.finished {
+        attempts = attempts.saturating_add(run.tasks.count as usize);
+        if run.tasks.count == 0 || run.usage.len() != run.tasks.count as usize {
+            return refuse("finished", "has a run whose figures do not match its tasks", 0);
+        }
+        if run.result.message.len() > limits::MESSAGE_BYTES {
+            return refuse("message", "is too long", limits::MESSAGE_BYTES as u64);
+        }
+    }
+    if attempts > limits::REPORT_ATTEMPTS {
+        return refuse("finished", "has too many attempts", limits::REPORT_ATTEMPTS as u64);
+    }
+    if body.signed.is_some() == body.finished.is_empty() {
+        return refuse("signed", "must be there exactly when an attempt finished", 0);
+    }
+    Ok(())
+}

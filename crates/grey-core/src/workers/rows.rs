@@ -1,0 +1,258 @@
+//! The row of a worker.
+
+use std::sync::Arc;
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
+use crate::jobs::Sums;
+use crate::model::{
+    Constraints, Devices, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier, WorkerId, isolation_of,
+    multiplied,
+};
+use crate::state::{Application, State, Stop};
+use crate::table::Table;
+
+/// Whether a worker can be reached, as the log has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Presence {
+    /// The worker has registered.
+    Present,
+    /// The worker's lease has expired. It holds nothing until it registers again.
+    Lost,
+}
+
+impl Presence {
+    /// The name in listings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Presence::Present => "present",
+            Presence::Lost => "lost",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Worker {
+    /// The node's identity.
+    pub node: Digest,
+    /// The host's name.
+    pub name: Arc<str>,
+    pub incarnation: u64,
+    pub session: u64,
+    pub presence: Presence,
+    /// The worker's health and its past quarantines.
+    pub quarantine: Quarantine,
+    /// The number of the latest report of this incarnation.
+    pub last_sequence: u64,
+    pub capacity: Resources,
+    /// Resources of all attempts that the worker holds, started or not. Prefetched ones can raise them above the
+    /// capacity.
+    pub charged: Resources,
+    /// The number of attempts that the worker wants to hold.
+    pub slots: u32,
+    /// The number of attempts that it holds.
+    pub held: u32,
+    /// The isolation that it can enforce.
+    pub sandbox: SandboxLevel,
+    pub tier: Tier,
+    /// Whether it gets no new tasks. A copy of its node's row.
+    pub cordoned: bool,
+    /// Its labels, sorted by key.
+    pub labels: Vec<(String, String)>,
+    /// Its devices, sorted by name.
+    pub devices: Vec<WorkerDevices>,
+    /// Digest of its certificate.
+    pub certificate: Digest,
+    /// The tags of the task options that the worker understands, ascending. The encoded row has them at its end if
+    /// there are any, and the state's loader reads them.
+    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    pub options: Vec<u16>,
+}
+
+/// Devices of a kind that a worker has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerDevices {
+    pub name: String,
+    /// The number of devices that the worker has.
+    pub count: u32,
+    /// Devices of the attempts that the worker holds. Prefetched ones can raise them above the count.
+    pub charged: u64,
+}
+
+impl Worker {
+    /// Whether the worker could run a task when empty.
+    pub fn suits(&self, spec: &TaskSpec) -> bool {
+        spec.resources.fits(&self.capacity) && self.is_of_kind(spec)
+    }
+
+    /// Whether the worker meets a task's requirements, apart from its resources.
+    pub(crate) fn is_of_kind(&self, spec: &TaskSpec) -> bool {
+        self.meets(&spec.constraints)
+            && self.has(&spec.devices)
+            && self.understands(&spec.options)
+            && spec.options.mounts.as_ref().is_none_or(|mounts| mounts.are_granted_by(&self.labels))
+            && !spec.options.avoids(&self.node)
+    }
+
+    /// The isolation that the worker can enforce.
+    pub fn isolation(&self) -> SandboxLevel {
+        isolation_of(self.sandbox, &self.options)
+    }
+
+    /// Whether the worker has announced each of these options.
+    pub fn understands(&self, options: &TaskOptions) -> bool {
+        options.tags().all(|tag| self.options.binary_search(&tag).is_ok())
+    }
+
+    pub fn meets(&self, constraints: &Constraints) -> bool {
+        let has = |label: &(String, String)| self.labels.binary_search(label).is_ok();
+        // Workers without evidence get no tasks, even if a task accepts them.
+        let is_known = self.tier > Tier::None;
+        is_known
+            && self.tier >= constraints.tier
+            && self.sandbox >= constraints.sandbox
+            && constraints.labels.iter().all(has)
+    }
+
+    /// Whether the worker has these devices, free or not.
+    pub fn has(&self, devices: &[Devices]) -> bool {
+        devices.iter().all(|needed| {
+            self.devices.iter().any(|kind| kind.name == needed.name && kind.count >= needed.count)
+        })
+    }
+
+    /// Whether the attempts that the worker holds need more devices of a task's kinds than it has.
+    pub(crate) fn lacks_devices(&self, spec: &TaskSpec) -> bool {
+        spec.devices.iter().any(|needed| {
+            let kind = self.devices.iter().find(|kind| kind.name == needed.name);
+            kind.is_none_or(|kind| kind.charged > u64::from(kind.count))
+        })
+    }
+
+    /// The number of attempts that the worker may hold in its present state.
+    pub fn usable_slots(&self) -> u32 {
+        match self.presence {
+            Presence::Present if self.cordoned => 0,
+            Presence::Present => self.quarantine.slots(self.slots, &QuarantineOptions::default()),
+            Presence::Lost => 0,
+        }
+    }
+
+    /// Whether the worker's heartbeats are missing.
+    pub fn is_suspect(&self) -> bool {
+        matches!(
+            self.quarantine.standing,
+            WorkerHealth::Suspect { .. } | WorkerHealth::Quarantined { silent: true, .. }
+        )
+    }
+
+    /// Whether the worker could start a task at once.
+    pub(crate) fn could_start(&self, spec: &TaskSpec) -> bool {
+        let with_it = self.charged.checked_add(&spec.resources);
+        let has_free = |needed: &Devices| {
+            let kind = self.devices.iter().find(|kind| kind.name == needed.name);
+            kind.is_some_and(|kind| u64::from(kind.count) >= kind.charged.saturating_add(needed.count.into()))
+        };
+        self.suits(spec)
+            && with_it.is_some_and(|charged| charged.fits(&self.capacity))
+            && spec.devices.iter().all(has_free)
+    }
+
+    /// Whether the attempts that the worker holds need more than it has, so that some wait for others.
+    pub(crate) fn is_overcharged(&self) -> bool {
+        !self.charged.fits(&self.capacity)
+            || self.devices.iter().any(|kind| kind.charged > u64::from(kind.count))
+    }
+
+    /// Whether some attempts wait on the worker for others. It lacks resources, or it holds more than the slots that
+    /// it asks for. The latter happens when long attempts follow a run of short ones.
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.is_overcharged() || self.held > self.slots
+    }
+
+    /// Whether the worker would be less overfull without a task. Revoking any other task is useless, because the
+    /// planner would assign it to the worker again.
+    pub(crate) fn is_relieved_of(&self, spec: &TaskSpec) -> bool {
+        let (charged, capacity, needed) = (&self.charged, &self.capacity, &spec.resources);
+        let over = |charged: u64, capacity: u64, needed: u64| charged > capacity && needed > 0;
+        let over_devices = |needed: &Devices| {
+            let kind = self.devices.iter().find(|kind| kind.name == needed.name);
+            kind.is_some_and(|kind| over(kind.charged, kind.count.into(), needed.count.into()))
+        };
+        self.held > self.slots
+            || over(charged.cpu_millicores, capacity.cpu_millicores, needed.cpu_millicores)
+            || over(charged.memory_bytes, capacity.memory_bytes, needed.memory_bytes)
+            || over(charged.disk_bytes, capacity.disk_bytes, needed.disk_bytes)
+            || spec.devices.iter().any(over_devices)
+    }
+
+    /// The number of attempts that the worker starts at once, from its slots. It asks for at least twice as many.
+    pub(crate) fn started_at_once(&self) -> u32 {
+        self.slots.div_ceil(2)
+    }
+
+    /// Charges the worker for attempts of a task. `None` if a charge would overflow.
+    pub(crate) fn charge(&mut self, spec: &TaskSpec, attempts: u32) -> Option<()> {
+        self.held = self.held.checked_add(attempts)?;
+        self.charged = self.charged.checked_add(&multiplied(&spec.resources, attempts)?)?;
+        for needed in &spec.devices {
+            let kind = self.devices.iter_mut().find(|kind| kind.name == needed.name)?;
+            let more = u64::from(needed.count).checked_mul(u64::from(attempts))?;
+            kind.charged = kind.charged.checked_add(more)?;
+        }
+        Some(())
+    }
+
+    /// Removes the charge of 1 attempt. `None` if a charge would fall below zero.
+    pub(crate) fn release(&mut self, spec: &TaskSpec) -> Option<()> {
+        self.held = self.held.checked_sub(1)?;
+        self.charged = self.charged.checked_sub(&spec.resources)?;
+        for needed in &spec.devices {
+            let kind = self.devices.iter_mut().find(|kind| kind.name == needed.name)?;
+            kind.charged = kind.charged.checked_sub(u64::from(needed.count))?;
+        }
+        Some(())
+    }
+}
+
+impl State {
+    pub fn workers(&self) -> &Table<WorkerId, Worker> {
+        &self.workers
+    }
+}
+
+impl Application<'_> {
+    pub(crate) fn worker_mut(&mut self, worker: WorkerId) -> Result<&mut Worker, Stop> {
+        self.rows.workers.get_mut(&worker).ok_or(Stop::Bug("an attempt without its worker"))
+    }
+}
+
+impl State {
+    pub(crate) fn check_workers(&self, sums: &Sums) -> Result<(), String> {
+        if sums.held.keys().any(|worker| !self.workers.contains_key(worker)) {
+            return Err("an attempt on an unknown worker".to_owned());
+        }
+        for (id, worker) in &self.workers {
+            let (held, charged) = sums.held.get(id).copied().unwrap_or_default();
+            if worker.held != held || worker.charged != charged {
+                return Err(format!("{id} is charged {} attempts and holds {held}", worker.held));
+            }
+            if worker.cordoned != self.node(&worker.node).is_some_and(|row| row.cordoned) {
+                return Err(format!("{id} is cordoned and its node is not, or the other way round"));
+            }
+            if worker.presence == Presence::Lost && held > 0 {
+                return Err(format!("{id} is lost and holds {held} attempts"));
+            }
+            for kind in &worker.devices {
+                let charged = sums.devices.get(&(*id, kind.name.clone())).copied().unwrap_or(0);
+                if kind.charged != charged {
+                    let (name, kept) = (&kind.name, kind.charged);
+                    return Err(format!("{id} is charged {kept} of {name}, its attempts say {charged}"));
+                }
+            }
+        }
+        self.check_breakers()
+    }
+}
