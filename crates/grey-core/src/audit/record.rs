@@ -12,7 +12,7 @@ use crate::model::{
     AUDIT_LEVEL, Answer, AttemptId, AuditLeaf, Effect, HistoryRecord, Rejection, SandboxLevel, TaskNetwork,
     TenantId, limits,
 };
-use crate::state::{Application, IdentityKey, IdentityRow, Stop};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 use crate::tokens::TokenRow;
 
 /// The audited part of a command: the action, its target, and the new values.
@@ -35,10 +35,10 @@ fn time(unix_ms: u64) -> String {
     utc(unix_ms).unwrap_or_else(|| "never".to_owned())
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     fn node_name(&self, node: &Digest) -> String {
-        match self.rows.identity.get(&IdentityKey::Node(*node)) {
-            Some(IdentityRow::Node(row)) => format!("node {} ({node})", row.name),
+        match self.rows.cluster.get(&ClusterKey::Node(*node)) {
+            Some(ClusterRow::Node(row)) => format!("node {} ({node})", row.name),
             _ => format!("node {node}"),
         }
     }
@@ -126,8 +126,8 @@ impl Application<'_> {
                 own = Some(Description { action: "token.login", ..described });
                 ("token.login", String::new())
             }
-            Command::RevokeToken(body) => match self.rows.identity.get(&IdentityKey::Token(body.id)) {
-                Some(IdentityRow::Token(row)) => {
+            Command::RevokeToken(body) => match self.rows.cluster.get(&ClusterKey::Token(body.id)) {
+                Some(ClusterRow::Token(row)) => {
                     tenant = row.tenant.map(|tenant| self.tenant_name(tenant)).unwrap_or_default();
                     ("token.revoke", format!("token {} ({})", row.name, row.id))
                 }
@@ -328,14 +328,14 @@ impl Application<'_> {
     }
 
     fn append_record(&mut self, mut record: AuditRecord) -> Result<(), Stop> {
-        let before = match self.rows.identity.get(&IdentityKey::Audit) {
-            Some(IdentityRow::Audit(row)) => row.records,
+        let before = match self.rows.cluster.get(&ClusterKey::Audit) {
+            Some(ClusterRow::Audit(row)) => row.records,
             _ => 0,
         };
         let records = before.saturating_add(1);
         (record.number, record.term, record.index) = (records, self.term, self.index);
         let bytes = record.encode_v1().map_err(|_| Stop::Bug("an audit record's number is out of range"))?;
-        self.rows.identity.insert(IdentityKey::Audit, IdentityRow::Audit(AuditRow { records }));
+        self.rows.cluster.insert(ClusterKey::Audit, ClusterRow::Audit(AuditRow { records }));
         let position = self.rows.meta.log.size();
         let hashes = self.rows.meta.log.append(leaf_hash(&bytes));
         self.effects.push(Effect::LogGrew { position, hashes });

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::{AUDIT_LEVEL, TenantId, limits};
-use crate::state::{IdentityKey, IdentityRow, State};
+use crate::state::{ClusterKey, ClusterRow, State};
 
 /// The actor of changes that the cluster makes itself.
 pub const CLUSTER_ACTOR: &str = "cluster";
@@ -76,8 +76,8 @@ pub struct AuditRow {
 impl State {
     /// The number of audit records so far.
     pub fn audit_records(&self) -> u64 {
-        match self.identity.rows.get(&IdentityKey::Audit) {
-            Some(IdentityRow::Audit(row)) => row.records,
+        match self.cluster.get(&ClusterKey::Audit) {
+            Some(ClusterRow::Audit(row)) => row.records,
             _ => 0,
         }
     }

@@ -6,7 +6,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{AUTHORITY_LEVEL, Answer, Rejection, limits};
-use crate::state::{Application, FIRST, IdentityKey, IdentityRow, LAST, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction};
 
 /// The current issuing key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,8 +48,8 @@ pub struct SetIssuingAuthority {
 
 impl State {
     pub fn issuing_authority(&self) -> Option<&AuthorityRow> {
-        match self.identity.rows.get(&IdentityKey::Authority) {
-            Some(IdentityRow::Authority(row)) => Some(row),
+        match self.cluster.get(&ClusterKey::Authority) {
+            Some(ClusterRow::Authority(row)) => Some(row),
             _ => None,
         }
     }
@@ -58,9 +58,9 @@ impl State {
     /// ones, and of those before a restore. The first key of a cluster is included once another one has replaced it.
     pub fn issuers(&self) -> impl Iterator<Item = &[u8]> {
         let cluster = self.meta().cluster;
-        let range = IdentityKey::Certificate(FIRST)..=IdentityKey::Certificate(LAST);
-        self.identity.rows.range(range).filter_map(move |(_, row)| match row {
-            IdentityRow::Certificate(of, bytes) if Some(*of) == cluster => Some(bytes.as_slice()),
+        let range = ClusterKey::Certificate(FIRST)..=ClusterKey::Certificate(LAST);
+        self.cluster.range(range).filter_map(move |(_, row)| match row {
+            ClusterRow::Certificate(of, bytes) if Some(*of) == cluster => Some(bytes.as_slice()),
             _ => None,
         })
     }
@@ -83,7 +83,7 @@ fn not_followed<T>(why: &str) -> Result<T, Stop> {
     Err(Rejection::NotAdmitted(format!("the issuing key is refused: {why}")).into())
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_issuing_authority(&mut self, body: SetIssuingAuthority) -> Result<Answer, Stop> {
         if self.rows.base.nodes().next().is_none() {
             return not_followed("a local cluster has no issuing key");
@@ -109,7 +109,7 @@ impl Application<'_> {
             self.keep_certificate(cluster, id, bytes)?;
         }
         let (issuer, bytes) = body.issuer;
-        if self.rows.identity.get(&IdentityKey::Certificate(issuer)).is_some() {
+        if self.rows.cluster.get(&ClusterKey::Certificate(issuer)).is_some() {
             return not_followed("its certificate is already known");
         }
         self.keep_certificate(cluster, issuer, bytes)?;
@@ -131,13 +131,13 @@ impl Application<'_> {
     }
 
     fn authority_row(&self) -> AuthorityRow {
-        match self.rows.identity.get(&IdentityKey::Authority) {
-            Some(IdentityRow::Authority(row)) => row.clone(),
+        match self.rows.cluster.get(&ClusterKey::Authority) {
+            Some(ClusterRow::Authority(row)) => row.clone(),
             _ => AuthorityRow::default(),
         }
     }
 
     fn keep_authority(&mut self, row: AuthorityRow) {
-        self.rows.identity.insert(IdentityKey::Authority, IdentityRow::Authority(row));
+        self.rows.cluster.insert(ClusterKey::Authority, ClusterRow::Authority(row));
     }
 }

@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Answer, OLDEST_FEATURE_LEVEL, Rejection, Resources, TaskDefaults, TenantId, limits};
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 use crate::tenants::Tenant;
 
 /// Founds the cluster. It is the first entry of every log, and is refused anywhere else.
@@ -26,7 +26,7 @@ pub struct TenantRecord {
     pub defaults: TaskDefaults,
 }
 
-impl<'a> Application<'a> {
+impl<'a> Transaction<'a> {
     pub(crate) fn bootstrap(&mut self, body: Bootstrap) -> Result<Answer, Stop> {
         if self.rows.meta.cluster.is_some() {
             return Err(Rejection::AlreadyFounded.into());

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::NodeRole;
 use crate::model::{Answer, Rejection, limits};
-use crate::state::{Application, FIRST, IdentityKey, IdentityRow, LAST, State, Stop, full, refuse};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, refuse};
 
 /// A token that admits 1 node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,15 +36,15 @@ pub struct RevokeJoinToken {
 impl State {
     /// Unused join tokens. Some may have expired.
     pub fn join_tokens(&self) -> impl Iterator<Item = &JoinTokenRow> {
-        let range = IdentityKey::JoinToken(FIRST)..=IdentityKey::JoinToken(LAST);
-        self.identity.rows.range(range).filter_map(|(_, row)| match row {
-            IdentityRow::JoinToken(row) => Some(row),
+        let range = ClusterKey::JoinToken(FIRST)..=ClusterKey::JoinToken(LAST);
+        self.cluster.range(range).filter_map(|(_, row)| match row {
+            ClusterRow::JoinToken(row) => Some(row),
             _ => None,
         })
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn create_join_token(&mut self, body: CreateJoinToken) -> Result<Answer, Stop> {
         let JoinTokenRow { id, expires_wall_ms, created_wall_ms, .. } = body.token;
         self.sweep(created_wall_ms);
@@ -52,24 +52,24 @@ impl Application<'_> {
         if expires_wall_ms <= created_wall_ms || expires_wall_ms > longest {
             return refuse("expires", "is in the past, or too far in the future", limits::JOIN_TOKEN_MS);
         }
-        let key = IdentityKey::JoinToken(id);
-        if self.rows.identity.get(&key).is_some() {
+        let key = ClusterKey::JoinToken(id);
+        if self.rows.cluster.get(&key).is_some() {
             return refuse("id", "is taken", 0);
         }
-        let swept = self.swept(created_wall_ms, |key| matches!(key, IdentityKey::JoinToken(_)));
+        let swept = self.swept(created_wall_ms, |key| matches!(key, ClusterKey::JoinToken(_)));
         if self.rows.base.join_tokens().count().saturating_sub(swept) >= limits::JOIN_TOKENS {
             return full("join tokens", limits::JOIN_TOKENS);
         }
-        self.rows.identity.insert(key, IdentityRow::JoinToken(body.token));
+        self.rows.cluster.insert(key, ClusterRow::JoinToken(body.token));
         Ok(Answer::Identity)
     }
 
     pub(crate) fn revoke_join_token(&mut self, body: &RevokeJoinToken) -> Result<Answer, Stop> {
-        let key = IdentityKey::JoinToken(body.id);
-        if self.rows.identity.get(&key).is_none() {
+        let key = ClusterKey::JoinToken(body.id);
+        if self.rows.cluster.get(&key).is_none() {
             return Err(Rejection::UnknownToken(body.id).into());
         }
-        self.rows.identity.remove(&key);
+        self.rows.cluster.remove(&key);
         Ok(Answer::Identity)
     }
 }

@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{REPLACED_WORKERS_LEVEL, Tier, limits};
-use crate::state::{FIRST, IdentityKey, IdentityRow, LAST, State};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State};
 use crate::workers::Presence;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -80,16 +80,16 @@ pub struct NodeRow {
 impl State {
     /// All nodes, ascending by their digests. A cluster of a single process has none.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeRow> {
-        let range = IdentityKey::Node(FIRST)..=IdentityKey::Node(LAST);
-        self.identity.rows.range(range).filter_map(|(_, row)| match row {
-            IdentityRow::Node(row) => Some(row),
+        let range = ClusterKey::Node(FIRST)..=ClusterKey::Node(LAST);
+        self.cluster.range(range).filter_map(|(_, row)| match row {
+            ClusterRow::Node(row) => Some(row),
             _ => None,
         })
     }
 
     pub fn node(&self, node: &Digest) -> Option<&NodeRow> {
-        match self.identity.rows.get(&IdentityKey::Node(*node)) {
-            Some(IdentityRow::Node(row)) => Some(row),
+        match self.cluster.get(&ClusterKey::Node(*node)) {
+            Some(ClusterRow::Node(row)) => Some(row),
             _ => None,
         }
     }
@@ -116,23 +116,23 @@ impl State {
 
     /// The node with this TLS key, by the digest of its SubjectPublicKeyInfo.
     pub fn node_of_key(&self, tls_key: &Digest) -> Option<&NodeRow> {
-        self.node(self.identity.by_tls_key.get(tls_key)?)
+        self.node(self.cluster.index.by_tls_key.get(tls_key)?)
     }
 
     pub fn node_of_server(&self, number: u64) -> Option<&NodeRow> {
-        self.node(self.identity.by_server.get(&number)?)
+        self.node(self.cluster.index.by_server.get(&number)?)
     }
 
     /// The certificate of a proof key by its digest: its node and its bytes.
     pub fn certificate(&self, id: &Digest) -> Option<(&Digest, &[u8])> {
-        match self.identity.rows.get(&IdentityKey::Certificate(*id)) {
-            Some(IdentityRow::Certificate(node, bytes)) => Some((node, bytes)),
+        match self.cluster.get(&ClusterKey::Certificate(*id)) {
+            Some(ClusterRow::Certificate(node, bytes)) => Some((node, bytes)),
             _ => None,
         }
     }
 
     pub(crate) fn certificates_kept(&self) -> usize {
-        self.identity.certificates
+        self.cluster.index.certificates
     }
 
     pub(crate) fn check_node(&self, row: &NodeRow) -> Result<(), String> {

@@ -10,7 +10,7 @@ use crate::model::{
     Answer, FORGET_REMOVED_NODES_LEVEL, REJECT_BLOCKED_REPORTS_LEVEL, REPLACED_CERTIFICATES_LEVEL, Rejection,
     Tier, limits,
 };
-use crate::state::{Application, IdentityKey, IdentityRow, Stop, full, name, not_admitted, refuse};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction, full, name, not_admitted, refuse};
 use crate::tokens::TokenRow;
 use crate::workers::Worker;
 
@@ -109,7 +109,7 @@ pub struct ForgetNode {
     pub node: Digest,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn enrol_founder(&mut self, body: EnrolFounder) -> Result<Answer, Stop> {
         if self.rows.base.nodes().next().is_some() || self.rows.meta.jobs_submitted > 0 {
             return not_admitted("the cluster already has a server or jobs");
@@ -118,7 +118,7 @@ impl Application<'_> {
             return not_admitted("the first node must be a server");
         }
         self.check_token(&body.token)?;
-        self.rows.identity.insert(IdentityKey::Token(body.token.id), IdentityRow::Token(body.token));
+        self.rows.cluster.insert(ClusterKey::Token(body.token.id), ClusterRow::Token(body.token));
         let server = self.add_node(body.node, body.wall_ms)?;
         Ok(Answer::Admitted { server })
     }
@@ -128,8 +128,8 @@ impl Application<'_> {
             return not_admitted("the cluster is one process; it has no nodes");
         }
         self.sweep(body.wall_ms);
-        let key = IdentityKey::JoinToken(body.token);
-        let Some(IdentityRow::JoinToken(token)) = self.rows.identity.get(&key).cloned() else {
+        let key = ClusterKey::JoinToken(body.token);
+        let Some(ClusterRow::JoinToken(token)) = self.rows.cluster.get(&key).cloned() else {
             return not_admitted("the join token is unknown, used up or expired");
         };
         if token.expires_wall_ms < body.wall_ms {
@@ -139,7 +139,7 @@ impl Application<'_> {
             return not_admitted("the join token is for another role");
         }
         self.use_nonce(body.nonce, body.wall_ms)?;
-        self.rows.identity.remove(&key);
+        self.rows.cluster.remove(&key);
         let server = self.add_node(body.node, body.wall_ms)?;
         Ok(Answer::Admitted { server })
     }
@@ -200,23 +200,23 @@ impl Application<'_> {
             standing: NodeStanding::Admitted,
             cordoned: false,
         };
-        self.rows.identity.insert(IdentityKey::Node(row.node), IdentityRow::Node(row));
+        self.rows.cluster.insert(ClusterKey::Node(row.node), ClusterRow::Node(row));
         Ok(server)
     }
 
     /// Stores a certificate. It stays when its node is forgotten, because proofs of the node's results need it.
     pub(crate) fn keep_certificate(&mut self, node: Digest, id: Digest, bytes: Vec<u8>) -> Result<(), Stop> {
         check_certificate(&bytes)?;
-        let key = IdentityKey::Certificate(id);
-        match self.rows.identity.get(&key) {
-            Some(IdentityRow::Certificate(of, _)) if *of == node => return Ok(()),
+        let key = ClusterKey::Certificate(id);
+        match self.rows.cluster.get(&key) {
+            Some(ClusterRow::Certificate(of, _)) if *of == node => return Ok(()),
             Some(_) => return not_admitted("the certificate belongs to another node"),
             None => {}
         }
         if self.rows.base.certificates_kept() >= limits::CERTIFICATES {
             return full("certificates", limits::CERTIFICATES);
         }
-        self.rows.identity.insert(key, IdentityRow::Certificate(node, bytes));
+        self.rows.cluster.insert(key, ClusterRow::Certificate(node, bytes));
         Ok(())
     }
 
@@ -228,8 +228,8 @@ impl Application<'_> {
     }
 
     pub(crate) fn node_row(&mut self, node: Digest) -> Result<&mut NodeRow, Stop> {
-        match self.rows.identity.get_mut(&IdentityKey::Node(node)) {
-            Some(IdentityRow::Node(row)) => Ok(row),
+        match self.rows.cluster.get_mut(&ClusterKey::Node(node)) {
+            Some(ClusterRow::Node(row)) => Ok(row),
             _ => Err(Rejection::UnknownNode(node).into()),
         }
     }
@@ -267,7 +267,7 @@ impl Application<'_> {
             let has_room = self.rows.base.certificates_kept() < limits::CERTIFICATES / 2;
             if !has_room || self.rows.meta.feature_level < REPLACED_CERTIFICATES_LEVEL {
                 for old in replaced {
-                    self.rows.identity.remove(&IdentityKey::Certificate(old));
+                    self.rows.cluster.remove(&ClusterKey::Certificate(old));
                 }
             }
         }
@@ -327,10 +327,10 @@ impl Application<'_> {
             // A worker that joins again starts without a cordon.
             worker.cordoned = false;
         }
-        self.rows.identity.remove(&IdentityKey::Node(body.node));
-        self.rows.identity.remove(&IdentityKey::Version(body.node));
-        self.rows.identity.remove(&IdentityKey::Spare(body.node));
-        self.rows.identity.remove(&IdentityKey::Appraisal(body.node));
+        self.rows.cluster.remove(&ClusterKey::Node(body.node));
+        self.rows.cluster.remove(&ClusterKey::Version(body.node));
+        self.rows.cluster.remove(&ClusterKey::Spare(body.node));
+        self.rows.cluster.remove(&ClusterKey::Appraisal(body.node));
         Ok(Answer::Identity)
     }
 
@@ -350,8 +350,8 @@ impl Application<'_> {
     /// A server rejects messages of a node once its own state has the node as blocked. This check covers reports that
     /// were proposed before that.
     pub(crate) fn check_not_blocked(&self, node: &Digest) -> Result<(), Stop> {
-        let standing = match self.rows.identity.get(&IdentityKey::Node(*node)) {
-            Some(IdentityRow::Node(row)) => row.standing,
+        let standing = match self.rows.cluster.get(&ClusterKey::Node(*node)) {
+            Some(ClusterRow::Node(row)) => row.standing,
             _ => return Ok(()),
         };
         if standing == NodeStanding::Blocked && self.rows.meta.feature_level >= REJECT_BLOCKED_REPORTS_LEVEL {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeStanding};
 use super::nodes::NewNode;
 use crate::model::{Answer, AttemptId, RECOVERY_TIME_LEVEL, Rejection, Tier, WorkerId, limits};
-use crate::state::{Application, IdentityKey, IdentityRow, Stop};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 use crate::tokens::TokenRow;
 use crate::workers::Presence;
 
@@ -40,7 +40,7 @@ pub enum RecoverySource {
     },
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn recover(&mut self, body: Recover) -> Result<Answer, Stop> {
         let keeps = match &body.keeper {
             RecoverySource::Survivor(survivor) => {
@@ -65,14 +65,14 @@ impl Application<'_> {
         let left =
             others().filter(|row| row.server.is_some() && row.standing == NodeStanding::Admitted).count();
         let nodes = others().flat_map(|row| {
-            [IdentityKey::Node(row.node), IdentityKey::Version(row.node), IdentityKey::Appraisal(row.node)]
+            [ClusterKey::Node(row.node), ClusterKey::Version(row.node), ClusterKey::Appraisal(row.node)]
         });
         // The remaining server votes, even if it was a spare.
-        let spares = self.rows.base.nodes().map(|row| IdentityKey::Spare(row.node));
+        let spares = self.rows.base.nodes().map(|row| ClusterKey::Spare(row.node));
         // The lost part of the log may have used up any of these join tokens, so none may admit a node again.
-        let tokens = self.rows.base.join_tokens().map(|row| IdentityKey::JoinToken(row.id));
-        for key in nodes.chain(spares).chain(tokens).collect::<Vec<IdentityKey>>() {
-            self.rows.identity.remove(&key);
+        let tokens = self.rows.base.join_tokens().map(|row| ClusterKey::JoinToken(row.id));
+        for key in nodes.chain(spares).chain(tokens).collect::<Vec<ClusterKey>>() {
+            self.rows.cluster.remove(&key);
         }
         let server = match body.keeper {
             RecoverySource::Survivor(_) => {
@@ -81,13 +81,13 @@ impl Application<'_> {
             }
             RecoverySource::Newcomer { node, token, issuers } => {
                 // A restore creates a new issuing key, which no earlier server knows.
-                self.rows.identity.remove(&IdentityKey::Authority);
+                self.rows.cluster.remove(&ClusterKey::Authority);
                 let cluster = self.rows.meta.cluster.unwrap_or_default();
                 for (id, bytes) in issuers {
                     self.keep_certificate(cluster, id, bytes)?;
                 }
                 self.check_token(&token)?;
-                self.rows.identity.insert(IdentityKey::Token(token.id), IdentityRow::Token(token));
+                self.rows.cluster.insert(ClusterKey::Token(token.id), ClusterRow::Token(token));
                 self.add_node(*node, body.wall_ms)?
             }
         };

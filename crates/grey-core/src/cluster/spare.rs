@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::model::{Answer, Rejection, SPARE_LEVEL};
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Makes a server a spare, or a spare a voter. A new voter can replace another server, which then becomes a spare.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct SetSpare {
 
 impl State {
     pub fn is_spare(&self, node: &Digest) -> bool {
-        self.identity.rows.contains_key(&IdentityKey::Spare(*node))
+        self.cluster.contains_key(&ClusterKey::Spare(*node))
     }
 
     /// Servers that belong to the cluster and are not spares.
@@ -45,7 +45,7 @@ fn not_taken<T>(why: &str) -> Result<T, Stop> {
     Err(Rejection::NotAdmitted(why.to_owned()).into())
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_spare(&mut self, body: &SetSpare) -> Result<Answer, Stop> {
         self.must_be_server(body.node)?;
         if let Some(replaced) = body.replaces {
@@ -54,16 +54,16 @@ impl Application<'_> {
             if body.spare || !state.is_spare(&body.node) || state.is_spare(&replaced) {
                 return not_taken("only a spare can replace a voter");
             }
-            self.rows.identity.insert(IdentityKey::Spare(replaced), IdentityRow::Spare);
+            self.rows.cluster.insert(ClusterKey::Spare(replaced), ClusterRow::Spare);
         }
         if !body.spare {
-            self.rows.identity.remove(&IdentityKey::Spare(body.node));
+            self.rows.cluster.remove(&ClusterKey::Spare(body.node));
             return Ok(Answer::Identity);
         }
         if self.rows.base.meant_to_vote().all(|row| row.node == body.node) {
             return not_taken("the server is the last voter, so it cannot become a spare");
         }
-        self.rows.identity.insert(IdentityKey::Spare(body.node), IdentityRow::Spare);
+        self.rows.cluster.insert(ClusterKey::Spare(body.node), ClusterRow::Spare);
         Ok(Answer::Identity)
     }
 

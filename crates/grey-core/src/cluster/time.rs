@@ -2,10 +2,10 @@
 
 use crate::jobs::Phase;
 use crate::model::{ENTRY_TIME_LEVEL, QUIET_TIME_LEVEL, limits};
-use crate::state::{Application, Deadline, Stop};
+use crate::state::{Deadline, Stop, Transaction};
 use crate::workers::HealthEvent;
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Advances cluster time by a bounded step, never backwards, and handles the deadlines that are due.
     pub(crate) fn pass_time(&mut self, proposed_ms: u64) -> Result<(), Stop> {
         self.entry_time_ms = proposed_ms;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::NodeStanding;
 use crate::model::{APPRAISAL_LEVEL, Answer, AttemptId, Effect, Rejection, TaskId, Tier, WorkerId, limits};
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Replaces the trust policy. Nodes are appraised under it when they renew their certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,8 +64,8 @@ pub struct NodeAppraisal {
 impl State {
     /// The trust policy, if an operator has set one.
     pub fn trust_policy(&self) -> Option<&TrustPolicyRow> {
-        match self.identity.rows.get(&IdentityKey::TrustPolicy)? {
-            IdentityRow::TrustPolicy(row) => Some(row),
+        match self.cluster.get(&ClusterKey::TrustPolicy)? {
+            ClusterRow::TrustPolicy(row) => Some(row),
             _ => None,
         }
     }
@@ -73,8 +73,8 @@ impl State {
     /// The last verdict on a node's evidence. A node that was admitted below feature level
     /// [`crate::APPRAISAL_LEVEL`] has none until it renews its certificate.
     pub fn appraisal_of(&self, node: &Digest) -> Option<&NodeAppraisal> {
-        match self.identity.rows.get(&IdentityKey::Appraisal(*node))? {
-            IdentityRow::Appraisal(row) => Some(row),
+        match self.cluster.get(&ClusterKey::Appraisal(*node))? {
+            ClusterRow::Appraisal(row) => Some(row),
             _ => None,
         }
     }
@@ -93,13 +93,13 @@ impl NodeAppraisal {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_trust_policy(&mut self, body: SetTrustPolicy) -> Result<Answer, Stop> {
         let SetTrustPolicy { file, lab } = body;
         check_length("trust policy", file.len(), limits::TRUST_POLICY_BYTES)?;
         self.rows
-            .identity
-            .insert(IdentityKey::TrustPolicy, IdentityRow::TrustPolicy(TrustPolicyRow { file, lab }));
+            .cluster
+            .insert(ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(TrustPolicyRow { file, lab }));
         Ok(Answer::Identity)
     }
 
@@ -111,9 +111,9 @@ impl Application<'_> {
         }
         row.tier = body.appraisal.tier;
         let admitted = row.standing == NodeStanding::Admitted;
-        self.rows.identity.insert(
-            IdentityKey::Appraisal(body.node),
-            IdentityRow::Appraisal(Box::new(body.appraisal.clone())),
+        self.rows.cluster.insert(
+            ClusterKey::Appraisal(body.node),
+            ClusterRow::Appraisal(Box::new(body.appraisal.clone())),
         );
         if admitted {
             self.set_worker_tier(&body.node, body.appraisal.tier)?;

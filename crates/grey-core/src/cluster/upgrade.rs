@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::model::{Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, limits};
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,14 +77,14 @@ impl State {
 
     /// The version of a server, if the server has reported it.
     pub fn version_of(&self, node: &Digest) -> Option<&NodeVersion> {
-        match self.identity.rows.get(&IdentityKey::Version(*node)) {
-            Some(IdentityRow::Version(version)) => Some(version),
+        match self.cluster.get(&ClusterKey::Version(*node)) {
+            Some(ClusterRow::Version(version)) => Some(version),
             _ => None,
         }
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_node_version(&mut self, body: SetNodeVersion) -> Result<Answer, Stop> {
         let row = self.rows.base.node(&body.node).ok_or(Rejection::UnknownNode(body.node))?;
         if row.role != NodeRole::Server {
@@ -101,7 +101,7 @@ impl Application<'_> {
             }
             .into());
         }
-        self.rows.identity.insert(IdentityKey::Version(body.node), IdentityRow::Version(body.version));
+        self.rows.cluster.insert(ClusterKey::Version(body.node), ClusterRow::Version(body.version));
         Ok(Answer::Identity)
     }
 

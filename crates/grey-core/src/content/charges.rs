@@ -9,7 +9,7 @@ use crate::model::{
     Answer, AttemptResult, DELETED_CHARGE_LEVEL, EXPIRED_CHARGE_LEVEL, JobId, Rejection, STORAGE_LEVEL,
     TaskId, TaskRange, TenantId, limits,
 };
-use crate::state::{Application, IdentityKey, IdentityRow, Stop};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 /// Changes retention times. Times that the change does not name stay. The first change must name all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,17 +39,17 @@ pub struct DeleteContent {
     pub stored: StoredBytes,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn retention(&self) -> Option<&RetentionRow> {
-        match self.rows.identity.get(&IdentityKey::Retention) {
-            Some(IdentityRow::Retention(row)) => Some(row),
+        match self.rows.cluster.get(&ClusterKey::Retention) {
+            Some(ClusterRow::Retention(row)) => Some(row),
             _ => None,
         }
     }
 
     pub(crate) fn set_retention(&mut self, body: &SetRetention) -> Result<Answer, Stop> {
         let row = self.retention().cloned().unwrap_or_default().changed(body)?;
-        self.rows.identity.insert(IdentityKey::Retention, IdentityRow::Retention(row));
+        self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
     }
 
@@ -128,7 +128,7 @@ impl Application<'_> {
             }
         }
         self.release_verifications(&row)?;
-        self.rows.identity.insert(IdentityKey::Retention, IdentityRow::Retention(row));
+        self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
     }
 

@@ -15,8 +15,8 @@ use crate::model::{
     AttemptResult, BlobReference, Items, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TaskSpec,
     TenantId, limits,
 };
-use crate::state::{IdentityKey, IdentityRow, State};
-use crate::table::Numbered;
+use crate::state::{ClusterKey, ClusterRow, State};
+use crate::table::numbered_keys;
 
 /// Data with a retention time of its own. It is stored with a tag that never changes its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -296,8 +296,8 @@ impl Submit {
 impl State {
     /// The cluster's retention times. Unset before [`STORAGE_LEVEL`] is in force, and until a server has set them.
     pub fn retention(&self) -> Option<&RetentionRow> {
-        match self.identity.rows.get(&IdentityKey::Retention) {
-            Some(IdentityRow::Retention(row)) => Some(row),
+        match self.cluster.get(&ClusterKey::Retention) {
+            Some(ClusterRow::Retention(row)) => Some(row),
             _ => None,
         }
     }
@@ -353,7 +353,7 @@ impl State {
             let sum = sums.entry(row.info.tenant).or_default();
             *sum = sum.plus(*stored);
         }
-        let of_schedules = self.automation.schedules.iter();
+        let of_schedules = self.schedules.iter();
         let of_schedules = of_schedules.map(|((tenant, _), schedule)| (*tenant, schedule.stored));
         for (tenant, stored) in
             self.expiring.iter().map(|(key, stored)| (key.tenant(), *stored)).chain(of_schedules)
@@ -385,8 +385,4 @@ impl State {
     }
 }
 
-impl Numbered for StorageExpiry {
-    fn number(self) -> u64 {
-        self.0
-    }
-}
+numbered_keys!(StorageExpiry(u64));

@@ -8,9 +8,9 @@ use crate::model::{
     Answer, IDLE_RETURN_LEVEL, JobId, LOST_TIME_LEVEL, Rejection, SERVICE_LEVEL, TaskSpec, TenantId,
     WorkerId, limits,
 };
-use crate::state::{Application, IdentityKey, IdentityRow, Stop};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
-impl Application<'_> {
+impl Transaction<'_> {
     fn counts_service(&self) -> bool {
         self.rows.meta.feature_level >= SERVICE_LEVEL
     }
@@ -29,14 +29,14 @@ impl Application<'_> {
 
     pub(crate) fn set_service_half_life(&mut self, body: &SetServiceHalfLife) -> Result<Answer, Stop> {
         let Some(half_life_ms) = body.half_life_ms else {
-            self.rows.identity.remove(&IdentityKey::ServiceHalfLife);
+            self.rows.cluster.remove(&ClusterKey::ServiceHalfLife);
             return Ok(Answer::Identity);
         };
         let (problem, limit) = match half_life_ms {
             ..limits::MIN_HALF_LIFE_MS => ("is too short", limits::MIN_HALF_LIFE_MS),
             limits::MIN_HALF_LIFE_MS..=limits::HALF_LIFE_MS => {
-                let row = IdentityRow::ServiceHalfLife(half_life_ms);
-                self.rows.identity.insert(IdentityKey::ServiceHalfLife, row);
+                let row = ClusterRow::ServiceHalfLife(half_life_ms);
+                self.rows.cluster.insert(ClusterKey::ServiceHalfLife, row);
                 return Ok(Answer::Identity);
             }
             _ => ("is too long", limits::HALF_LIFE_MS),

@@ -10,7 +10,7 @@ use super::pool::{Pool, PoolUse};
 use super::service::expected_us;
 use super::waiting::ReadyKey;
 use crate::model::{BACKFILL_CREDIT_LEVEL, Resources, TaskSpec, TenantId, WorkerId};
-use crate::state::{Application, State};
+use crate::state::{State, Transaction};
 
 /// Kinds of a tenant's waiting tasks that can earn credit.
 const KINDS_CHECKED: usize = 32;
@@ -99,7 +99,7 @@ fn longest_attempt_us(state: &State, placed: &Placed<'_>) -> u64 {
     durations.max().unwrap_or(0)
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// The floor of a pool before this entry's placements. This entry may have halved it.
     pub(crate) fn pool_floor(&self, pool: Pool) -> u128 {
         self.rows.base.pool_floors.of(pool).checked_shr(self.halvings).unwrap_or(0)

@@ -8,7 +8,7 @@ use crate::model::{
     CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, IDLE_RETURN_LEVEL, JobId, SERVICE_LEVEL, TenantId,
     UNUSED_SHARE_LEVEL, limits,
 };
-use crate::state::Application;
+use crate::state::Transaction;
 
 /// The tenants whose tasks an entry has released.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct Released {
     lowest: Option<Option<u128>>,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
     /// earns no credit.
     pub(crate) fn return_to_service(&mut self, tenant: TenantId, needs_devices: bool) {

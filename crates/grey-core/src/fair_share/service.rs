@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pool::Pool;
 use crate::model::{JobId, Resources, SERVICE_LEVEL, TenantId, limits};
-use crate::state::{IdentityKey, IdentityRow, State};
+use crate::state::{ClusterKey, ClusterRow, State};
 
 /// The expected run time of a job's tasks until one has ended, in microseconds.
 const UNKNOWN_DURATION_US: u64 = 1_000_000;
@@ -185,8 +185,8 @@ impl State {
 
     /// The half-life of service in milliseconds. Service does not decay without one.
     pub fn service_half_life_ms(&self) -> Option<u64> {
-        match self.identity.rows.get(&IdentityKey::ServiceHalfLife) {
-            Some(IdentityRow::ServiceHalfLife(half_life_ms)) => Some(*half_life_ms),
+        match self.cluster.get(&ClusterKey::ServiceHalfLife) {
+            Some(ClusterRow::ServiceHalfLife(half_life_ms)) => Some(*half_life_ms),
             _ => None,
         }
     }

@@ -3,14 +3,15 @@
 //! A job that waits has a row with the jobs that it waits for, and its tasks are in no queue. When one of these jobs
 //! ends, a row keeps its result until all dependents have it. Each entry tells a bounded number of them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::submission::{GroupSubmission, Submit};
 use crate::model::{AfterJob, Counts, JobId, Rejection, TaskId, limits};
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
+use crate::table::RowIndex;
 
 /// The row of a job that waits for others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +27,26 @@ pub struct EndedJob {
     pub succeeded: bool,
     /// Wall clock, milliseconds since 1970.
     pub ended_at_ms: u64,
+}
+
+/// The jobs that wait for each job.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Dependents(BTreeMap<JobId, BTreeSet<JobId>>);
+
+impl RowIndex<JobId, JobWait> for Dependents {
+    fn set(&mut self, job: &JobId, wait: &JobWait, present: bool) {
+        for after in &wait.after {
+            let dependents = self.0.entry(after.job).or_default();
+            if present {
+                dependents.insert(*job);
+                continue;
+            }
+            dependents.remove(job);
+            if dependents.is_empty() {
+                self.0.remove(&after.job);
+            }
+        }
+    }
 }
 
 fn refuse<T>(problem: &str, limit: usize) -> Result<T, Rejection> {
@@ -65,38 +86,38 @@ impl Submit {
 impl State {
     /// The jobs that a live job still waits for; `None` if it waits for none.
     pub fn job_wait(&self, job: JobId) -> Option<&JobWait> {
-        self.automation.job_waits.get(&job)
+        self.job_waits.get(&job)
     }
 
     /// Whether the tasks of a group wait for other tasks of their job, or for other jobs.
     pub fn waits_for_others(&self, group: TaskId, job: JobId) -> bool {
-        self.automation.job_waits.contains_key(&job)
+        self.job_waits.contains_key(&job)
             || self.stage_progress(group).is_some_and(|progress| progress.waiting)
     }
 
     /// A job that waits is live and has not started, and each job that it waits for will end or has just ended.
     pub(crate) fn check_job_waits(&self) -> Result<(), String> {
-        for (id, wait) in &self.automation.job_waits {
+        for (id, wait) in self.job_waits.iter() {
             let job = self.jobs.get(id).ok_or_else(|| format!("{id} waits for others and has ended"))?;
             let tasks = job.info.tasks;
             if job.held() > 0 || self.live.range(tasks.first..tasks.end()).next().is_some() {
                 return Err(format!("{id} started before the jobs that it waits for had ended"));
             }
             let comes = |after: &AfterJob| {
-                self.jobs.contains_key(&after.job) || self.automation.ended_jobs.contains_key(&after.job)
+                self.jobs.contains_key(&after.job) || self.ended_jobs.contains_key(&after.job)
             };
             if wait.after.is_empty() || !wait.after.iter().all(comes) {
                 return Err(format!("{id} waits for a job whose end nobody will report"));
             }
         }
-        match self.automation.ended_jobs.keys().find(|job| self.jobs.contains_key(job)) {
+        match self.ended_jobs.keys().find(|job| self.jobs.contains_key(job)) {
             Some(job) => Err(format!("{job} is live and has a result for its dependents")),
             None => Ok(()),
         }
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// The jobs that a submission has to wait for, and those whose failure cancels it.
     pub(crate) fn awaited_jobs(&self, body: &Submit) -> Result<Vec<AfterJob>, Stop> {
         let mut awaited = Vec::new();
@@ -134,7 +155,7 @@ impl Application<'_> {
     /// Keeps the result of an ended job for the jobs that wait for it.
     pub(crate) fn note_job_end(&mut self, job: JobId, counts: &Counts, ended_at_ms: u64) {
         self.rows.job_waits.remove(&job);
-        if self.rows.base.automation.dependents.contains_key(&job) {
+        if self.rows.base.job_waits.index.0.contains_key(&job) {
             let succeeded = counts.failed == 0 && counts.cancelled == 0;
             self.rows.ended_jobs.insert(job, EndedJob { succeeded, ended_at_ms });
         }
@@ -144,11 +165,11 @@ impl Application<'_> {
     pub(crate) fn settle_dependents(&mut self) -> Result<(), Stop> {
         let base = self.rows.base;
         let mut ended: VecDeque<JobId> =
-            base.automation.ended_jobs.keys().copied().take(limits::RELEASED_GROUPS).collect();
+            base.ended_jobs.keys().copied().take(limits::RELEASED_GROUPS).collect();
         let mut groups = 0;
         while let Some(job) = ended.pop_front() {
             let Some(result) = self.rows.ended_jobs.get(&job).copied() else { continue };
-            for dependent in base.automation.dependents.get(&job).into_iter().flatten() {
+            for dependent in base.job_waits.index.0.get(&job).into_iter().flatten() {
                 if groups >= limits::RELEASED_GROUPS {
                     return Ok(());
                 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{Job, Phase};
 use super::transitions::{CANCELLED, End, PENDING, held_count};
 use crate::model::{Answer, AttemptId, Effect, JobId, Rejection, TaskId, TaskRange, TenantId};
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// The job or task that a command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub struct Cancel {
     pub wall_ms: u64,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn cancel(&mut self, body: &Cancel) -> Result<Answer, Stop> {
         let (job, row, tasks) = self.target(body.tenant, body.target)?;
         self.rows.meta.wall_ms = body.wall_ms;

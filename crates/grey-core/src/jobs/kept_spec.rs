@@ -4,9 +4,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
 
 use grey_proof::Digest;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::{Stage, TaskSpec};
+use crate::model::{Stage, TaskOptions, TaskSpec, tail};
 
 /// A specification and its execution key. The key is neither stored nor compared, because it follows from the
 /// specification and its stage, whose executed part never changes.
@@ -43,14 +43,23 @@ impl From<TaskSpec> for KeptSpec {
     }
 }
 
-/// Encodes the specification, followed by its options if it has any. [`StateLoader`](crate::StateLoader) reads this
-/// form.
+/// The encoding of the row: the specification, and its options as a tail.
+#[derive(Deserialize)]
+struct SpecRow(TaskSpec, #[serde(with = "tail")] TaskOptions);
+
 impl Serialize for KeptSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.spec.options {
             options if options.is_empty() => self.spec.serialize(serializer),
             options => (&self.spec, options).serialize(serializer),
         }
+    }
+}
+
+impl<'de> Deserialize<'de> for KeptSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<KeptSpec, D::Error> {
+        let SpecRow(spec, options) = SpecRow::deserialize(deserializer)?;
+        Ok(TaskSpec { options: options.into(), ..spec }.into())
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::Job;
 use super::submission::{FlowSubmission, GroupSubmission, Source};
 use crate::model::{Broken, Effect, Event, EventKind, Flow, JobId, OutputsOf, Stage, TaskId, TaskRange};
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 /// The progress of a stage of a live job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ fn followers_of(flow: &Flow) -> Vec<Vec<usize>> {
     followers
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Stores the flow of a new job whose first task is `first`.
     pub(crate) fn insert_flow(
         &mut self,

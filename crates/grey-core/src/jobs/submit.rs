@@ -9,7 +9,7 @@ use crate::model::{
     Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, RangeSet, Rejection, TaskId, TaskRange,
     TenantId, limits,
 };
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 impl State {
     /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.
@@ -29,7 +29,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn submit(&mut self, body: Submit) -> Result<Answer, Stop> {
         let total = validate::submission(&body)?;
         let tenant = self.rows.tenants.get(&body.tenant).ok_or(Rejection::UnknownTenant(body.tenant))?;

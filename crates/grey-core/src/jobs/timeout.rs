@@ -11,7 +11,7 @@ use crate::model::{
     Answer, AttemptId, Effect, Rejection, TASK_TIMEOUT_LEVEL, TaskId, TaskRange, TaskSpec, TenantId,
     WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Changes the timeout of unfinished tasks. For running attempts it counts from their start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ fn overdue_ms(started_ms: u64, timeout_ms: u64, spec: &TaskSpec) -> u64 {
     started_ms.saturating_add(stopped_ms).saturating_add(limits::TIMEOUT_GRACE_MS)
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// The clock of an attempt whose start this entry reports. `changed_ms` is its timeout if that was changed.
     pub(crate) fn run_clock(&self, changed_ms: Option<u64>, spec: &TaskSpec) -> RunClock {
         let started_ms = self.deadline_base_ms();

@@ -5,7 +5,7 @@ use crate::model::{
     AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, JobId, JobRecord, LostAttempt,
     STOPPED_JOB_TIME_LEVEL, TaskId, TaskRange, TenantId, WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// The run time of an attempt that leaves its worker, for which its tenant is charged.
 #[derive(Clone, Copy)]
@@ -46,7 +46,7 @@ pub(crate) fn take(count: &mut u64, amount: u64, what: &'static str) -> Result<(
     Ok(())
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn job_mut(&mut self, job: JobId) -> Result<&mut Job, Stop> {
         self.rows.jobs.get_mut(&job).ok_or(Stop::Bug("a group without its job"))
     }

@@ -12,6 +12,7 @@ mod range_set;
 mod rate;
 mod rejection;
 mod statement;
+mod tagged;
 mod task;
 
 pub use attempt::*;
@@ -23,4 +24,5 @@ pub use range_set::*;
 pub use rate::*;
 pub use rejection::*;
 pub use statement::*;
+pub(crate) use tagged::*;
 pub use task::*;

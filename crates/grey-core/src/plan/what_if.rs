@@ -224,7 +224,7 @@ impl Simulation {
     /// Places waiting tasks until no more can be placed.
     fn place(&mut self) {
         // Jobs that waited for ended ones go on first.
-        while !self.state.automation.ended_jobs.is_empty() {
+        while !self.state.ended_jobs.is_empty() {
             self.apply(self.now_ms(), Command::Tick);
         }
         loop {

@@ -6,7 +6,7 @@ use crate::model::{
     Answer, Gcra, QUOTA_LEVEL, RATE_CHANGE_LEVEL, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, TenantId,
     limits,
 };
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 /// The limits of a tenant, below those that apply to all tenants. Applying a submission checks them, so they hold at
 /// every index, whatever a server accepted.
@@ -105,7 +105,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_tenant_quota(&mut self, body: &SetTenantQuota) -> Result<Answer, Stop> {
         body.check()?;
         let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) else {

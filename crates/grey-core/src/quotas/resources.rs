@@ -11,7 +11,7 @@ use crate::model::{
     Answer, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, STORAGE_LEVEL, TaskSpec, TenantId,
     limits,
 };
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 /// The key of the row with the cluster's default. Tenants are numbered from 1.
 pub(crate) const DEFAULT_QUOTA: TenantId = TenantId(0);
@@ -257,7 +257,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_resource_quota(&mut self, body: &SetResourceQuota) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant.filter(|tenant| !self.rows.tenants.contains(tenant)) {
             return Err(Rejection::UnknownTenant(tenant).into());

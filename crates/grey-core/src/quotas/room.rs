@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::resources::{Limited, ResourceQuota};
 use crate::jobs::{Source, Submit};
 use crate::model::{DELETED_RANGE_LEVEL, PARALLEL_QUOTA_LEVEL, Rejection, TaskId, TaskSpec, TenantId};
-use crate::state::{Application, State};
+use crate::state::{State, Transaction};
 use crate::tenants::Tenant;
 
 /// Groups of waiting tasks that are counted for a submission that must not wait. A tenant with more has a backlog.
@@ -272,7 +272,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Whether a tenant stays within its quota with these tasks. Nothing but a placement raises its usage.
     pub(crate) fn quota_allows(&self, tenant: TenantId, spec: &TaskSpec, count: u32) -> bool {
         let Some(row) = self.rows.tenants.get(&tenant) else { return false };

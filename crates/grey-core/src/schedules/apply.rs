@@ -10,7 +10,7 @@ use super::rows::{
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
 use crate::model::{AfterJob, Answer, JobId, Rejection, TenantId, limits};
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Creates or replaces a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,7 +84,7 @@ fn too_many(what: &str, limit: u64) -> Stop {
     Rejection::QueueFull { what: what.to_owned(), limit }.into()
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Replaces the charge for the inputs of a schedule.
     fn recharge_schedule(&mut self, tenant: TenantId, before: StoredBytes, now: StoredBytes) {
         let of_tenant = self.rows.stored.get(&tenant).copied().unwrap_or_default();
@@ -151,7 +151,7 @@ impl Application<'_> {
             return Err(too_many("bytes of all schedules' jobs", limits::TENANT_SCHEDULE_BYTES as u64));
         }
         let replaced = before.map_or(0, |before| before.definition.job.len()) as u64;
-        let all = self.rows.base.automation.schedule_bytes.saturating_add(size_bytes as u64);
+        let all = self.rows.base.schedules.index.0.saturating_add(size_bytes as u64);
         if all.saturating_sub(replaced) > limits::ALL_SCHEDULE_BYTES {
             let what = "schedules' jobs, together with those of all other tenants,";
             return Err(too_many(what, limits::ALL_SCHEDULE_BYTES));

@@ -3,6 +3,7 @@
 //! Cron expressions and time zones are evaluated by the servers, and are only stored here. An entry carries the due time
 //! of a run and the next one, and each due time is accepted once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use grey_proof::utc;
@@ -13,6 +14,7 @@ use crate::content::StoredBytes;
 use crate::jobs::{Source, Submit};
 use crate::model::{AUTOMATION_LEVEL, DUE_VARIABLE, JobId, KeyId, Rejection, TenantId, limits};
 use crate::state::State;
+use crate::table::RowIndex;
 
 /// The label of a schedule's jobs. Its value is the name of the schedule.
 pub const SCHEDULE_LABEL: &str = "schedule";
@@ -152,6 +154,32 @@ impl ScheduleProgress {
     }
 }
 
+/// The bytes of all schedules' jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ScheduleBytes(pub(super) u64);
+
+impl RowIndex<KeyId, Arc<Schedule>> for ScheduleBytes {
+    fn set(&mut self, _: &KeyId, schedule: &Arc<Schedule>, present: bool) {
+        let size_bytes = schedule.definition.job.len() as u64;
+        self.0 = if present { self.0 + size_bytes } else { self.0 - size_bytes };
+    }
+}
+
+/// The schedules that are not paused, by their next due time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct DueSchedules(BTreeSet<(u64, KeyId)>);
+
+impl RowIndex<KeyId, ScheduleProgress> for DueSchedules {
+    fn set(&mut self, key: &KeyId, progress: &ScheduleProgress, present: bool) {
+        let due = (progress.next_due_ms, key.clone());
+        if present && !progress.paused {
+            self.0.insert(due);
+        } else {
+            self.0.remove(&due);
+        }
+    }
+}
+
 fn refuse<T>(field: &str, problem: &str, limit: usize) -> Result<T, Rejection> {
     let (field, problem) = (field.to_owned(), problem.to_owned());
     Err(Rejection::OutOfBounds { field, problem, limit: limit as u64 })
@@ -236,7 +264,7 @@ impl ScheduleDefinition {
 impl State {
     pub fn schedule(&self, tenant: TenantId, name: &str) -> Option<(&Arc<Schedule>, &ScheduleProgress)> {
         let key = (tenant, name.to_owned());
-        Some((self.automation.schedules.get(&key)?, self.automation.progress.get(&key)?))
+        Some((self.schedules.get(&key)?, self.schedule_progress.get(&key)?))
     }
 
     /// The schedules from a place on, by tenant and name.
@@ -244,26 +272,26 @@ impl State {
         &self,
         from: KeyId,
     ) -> impl Iterator<Item = (&KeyId, &Arc<Schedule>, &ScheduleProgress)> {
-        let rows = self.automation.schedules.range(from..);
-        rows.filter_map(|(key, schedule)| Some((key, schedule, self.automation.progress.get(key)?)))
+        let rows = self.schedules.range(from..);
+        rows.filter_map(|(key, schedule)| Some((key, schedule, self.schedule_progress.get(key)?)))
     }
 
     /// The schedules that are not paused, by their next due time.
     pub fn due_schedules(&self) -> impl Iterator<Item = (u64, &KeyId)> {
-        self.automation.due.iter().map(|(due_ms, key)| (*due_ms, key))
+        self.schedule_progress.index.0.iter().map(|(due_ms, key)| (*due_ms, key))
     }
 
     /// Whether a schedule can submit jobs.
     pub fn has_active_schedules(&self) -> bool {
-        !self.automation.due.is_empty()
+        !self.schedule_progress.index.0.is_empty()
     }
 
     /// Each schedule belongs to a tenant, and has its progress.
     pub(crate) fn check_schedules(&self) -> Result<(), String> {
-        if !self.automation.schedules.keys().eq(self.automation.progress.keys()) {
+        if !self.schedules.keys().eq(self.schedule_progress.keys()) {
             return Err("a schedule without its progress, or the other way round".to_owned());
         }
-        match self.automation.schedules.keys().find(|(tenant, _)| !self.tenants.contains_key(tenant)) {
+        match self.schedules.keys().find(|(tenant, _)| !self.tenants.contains_key(tenant)) {
             Some((_, name)) => Err(format!("the schedule {name} is of no tenant")),
             None => Ok(()),
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::rotation::next_key_row;
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
 use crate::model::{Answer, KeyId, Rejection, TenantId, check_secret_name, limits};
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Creates a secret or replaces its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ fn too_many(what: &str, limit: u64) -> Stop {
     Rejection::QueueFull { what: what.to_owned(), limit }.into()
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn secrets_key(&self) -> Option<SecretsKeyRow> {
         match self.rows.secrets.get(&KEY_ROW) {
             Some(SecretRow::Key(row)) => Some(*row),

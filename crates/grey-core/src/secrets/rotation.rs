@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
 use crate::model::{Answer, KeyId, Rejection, TenantId, UNUSED_NEXT_KEY_LEVEL, limits};
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 /// The most rows that a search for secrets looks at, so that it is short.
 const MAX_LOOKED_AT: usize = 10_000;
@@ -89,7 +89,7 @@ fn refuse(field: &str, problem: &str, limit: usize) -> Stop {
     Rejection::OutOfBounds { field, problem, limit: limit as u64 }.into()
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn next_secrets_key(&self) -> Option<SecretsKeyRow> {
         match self.rows.secrets.get(&next_key_row()) {
             Some(SecretRow::Key(row)) => Some(*row),

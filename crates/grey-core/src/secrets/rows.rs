@@ -107,7 +107,7 @@ impl State {
         let (mut secrets, mut sealed_bytes) = (0u64, 0u64);
         // Those that have the next key.
         let mut replaced = (0u64, 0u64);
-        for (key, row) in &self.secrets {
+        for (key, row) in self.secrets.iter() {
             match row {
                 SecretRow::Key(_) if *key == KEY_ROW || *key == next_key_row() => {}
                 SecretRow::Secret(secret) if self.tenants.contains_key(&key.0) => {

@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::{RowKey, State};
+use super::State;
 use crate::audit::AuditRow;
 use crate::cluster::{AuthorityRow, JoinTokenRow, NodeAppraisal, NodeRow, NodeVersion, TrustPolicyRow};
 use crate::content::RetentionRow;
 use crate::model::{SandboxLevel, TaskNetwork, limits};
+use crate::table::{RowIndex, RowKey};
 use crate::tokens::TokenRow;
 
 /// Key of a row about nodes, tokens or cluster settings.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum IdentityKey {
+pub(crate) enum ClusterKey {
     Node(Digest),
     Certificate(Digest),
     JoinToken(Digest),
@@ -44,7 +45,7 @@ pub(crate) enum IdentityKey {
 
 /// Value of such a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum IdentityRow {
+pub(crate) enum ClusterRow {
     Node(NodeRow),
     /// The node that owns the certificate, and the certificate's bytes as a verifier reads them.
     Certificate(Digest, Vec<u8>),
@@ -67,11 +68,10 @@ pub(crate) enum IdentityRow {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct IdentityTable {
-    pub(crate) rows: BTreeMap<IdentityKey, IdentityRow>,
+pub(crate) struct ClusterIndex {
     pub(crate) by_tls_key: BTreeMap<Digest, Digest>,
     pub(crate) by_server: BTreeMap<u64, Digest>,
-    pub(crate) expiring: BTreeSet<(u64, IdentityKey)>,
+    pub(crate) expiring: BTreeSet<(u64, ClusterKey)>,
     pub(crate) nonces: usize,
     pub(crate) certificates: usize,
 }
@@ -80,42 +80,29 @@ pub(crate) const FIRST: Digest = Digest([0; 32]);
 
 pub(crate) const LAST: Digest = Digest([0xff; 32]);
 
-fn expires_wall_ms(row: &IdentityRow) -> Option<u64> {
+fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
     match row {
-        IdentityRow::JoinToken(row) => Some(row.expires_wall_ms),
-        IdentityRow::Token(row) => Some(row.expires_wall_ms),
-        IdentityRow::Nonce(until) => Some(*until),
-        IdentityRow::Node(_)
-        | IdentityRow::Certificate(..)
-        | IdentityRow::Version(_)
-        | IdentityRow::Authority(_)
-        | IdentityRow::ServiceHalfLife(_)
-        | IdentityRow::Spare
-        | IdentityRow::Audit(_)
-        | IdentityRow::Isolation(_)
-        | IdentityRow::Retention(_)
-        | IdentityRow::TrustPolicy(_)
-        | IdentityRow::Appraisal(_)
-        | IdentityRow::Network(_) => None,
+        ClusterRow::JoinToken(row) => Some(row.expires_wall_ms),
+        ClusterRow::Token(row) => Some(row.expires_wall_ms),
+        ClusterRow::Nonce(until) => Some(*until),
+        ClusterRow::Node(_)
+        | ClusterRow::Certificate(..)
+        | ClusterRow::Version(_)
+        | ClusterRow::Authority(_)
+        | ClusterRow::ServiceHalfLife(_)
+        | ClusterRow::Spare
+        | ClusterRow::Audit(_)
+        | ClusterRow::Isolation(_)
+        | ClusterRow::Retention(_)
+        | ClusterRow::TrustPolicy(_)
+        | ClusterRow::Appraisal(_)
+        | ClusterRow::Network(_) => None,
     }
 }
 
-impl IdentityTable {
-    /// Writes or removes a row, and returns the previous one.
-    pub(crate) fn set(&mut self, key: IdentityKey, row: Option<IdentityRow>) -> Option<IdentityRow> {
-        let before = self.rows.remove(&key);
-        if let Some(before) = &before {
-            self.index(&key, before, false);
-        }
-        if let Some(row) = row {
-            self.index(&key, &row, true);
-            self.rows.insert(key, row);
-        }
-        before
-    }
-
-    fn index(&mut self, key: &IdentityKey, row: &IdentityRow, present: bool) {
-        if let IdentityRow::Node(row) = row {
+impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
+    fn set(&mut self, key: &ClusterKey, row: &ClusterRow, present: bool) {
+        if let ClusterRow::Node(row) = row {
             if present {
                 self.by_tls_key.insert(row.tls_key, row.node);
                 self.by_server.extend(row.server.map(|number| (number, row.node)));
@@ -132,21 +119,21 @@ impl IdentityTable {
             }
         }
         let counted = match row {
-            IdentityRow::Nonce(_) => &mut self.nonces,
-            IdentityRow::Certificate(..) => &mut self.certificates,
-            IdentityRow::Node(_)
-            | IdentityRow::JoinToken(_)
-            | IdentityRow::Token(_)
-            | IdentityRow::Version(_)
-            | IdentityRow::Authority(_)
-            | IdentityRow::ServiceHalfLife(_)
-            | IdentityRow::Spare
-            | IdentityRow::Audit(_)
-            | IdentityRow::Isolation(_)
-            | IdentityRow::Retention(_)
-            | IdentityRow::TrustPolicy(_)
-            | IdentityRow::Appraisal(_)
-            | IdentityRow::Network(_) => return,
+            ClusterRow::Nonce(_) => &mut self.nonces,
+            ClusterRow::Certificate(..) => &mut self.certificates,
+            ClusterRow::Node(_)
+            | ClusterRow::JoinToken(_)
+            | ClusterRow::Token(_)
+            | ClusterRow::Version(_)
+            | ClusterRow::Authority(_)
+            | ClusterRow::ServiceHalfLife(_)
+            | ClusterRow::Spare
+            | ClusterRow::Audit(_)
+            | ClusterRow::Isolation(_)
+            | ClusterRow::Retention(_)
+            | ClusterRow::TrustPolicy(_)
+            | ClusterRow::Appraisal(_)
+            | ClusterRow::Network(_) => return,
         };
         *counted = if present { counted.saturating_add(1) } else { counted.saturating_sub(1) };
     }
@@ -154,121 +141,121 @@ impl IdentityTable {
 
 impl State {
     /// Checks the invariants of these rows.
-    pub(crate) fn check_identity(&self) -> Result<(), String> {
+    pub(crate) fn check_cluster_rows(&self) -> Result<(), String> {
         let (mut nodes, mut servers, mut join_tokens, mut tokens) = (0, 0, 0, 0);
-        for (key, row) in &self.identity.rows {
+        for (key, row) in self.cluster.iter() {
             let id = match row {
-                IdentityRow::Node(row) => IdentityKey::Node(row.node),
-                IdentityRow::JoinToken(row) => IdentityKey::JoinToken(row.id),
-                IdentityRow::Token(row) => IdentityKey::Token(row.id),
+                ClusterRow::Node(row) => ClusterKey::Node(row.node),
+                ClusterRow::JoinToken(row) => ClusterKey::JoinToken(row.id),
+                ClusterRow::Token(row) => ClusterKey::Token(row.id),
                 // These rows do not repeat their key.
-                IdentityRow::Certificate(..)
-                | IdentityRow::Nonce(_)
-                | IdentityRow::Version(_)
-                | IdentityRow::Authority(_)
-                | IdentityRow::ServiceHalfLife(_)
-                | IdentityRow::Spare
-                | IdentityRow::Audit(_)
-                | IdentityRow::Isolation(_)
-                | IdentityRow::Retention(_)
-                | IdentityRow::TrustPolicy(_)
-                | IdentityRow::Appraisal(_)
-                | IdentityRow::Network(_) => key.clone(),
+                ClusterRow::Certificate(..)
+                | ClusterRow::Nonce(_)
+                | ClusterRow::Version(_)
+                | ClusterRow::Authority(_)
+                | ClusterRow::ServiceHalfLife(_)
+                | ClusterRow::Spare
+                | ClusterRow::Audit(_)
+                | ClusterRow::Isolation(_)
+                | ClusterRow::Retention(_)
+                | ClusterRow::TrustPolicy(_)
+                | ClusterRow::Appraisal(_)
+                | ClusterRow::Network(_) => key.clone(),
             };
             let alike = matches!(
                 (key, row),
-                (IdentityKey::Node(_), IdentityRow::Node(_))
-                    | (IdentityKey::Certificate(_), IdentityRow::Certificate(..))
-                    | (IdentityKey::JoinToken(_), IdentityRow::JoinToken(_))
-                    | (IdentityKey::Token(_), IdentityRow::Token(_))
-                    | (IdentityKey::Nonce(_), IdentityRow::Nonce(_))
-                    | (IdentityKey::Version(_), IdentityRow::Version(_))
-                    | (IdentityKey::Authority, IdentityRow::Authority(_))
-                    | (IdentityKey::ServiceHalfLife, IdentityRow::ServiceHalfLife(_))
-                    | (IdentityKey::Spare(_), IdentityRow::Spare)
-                    | (IdentityKey::Audit, IdentityRow::Audit(_))
-                    | (IdentityKey::Isolation(_), IdentityRow::Isolation(_))
-                    | (IdentityKey::Retention, IdentityRow::Retention(_))
-                    | (IdentityKey::TrustPolicy, IdentityRow::TrustPolicy(_))
-                    | (IdentityKey::Appraisal(_), IdentityRow::Appraisal(_))
-                    | (IdentityKey::Network(_), IdentityRow::Network(_))
+                (ClusterKey::Node(_), ClusterRow::Node(_))
+                    | (ClusterKey::Certificate(_), ClusterRow::Certificate(..))
+                    | (ClusterKey::JoinToken(_), ClusterRow::JoinToken(_))
+                    | (ClusterKey::Token(_), ClusterRow::Token(_))
+                    | (ClusterKey::Nonce(_), ClusterRow::Nonce(_))
+                    | (ClusterKey::Version(_), ClusterRow::Version(_))
+                    | (ClusterKey::Authority, ClusterRow::Authority(_))
+                    | (ClusterKey::ServiceHalfLife, ClusterRow::ServiceHalfLife(_))
+                    | (ClusterKey::Spare(_), ClusterRow::Spare)
+                    | (ClusterKey::Audit, ClusterRow::Audit(_))
+                    | (ClusterKey::Isolation(_), ClusterRow::Isolation(_))
+                    | (ClusterKey::Retention, ClusterRow::Retention(_))
+                    | (ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(_))
+                    | (ClusterKey::Appraisal(_), ClusterRow::Appraisal(_))
+                    | (ClusterKey::Network(_), ClusterRow::Network(_))
             );
             if *key != id || !alike {
                 return Err(format!("a row of identities stands under another key: {key:?}"));
             }
             match row {
-                IdentityRow::Node(row) => {
+                ClusterRow::Node(row) => {
                     self.check_node(row)?;
                     nodes += 1;
                     servers += usize::from(row.server.is_some());
                 }
-                IdentityRow::JoinToken(_) => join_tokens += 1,
-                IdentityRow::Token(row) => {
+                ClusterRow::JoinToken(_) => join_tokens += 1,
+                ClusterRow::Token(row) => {
                     tokens += 1;
                     let known = row.tenant.is_none_or(|tenant| self.tenants.contains_key(&tenant));
                     if !known || row.role.is_of_tenant() != row.tenant.is_some() {
                         return Err(format!("token {} is of no tenant, or should be of none", row.id));
                     }
                 }
-                IdentityRow::Version(_) => {
-                    let IdentityKey::Version(node) = key else { continue };
+                ClusterRow::Version(_) => {
+                    let ClusterKey::Version(node) = key else { continue };
                     if self.node(node).is_none_or(|row| row.server.is_none()) {
                         return Err(format!("what {node} runs is kept, and it is no server"));
                     }
                 }
-                IdentityRow::Spare => {
-                    let IdentityKey::Spare(node) = key else { continue };
+                ClusterRow::Spare => {
+                    let ClusterKey::Spare(node) = key else { continue };
                     self.check_spare(node)?;
                 }
-                IdentityRow::Authority(row) => self.check_authority(row)?,
-                IdentityRow::ServiceHalfLife(half_life_ms) => self.check_half_life(*half_life_ms)?,
-                IdentityRow::Audit(row) => self.check_audit(row)?,
-                IdentityRow::Isolation(_) => self.check_isolation()?,
-                IdentityRow::Network(_) => self.check_network_setting()?,
-                IdentityRow::Appraisal(_) => {
-                    let IdentityKey::Appraisal(node) = key else { continue };
+                ClusterRow::Authority(row) => self.check_authority(row)?,
+                ClusterRow::ServiceHalfLife(half_life_ms) => self.check_half_life(*half_life_ms)?,
+                ClusterRow::Audit(row) => self.check_audit(row)?,
+                ClusterRow::Isolation(_) => self.check_isolation()?,
+                ClusterRow::Network(_) => self.check_network_setting()?,
+                ClusterRow::Appraisal(_) => {
+                    let ClusterKey::Appraisal(node) = key else { continue };
                     if self.node(node).is_none() {
                         return Err(format!("there is an appraisal of {node}, which is no node"));
                     }
                 }
-                IdentityRow::Certificate(..)
-                | IdentityRow::Nonce(_)
-                | IdentityRow::Retention(_)
-                | IdentityRow::TrustPolicy(_) => {}
+                ClusterRow::Certificate(..)
+                | ClusterRow::Nonce(_)
+                | ClusterRow::Retention(_)
+                | ClusterRow::TrustPolicy(_) => {}
             }
         }
-        if self.identity.by_tls_key.len() != nodes || self.identity.by_server.len() != servers {
+        if self.cluster.index.by_tls_key.len() != nodes || self.cluster.index.by_server.len() != servers {
             return Err("two nodes share a key or a number".to_owned());
         }
         let bounded = servers <= limits::SERVERS
             && nodes - servers <= limits::WORKERS
             && join_tokens <= limits::JOIN_TOKENS
             && tokens <= limits::TOKENS
-            && self.identity.nonces <= limits::USED_NONCES
-            && self.identity.certificates <= limits::CERTIFICATES;
+            && self.cluster.index.nonces <= limits::USED_NONCES
+            && self.cluster.index.certificates <= limits::CERTIFICATES;
         if bounded { Ok(()) } else { Err("there are more identities than there may be".to_owned()) }
     }
 }
 
-impl RowKey for IdentityKey {
+impl RowKey for ClusterKey {
     fn write(&self, out: &mut Vec<u8>) {
         let (kind, digest) = match self {
-            IdentityKey::Node(digest) => (1, digest),
-            IdentityKey::Certificate(digest) => (2, digest),
-            IdentityKey::JoinToken(digest) => (3, digest),
-            IdentityKey::Token(digest) => (4, digest),
-            IdentityKey::Nonce(digest) => (5, digest),
-            IdentityKey::Version(digest) => (6, digest),
+            ClusterKey::Node(digest) => (1, digest),
+            ClusterKey::Certificate(digest) => (2, digest),
+            ClusterKey::JoinToken(digest) => (3, digest),
+            ClusterKey::Token(digest) => (4, digest),
+            ClusterKey::Nonce(digest) => (5, digest),
+            ClusterKey::Version(digest) => (6, digest),
             // There is a single row of this kind. Its key is as long as the others.
-            IdentityKey::Authority => (7, &Digest::ZERO),
-            IdentityKey::ServiceHalfLife => (8, &Digest::ZERO),
-            IdentityKey::Spare(digest) => (9, digest),
-            IdentityKey::Audit => (10, &Digest::ZERO),
-            IdentityKey::Isolation(digest) => (11, digest),
-            IdentityKey::Retention => (12, &Digest::ZERO),
-            IdentityKey::TrustPolicy => (13, &Digest::ZERO),
-            IdentityKey::Appraisal(digest) => (14, digest),
-            IdentityKey::Network(digest) => (15, digest),
+            ClusterKey::Authority => (7, &Digest::ZERO),
+            ClusterKey::ServiceHalfLife => (8, &Digest::ZERO),
+            ClusterKey::Spare(digest) => (9, digest),
+            ClusterKey::Audit => (10, &Digest::ZERO),
+            ClusterKey::Isolation(digest) => (11, digest),
+            ClusterKey::Retention => (12, &Digest::ZERO),
+            ClusterKey::TrustPolicy => (13, &Digest::ZERO),
+            ClusterKey::Appraisal(digest) => (14, digest),
+            ClusterKey::Network(digest) => (15, digest),
         };
         out.push(kind);
         out.extend_from_slice(&digest.0);
@@ -277,21 +264,21 @@ impl RowKey for IdentityKey {
         let (kind, digest) = bytes.split_first()?;
         let digest = Digest(digest.try_into().ok()?);
         match kind {
-            1 => Some(IdentityKey::Node(digest)),
-            2 => Some(IdentityKey::Certificate(digest)),
-            3 => Some(IdentityKey::JoinToken(digest)),
-            4 => Some(IdentityKey::Token(digest)),
-            5 => Some(IdentityKey::Nonce(digest)),
-            6 => Some(IdentityKey::Version(digest)),
-            7 if digest == Digest::ZERO => Some(IdentityKey::Authority),
-            8 if digest == Digest::ZERO => Some(IdentityKey::ServiceHalfLife),
-            9 => Some(IdentityKey::Spare(digest)),
-            10 if digest == Digest::ZERO => Some(IdentityKey::Audit),
-            11 => Some(IdentityKey::Isolation(digest)),
-            12 if digest == Digest::ZERO => Some(IdentityKey::Retention),
-            13 if digest == Digest::ZERO => Some(IdentityKey::TrustPolicy),
-            14 => Some(IdentityKey::Appraisal(digest)),
-            15 => Some(IdentityKey::Network(digest)),
+            1 => Some(ClusterKey::Node(digest)),
+            2 => Some(ClusterKey::Certificate(digest)),
+            3 => Some(ClusterKey::JoinToken(digest)),
+            4 => Some(ClusterKey::Token(digest)),
+            5 => Some(ClusterKey::Nonce(digest)),
+            6 => Some(ClusterKey::Version(digest)),
+            7 if digest == Digest::ZERO => Some(ClusterKey::Authority),
+            8 if digest == Digest::ZERO => Some(ClusterKey::ServiceHalfLife),
+            9 => Some(ClusterKey::Spare(digest)),
+            10 if digest == Digest::ZERO => Some(ClusterKey::Audit),
+            11 => Some(ClusterKey::Isolation(digest)),
+            12 if digest == Digest::ZERO => Some(ClusterKey::Retention),
+            13 if digest == Digest::ZERO => Some(ClusterKey::TrustPolicy),
+            14 => Some(ClusterKey::Appraisal(digest)),
+            15 => Some(ClusterKey::Network(digest)),
             _ => None,
         }
     }

@@ -1,7 +1,6 @@
 //! The indexes that follow from the rows of several tables. They are neither stored nor hashed.
 
-use super::State;
-use super::overlay::Changes;
+use super::{Changes, State};
 use crate::fair_share::{ReadyKey, TaskKind};
 use crate::jobs::{LiveTask, Phase};
 use crate::model::{JobId, KeyId, TaskId, TaskRange, WorkerId};
@@ -38,7 +37,7 @@ impl State {
     /// The earliest deadline, in cluster milliseconds.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         // Jobs that waited for an ended one go on at once.
-        let is_due_now = !self.automation.ended_jobs.is_empty();
+        let is_due_now = !self.ended_jobs.is_empty();
         is_due_now.then_some(0).or_else(|| self.deadlines.first().map(|(due_ms, _)| *due_ms))
     }
 
@@ -49,7 +48,8 @@ impl State {
             let now = now?;
             (before.waiting && !now.waiting).then_some(now.tasks)
         });
-        went_on.chain(self.automation.released(&changes.automation, &self.jobs)).collect()
+        let ended = changes.job_waits.iter().filter(|(_, now)| now.is_none());
+        went_on.chain(ended.filter_map(|(job, _)| self.jobs.get(job).map(|job| job.info.tasks))).collect()
     }
 
     /// Removes the rows that are about to change from the indexes. Returns the rows to add again afterwards.

@@ -14,7 +14,7 @@ impl State {
         self.check_jobs(&sums)?;
         self.check_workers(&sums)?;
         self.check_flows()?;
-        self.check_identity()?;
+        self.check_cluster_rows()?;
         self.check_services()?;
         self.check_pool_services()?;
         self.check_queue_quotas()?;

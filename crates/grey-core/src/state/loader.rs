@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
-
-use super::automation::TABLE_SCHEDULE;
-use super::{State, TABLE_DELETED, TABLE_FLOW, TABLE_IDENTITY, TABLE_META, TABLE_SPEC};
-use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec};
+use super::{META_TABLE, State, TABLES};
+use crate::jobs::KeptSpec;
+use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec, decode_whole};
 use crate::schedules::Schedule;
 
 /// The reason why rows are not a valid state.
@@ -45,24 +43,6 @@ impl State {
     }
 }
 
-pub(crate) fn decode<V: DeserializeOwned>(value: &[u8]) -> Option<V> {
-    match postcard::take_from_bytes(value) {
-        Ok((value, [])) => Some(value),
-        _ => None,
-    }
-}
-
-/// A row and an optional second part, which is missing if it is empty.
-pub(crate) fn decode_with<V: DeserializeOwned, More: DeserializeOwned + Default + PartialEq>(
-    value: &[u8],
-) -> Option<(V, More)> {
-    let (row, rest) = postcard::take_from_bytes(value).ok()?;
-    if rest.is_empty() {
-        return Some((row, More::default()));
-    }
-    decode(rest).filter(|more| *more != More::default()).map(|more| (row, more))
-}
-
 /// A row of a live job or a schedule that can refer to blobs.
 #[derive(Debug, Clone)]
 pub enum WorkRow {
@@ -76,12 +56,11 @@ impl WorkRow {
     #[must_use]
     pub fn decode(row: &[u8], value: &[u8]) -> Option<WorkRow> {
         match *row.first()? {
-            TABLE_SPEC => {
-                let (spec, options) = decode_with(value)?;
-                Some(WorkRow::Spec(Arc::new(TaskSpec { options, ..spec })))
+            table if table == TABLES.specs => {
+                decode_whole(value).map(|spec: KeptSpec| WorkRow::Spec(spec.shared()))
             }
-            TABLE_FLOW => decode(value).map(WorkRow::Flow),
-            TABLE_SCHEDULE => decode(value).map(WorkRow::Schedule),
+            table if table == TABLES.flows => decode_whole(value).map(WorkRow::Flow),
+            table if table == TABLES.schedules => decode_whole(value).map(WorkRow::Schedule),
             _ => None,
         }
     }
@@ -123,7 +102,9 @@ impl StateLoader {
     /// As [`StateLoader::row`].
     pub fn retention_row(&mut self, row: &[u8], value: &[u8]) -> Result<(), LoadError> {
         match row.first() {
-            Some(&(TABLE_META | TABLE_IDENTITY | TABLE_DELETED)) => self.row(row, value),
+            Some(table) if [META_TABLE, TABLES.cluster, TABLES.deleted].contains(table) => {
+                self.row(row, value)
+            }
             _ => Ok(()),
         }
     }

@@ -2,8 +2,7 @@
 
 use grey_proof::utc;
 
-use super::State;
-use super::overlay::Overlay;
+use super::{Overlay, State};
 use crate::command::{Command, Entry, EntryError};
 use crate::fair_share::{Charges, PlacedPools, Released};
 use crate::model::{Answer, Applied, Effect, LOSS_TIME_LEVEL, OLDEST_FEATURE_LEVEL, Rejection};
@@ -24,7 +23,7 @@ impl From<Rejection> for Stop {
 }
 
 /// One entry being applied.
-pub(crate) struct Application<'a> {
+pub(crate) struct Transaction<'a> {
     pub(crate) rows: Overlay<'a>,
     pub(crate) effects: Vec<Effect>,
     /// Devices and output limits of the attempts that this entry has assigned so far.
@@ -64,35 +63,35 @@ pub fn apply(state: &mut State, term: u64, index: u64, bytes: &[u8]) -> Result<A
 
 /// [`apply`] for an entry that is already decoded.
 pub fn apply_entry(state: &mut State, term: u64, index: u64, entry: Entry) -> Applied {
-    let mut application = Application::new(state, term, index);
-    let outcome = application.pass_time(entry.time_ms).and_then(|()| application.run(entry.command));
-    let (answer, application) = match outcome {
-        Ok(answer) => (Ok(answer), application),
+    let mut transaction = Transaction::new(state, term, index);
+    let outcome = transaction.pass_time(entry.time_ms).and_then(|()| transaction.run(entry.command));
+    let (answer, transaction) = match outcome {
+        Ok(answer) => (Ok(answer), transaction),
         Err(Stop::Rejected(rejection)) => {
             // The command changes nothing, but its time counts: apply that alone.
-            let mut clock = Application::new(state, term, index);
+            let mut clock = Transaction::new(state, term, index);
             match clock.pass_time(entry.time_ms) {
                 Ok(()) => (Err(rejection), clock),
-                Err(_) => (Err(rejection), Application::new(state, term, index)),
+                Err(_) => (Err(rejection), Transaction::new(state, term, index)),
             }
         }
         Err(Stop::Bug(what)) => {
-            let mut discarded = Application::new(state, term, index);
+            let mut discarded = Transaction::new(state, term, index);
             discarded.rows.meta.internal_bugs = discarded.rows.meta.internal_bugs.saturating_add(1);
             (Err(Rejection::InternalBug { index, what: what.to_owned() }), discarded)
         }
     };
-    let Application { rows, effects, .. } = application;
+    let Transaction { rows, effects, .. } = transaction;
     let changes = rows.into_changes();
     state.commit(index, term, changes);
     Applied { answer, effects }
 }
 
-impl<'a> Application<'a> {
-    fn new(state: &'a State, term: u64, index: u64) -> Application<'a> {
+impl<'a> Transaction<'a> {
+    fn new(state: &'a State, term: u64, index: u64) -> Transaction<'a> {
         let (rows, assigned) = (Overlay::new(state), HeldAmounts::default());
         let (effects, charges) = (Vec::new(), Charges::default());
-        Application {
+        Transaction {
             rows,
             effects,
             assigned,

@@ -1,7 +1,7 @@
 //! The rows of a table that an entry changed, in the order of their first change, with a small index by number. An
 //! entry accesses its changed rows many times.
 
-use super::numbered::Numbered;
+use super::row_key::Numbered;
 
 /// Up to this many rows are searched one by one. Most entries change fewer and need no index.
 const LISTED_ROWS: usize = 8;

@@ -12,6 +12,7 @@ use core::fmt;
 use core::ops::{Bound, Index, RangeBounds};
 
 use super::page_rows::{ChangedPage, PageRows};
+use super::row_key::Numbered;
 
 /// Rows of a page: one for each bit of its sets.
 const PAGE_ROWS: u32 = u32::BITS;
@@ -24,11 +25,6 @@ const CHUNK_ROWS: u64 = PAGE_ROWS as u64 * CHUNK_PAGES as u64;
 
 /// A page that shrinks to this many rows frees memory. It does so once, so emptying a page costs only one extra move.
 const FEW_ROWS: usize = 8;
-
-/// A numeric id, the key of a [`Table`].
-pub trait Numbered: Copy + Ord {
-    fn number(self) -> u64;
-}
 
 /// A page of neighbouring rows, stored without gaps.
 #[derive(Clone)]

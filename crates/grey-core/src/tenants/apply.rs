@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::Tenant;
 use crate::model::{Answer, MANY_TENANTS_LEVEL, Rejection, Resources, TaskDefaults, TenantId, limits};
-use crate::state::{Application, Stop, full, name, refuse};
+use crate::state::{Stop, Transaction, full, name, refuse};
 
 /// Creates a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct SetTenantSuspended {
     pub suspended: bool,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn create_tenant(&mut self, body: CreateTenant) -> Result<Answer, Stop> {
         name("name", &body.name)?;
         if !(1..=limits::WEIGHT_MILLI).contains(&body.weight_milli) {

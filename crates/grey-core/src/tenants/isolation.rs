@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Answer, Rejection, SandboxLevel, TASK_LIMITS_LEVEL, TenantId};
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Sets the least isolation of a tenant's tasks, or of all tasks. It applies to jobs that are submitted afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,15 +25,15 @@ pub(crate) fn setting_digest(tenant: Option<TenantId>) -> Digest {
     digest
 }
 
-pub(crate) fn isolation_key(tenant: Option<TenantId>) -> IdentityKey {
-    IdentityKey::Isolation(setting_digest(tenant))
+pub(crate) fn isolation_key(tenant: Option<TenantId>) -> ClusterKey {
+    ClusterKey::Isolation(setting_digest(tenant))
 }
 
 impl State {
     /// The least isolation that is set for a tenant, or for the cluster.
     pub fn isolation_setting(&self, tenant: Option<TenantId>) -> Option<SandboxLevel> {
-        match self.identity.rows.get(&isolation_key(tenant)) {
-            Some(IdentityRow::Isolation(least)) => Some(*least),
+        match self.cluster.get(&isolation_key(tenant)) {
+            Some(ClusterRow::Isolation(least)) => Some(*least),
             _ => None,
         }
     }
@@ -52,7 +52,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_isolation(&mut self, body: &SetIsolation) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant
             && self.rows.tenants.get(&tenant).is_none()
@@ -61,8 +61,8 @@ impl Application<'_> {
         }
         let key = isolation_key(body.tenant);
         match body.least {
-            Some(least) => self.rows.identity.insert(key, IdentityRow::Isolation(least)),
-            None => self.rows.identity.remove(&key),
+            Some(least) => self.rows.cluster.insert(key, ClusterRow::Isolation(least)),
+            None => self.rows.cluster.remove(&key),
         }
         Ok(Answer::Identity)
     }

@@ -7,7 +7,7 @@ use crate::jobs::Submit;
 use crate::model::{
     Answer, ExecutorKind, NETWORK_LEVEL, Rejection, SandboxLevel, TaskNetwork, TaskSpec, TenantId,
 };
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Sets the widest network of a tenant's tasks, or of the tasks of all tenants without a setting. It applies to jobs
 /// that are submitted afterwards.
@@ -22,22 +22,22 @@ pub struct SetNetwork {
 /// The widest network without any setting. A network of its own gives a task no access to machines of the cluster.
 const USUAL: TaskNetwork = TaskNetwork::Internet;
 
-fn network_key(tenant: Option<TenantId>) -> IdentityKey {
-    IdentityKey::Network(setting_digest(tenant))
+fn network_key(tenant: Option<TenantId>) -> ClusterKey {
+    ClusterKey::Network(setting_digest(tenant))
 }
 
 impl SetNetwork {
     /// The row of the setting.
-    pub(crate) fn row(&self) -> (IdentityKey, Option<IdentityRow>) {
-        (network_key(self.tenant), self.widest.map(IdentityRow::Network))
+    pub(crate) fn row(&self) -> (ClusterKey, Option<ClusterRow>) {
+        (network_key(self.tenant), self.widest.map(ClusterRow::Network))
     }
 }
 
 impl State {
     /// The widest network that is set for a tenant, or for the cluster.
     pub fn network_setting(&self, tenant: Option<TenantId>) -> Option<TaskNetwork> {
-        match self.identity.rows.get(&network_key(tenant)) {
-            Some(IdentityRow::Network(widest)) => Some(*widest),
+        match self.cluster.get(&network_key(tenant)) {
+            Some(ClusterRow::Network(widest)) => Some(*widest),
             _ => None,
         }
     }
@@ -74,7 +74,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn set_network(&mut self, body: &SetNetwork) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant
             && self.rows.tenants.get(&tenant).is_none()
@@ -82,8 +82,8 @@ impl Application<'_> {
             return Err(Rejection::UnknownTenant(tenant).into());
         }
         match body.row() {
-            (key, Some(row)) => self.rows.identity.insert(key, row),
-            (key, None) => self.rows.identity.remove(&key),
+            (key, Some(row)) => self.rows.cluster.insert(key, row),
+            (key, None) => self.rows.cluster.remove(&key),
         }
         Ok(Answer::Identity)
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::jobs::Sums;
 use crate::model::{Resources, TaskDefaults, TenantId};
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn tenant_mut(&mut self, tenant: TenantId) -> Result<&mut Tenant, Stop> {
         self.rows.tenants.get_mut(&tenant).ok_or(Stop::Bug("a job without its tenant"))
     }

@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{Answer, EXPIRED_TOKENS_LEVEL, Rejection, TenantId, limits};
-use crate::state::{Application, FIRST, IdentityKey, IdentityRow, LAST, State, Stop, full, name, refuse};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, name, refuse};
 
 /// The role of a principal with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -85,15 +85,15 @@ pub struct RevokeToken {
 impl State {
     /// Tokens of the client API. Some may have expired.
     pub fn tokens(&self) -> impl Iterator<Item = &TokenRow> {
-        let range = IdentityKey::Token(FIRST)..=IdentityKey::Token(LAST);
-        self.identity.rows.range(range).filter_map(|(_, row)| match row {
-            IdentityRow::Token(row) => Some(row),
+        let range = ClusterKey::Token(FIRST)..=ClusterKey::Token(LAST);
+        self.cluster.range(range).filter_map(|(_, row)| match row {
+            ClusterRow::Token(row) => Some(row),
             _ => None,
         })
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn check_token(&self, token: &TokenRow) -> Result<(), Stop> {
         name("name", &token.name)?;
         if token.created_by.len() > limits::NAME_BYTES {
@@ -115,8 +115,8 @@ impl Application<'_> {
     pub(crate) fn create_token(&mut self, body: CreateToken) -> Result<Answer, Stop> {
         self.sweep(body.token.created_wall_ms);
         self.check_token(&body.token)?;
-        let key = IdentityKey::Token(body.token.id);
-        if self.rows.identity.get(&key).is_some() {
+        let key = ClusterKey::Token(body.token.id);
+        if self.rows.cluster.get(&key).is_some() {
             return refuse("id", "is taken", 0);
         }
         let wall_ms = body.token.created_wall_ms;
@@ -127,7 +127,7 @@ impl Application<'_> {
             let counts = counts_expired || row.expires_wall_ms >= wall_ms;
             alike += usize::from(counts && row.tenant == body.token.tenant);
         }
-        if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, IdentityKey::Token(_))))
+        if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, ClusterKey::Token(_))))
             >= limits::TOKENS
         {
             return full("tokens", limits::TOKENS);
@@ -139,16 +139,16 @@ impl Application<'_> {
                 limits::TENANT_TOKENS,
             );
         }
-        self.rows.identity.insert(key, IdentityRow::Token(body.token));
+        self.rows.cluster.insert(key, ClusterRow::Token(body.token));
         Ok(Answer::Identity)
     }
 
     pub(crate) fn revoke_token(&mut self, body: &RevokeToken) -> Result<Answer, Stop> {
-        let key = IdentityKey::Token(body.id);
-        if self.rows.identity.get(&key).is_none() {
+        let key = ClusterKey::Token(body.id);
+        if self.rows.cluster.get(&key).is_none() {
             return Err(Rejection::UnknownToken(body.id).into());
         }
-        self.rows.identity.remove(&key);
+        self.rows.cluster.remove(&key);
         Ok(Answer::Identity)
     }
 }

@@ -3,44 +3,44 @@
 use grey_proof::Digest;
 
 use crate::model::{EXPIRED_TOKENS_LEVEL, limits};
-use crate::state::{Application, IdentityKey, IdentityRow, State, Stop, full, not_admitted};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction, full, not_admitted};
 
 impl State {
     pub(crate) fn used_nonces(&self) -> usize {
-        self.identity.nonces
+        self.cluster.index.nonces
     }
 
     /// Tokens and nonces that have expired at this time, at most `most`.
-    pub(crate) fn expired_identities(&self, wall_ms: u64, most: usize) -> Vec<IdentityKey> {
-        let expired = self.identity.expiring.iter().take_while(|(expires, _)| *expires < wall_ms);
+    pub(crate) fn expired_identities(&self, wall_ms: u64, most: usize) -> Vec<ClusterKey> {
+        let expired = self.cluster.index.expiring.iter().take_while(|(expires, _)| *expires < wall_ms);
         expired.take(most).map(|(_, key)| key.clone()).collect()
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn use_nonce(&mut self, nonce: [u8; 32], wall_ms: u64) -> Result<(), Stop> {
-        let key = IdentityKey::Nonce(Digest(nonce));
-        if self.rows.identity.get(&key).is_some() {
+        let key = ClusterKey::Nonce(Digest(nonce));
+        if self.rows.cluster.get(&key).is_some() {
             return not_admitted("the challenge was answered before");
         }
         if self.used_nonces(wall_ms) >= limits::USED_NONCES {
             return full("answered challenges", limits::USED_NONCES);
         }
         let until = wall_ms.saturating_add(limits::NONCE_KEPT_MS);
-        self.rows.identity.insert(key, IdentityRow::Nonce(until));
+        self.rows.cluster.insert(key, ClusterRow::Nonce(until));
         Ok(())
     }
 
     /// Removes expired tokens and nonces, at most `IDENTITIES_SWEPT`.
     pub(crate) fn sweep(&mut self, wall_ms: u64) {
         for key in self.rows.base.expired_identities(wall_ms, limits::IDENTITIES_SWEPT) {
-            self.rows.identity.remove(&key);
+            self.rows.cluster.remove(&key);
         }
     }
 
-    /// The rows of a kind that [`Application::sweep`] has removed in this entry. The state still has them, and a refusal
+    /// The rows of a kind that [`Transaction::sweep`] has removed in this entry. The state still has them, and a refusal
     /// because of them would undo the sweep.
-    pub(crate) fn swept(&self, wall_ms: u64, is_of_kind: impl Fn(&IdentityKey) -> bool) -> usize {
+    pub(crate) fn swept(&self, wall_ms: u64, is_of_kind: impl Fn(&ClusterKey) -> bool) -> usize {
         if self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL {
             return 0;
         }
@@ -49,7 +49,7 @@ impl Application<'_> {
     }
 
     pub(crate) fn used_nonces(&self, wall_ms: u64) -> usize {
-        let swept = self.swept(wall_ms, |key| matches!(key, IdentityKey::Nonce(_)));
+        let swept = self.swept(wall_ms, |key| matches!(key, ClusterKey::Nonce(_)));
         self.rows.base.used_nonces().saturating_sub(swept)
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api_tokens::{CreateToken, TokenRow};
 use crate::model::{Answer, Rejection, limits};
-use crate::state::{Application, IdentityKey, IdentityRow, Stop};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 /// Creates a token for an authenticated identity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub struct LoginNonce {
     pub expires_wall_ms: u64,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn create_login_token(&mut self, body: CreateLoginToken) -> Result<Answer, Stop> {
         for (field, text) in [("issuer", &body.issuer), ("subject", &body.subject)] {
             if text.len() > limits::LOGIN_TEXT_BYTES {
@@ -41,8 +41,8 @@ impl Application<'_> {
         // It removes expired nonces, too.
         let answer = self.create_token(CreateToken { token: body.token })?;
         let Some(nonce) = body.nonce else { return Ok(answer) };
-        let key = IdentityKey::Nonce(nonce.digest);
-        if self.rows.identity.get(&key).is_some() {
+        let key = ClusterKey::Nonce(nonce.digest);
+        if self.rows.cluster.get(&key).is_some() {
             return Err(Rejection::NotAdmitted(
                 "this login was completed before; begin a new one".to_owned(),
             )
@@ -61,7 +61,7 @@ impl Application<'_> {
             }
             .into());
         }
-        self.rows.identity.insert(key, IdentityRow::Nonce(nonce.expires_wall_ms));
+        self.rows.cluster.insert(key, ClusterRow::Nonce(nonce.expires_wall_ms));
         Ok(answer)
     }
 }

@@ -12,7 +12,7 @@ use crate::model::{
     Answer, AttemptId, AttemptResult, Effect, Event, EventKind, JobId, Outcome, Rejection, TaskId, TaskRange,
     TenantId, Verdict, WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Requests the verification of a task that has ended. The proposer takes the facts from the records of the task and its
 /// job, because the state has live tasks only. A verification that has no verdict yet stays as it is.
@@ -53,7 +53,7 @@ fn refuse(field: &str, problem: &str, limit: u64) -> Stop {
     Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit }.into()
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn verify_task(&mut self, body: VerifyTask) -> Result<Answer, Stop> {
         let (task, job) = (body.first.task, body.job);
         if body.reexecutions == 0 || usize::from(body.reexecutions) > limits::REEXECUTIONS {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{WebhookRow, WebhookState};
 use crate::jobs::Submit;
 use crate::model::{Answer, JobId, OUTCOME_ORDER_LEVEL, Rejection, TaskRange, TaskSpec, TenantId, limits};
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Records results of requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub enum WebhookOutcome {
     },
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Refuses a webhook whose secret the tenant does not have.
     pub(crate) fn check_webhook(&self, body: &Submit) -> Result<(), Stop> {
         let webhook = body.groups.first().and_then(|group| group.spec.options.webhook.as_ref());

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{JobId, JobWebhook, TenantId, limits};
 use crate::state::State;
+use crate::table::{KeyedTable, RowIndex};
 
 /// The delivery of a job's webhook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,29 +47,15 @@ struct OfTenant {
     ended: BTreeSet<JobId>,
 }
 
-/// The deliveries of all tenants, with their indexes.
+/// The deliveries by tenant.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct WebhookTable {
-    pub(crate) rows: BTreeMap<JobId, WebhookRow>,
+pub(crate) struct WebhookIndex {
     of_tenants: BTreeMap<TenantId, OfTenant>,
     due_count: usize,
 }
 
-impl WebhookTable {
-    /// Writes or removes a row, and returns the previous one.
-    pub(crate) fn set(&mut self, job: JobId, row: Option<WebhookRow>) -> Option<WebhookRow> {
-        let before = self.rows.remove(&job);
-        if let Some(before) = &before {
-            self.index(job, before, false);
-        }
-        if let Some(row) = row {
-            self.index(job, &row, true);
-            self.rows.insert(job, row);
-        }
-        before
-    }
-
-    fn index(&mut self, job: JobId, row: &WebhookRow, present: bool) {
+impl RowIndex<JobId, WebhookRow> for WebhookIndex {
+    fn set(&mut self, &job: &JobId, row: &WebhookRow, present: bool) {
         let of_tenant = self.of_tenants.entry(row.tenant).or_default();
         match (&row.state, present) {
             (WebhookState::Due { next_wall_ms, .. }, true) => {
@@ -93,24 +80,26 @@ impl WebhookTable {
             self.of_tenants.remove(&row.tenant);
         }
     }
+}
 
+impl KeyedTable<JobId, WebhookRow, WebhookIndex> {
     /// Whether a tenant may have another due delivery to a host.
     pub(crate) fn has_room(&self, tenant: TenantId, host: &str) -> bool {
-        let of_tenant = self.of_tenants.get(&tenant);
+        let of_tenant = self.index.of_tenants.get(&tenant);
         let of_host = of_tenant.and_then(|of_tenant| of_tenant.due.get(host)).map_or(0, BTreeSet::len);
         of_host < limits::HOST_WEBHOOKS
             && of_tenant.map_or(0, |of_tenant| of_tenant.due_count) < limits::TENANT_WEBHOOKS
-            && self.due_count < limits::WEBHOOKS
+            && self.index.due_count < limits::WEBHOOKS
     }
 
     /// The jobs of a tenant whose outcome has no place, once `more` are added: the oldest outcomes, or else those of the
     /// earliest jobs.
     pub(crate) fn surplus(&self, tenant: TenantId, more: usize, by_outcome: bool) -> Vec<JobId> {
-        let Some(of_tenant) = self.of_tenants.get(&tenant) else { return Vec::new() };
+        let Some(of_tenant) = self.index.of_tenants.get(&tenant) else { return Vec::new() };
         let surplus = (of_tenant.ended.len() + more).saturating_sub(limits::TENANT_WEBHOOK_OUTCOMES);
         let mut ended: Vec<JobId> = of_tenant.ended.iter().copied().collect();
         if by_outcome && surplus > 0 {
-            ended.sort_by_cached_key(|job| self.rows.get(job).map(|row| row.tried_wall_ms));
+            ended.sort_by_cached_key(|job| self.get(job).map(|row| row.tried_wall_ms));
         }
         ended.truncate(surplus);
         ended
@@ -120,12 +109,12 @@ impl WebhookTable {
 impl State {
     /// The delivery of a job's webhook, if there is one.
     pub fn webhook(&self, job: JobId) -> Option<&WebhookRow> {
-        self.webhooks.rows.get(&job)
+        self.webhooks.get(&job)
     }
 
     /// Whether a delivery is due now or later.
     pub fn has_pending_webhooks(&self) -> bool {
-        self.webhooks.due_count > 0
+        self.webhooks.index.due_count > 0
     }
 
     /// Deliveries that are due at a wall clock, at most `most` for each host of a tenant. They begin with the first tenant
@@ -136,18 +125,21 @@ impl State {
         wall_ms: u64,
         most: usize,
     ) -> impl Iterator<Item = (JobId, &WebhookRow)> {
-        let later =
-            self.webhooks.of_tenants.range((core::ops::Bound::Excluded(after), core::ops::Bound::Unbounded));
+        let later = self
+            .webhooks
+            .index
+            .of_tenants
+            .range((core::ops::Bound::Excluded(after), core::ops::Bound::Unbounded));
         let of_hosts = later.flat_map(|(_, of_tenant)| of_tenant.due.values());
         let due = of_hosts.flat_map(move |of_host| {
             of_host.iter().take_while(move |(next_wall_ms, _)| *next_wall_ms <= wall_ms).take(most)
         });
-        due.filter_map(|(_, job)| Some((*job, self.webhooks.rows.get(job)?)))
+        due.filter_map(|(_, job)| Some((*job, self.webhooks.get(job)?)))
     }
 
     /// Each delivery belongs to a tenant and to a job that has ended.
     pub(crate) fn check_webhooks(&self) -> Result<(), String> {
-        for (job, row) in &self.webhooks.rows {
+        for (job, row) in self.webhooks.iter() {
             if !self.tenants.contains_key(&row.tenant) || self.jobs.contains_key(job) {
                 return Err(format!("the webhook of {job} belongs to nobody, or the job has not ended"));
             }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::Presence;
 use crate::jobs::{LiveTask, Phase};
 use crate::model::{BREAKER_LEVEL, ExecutorKind, Outcome, TaskId, TaskRange, WorkerId};
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 
 /// The number of latest results that a breaker remembers.
 const WINDOW: u32 = 20;
@@ -259,7 +259,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     fn moment(&self, worker: WorkerId) -> Moment {
         let now_ms = self.rows.meta.time_ms;
         Moment { now_ms, index: self.index, spread: self.index ^ u64::from(worker.0).rotate_left(32) }

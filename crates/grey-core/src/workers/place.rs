@@ -6,7 +6,7 @@ use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
     Answer, Assignment, Effect, Epoch, JobId, Placement, TaskId, TaskRange, limits, multiplied,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Placements that the planner derived from the state. Each is checked again when it is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct Plan {
     pub placements: Vec<Placement>,
 }
 
-impl<'a> Application<'a> {
+impl<'a> Transaction<'a> {
     pub(crate) fn plan(&mut self, plan: &Plan) -> Result<Answer, Stop> {
         let (mut placed, mut stale) = (0u64, 0u64);
         self.effects.reserve(plan.placements.len().min(limits::PLAN_PLACEMENTS));
@@ -33,7 +33,7 @@ impl<'a> Application<'a> {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Checks a placement against the current state and applies it. Returns `false` when it is stale.
     pub(crate) fn place(&mut self, placement: &Placement) -> Result<bool, Stop> {
         let (tasks, count) = (placement.tasks, placement.tasks.count);

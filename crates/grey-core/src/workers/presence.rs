@@ -12,7 +12,7 @@ use crate::model::{
     Answer, AttemptId, DRAINED_LOSS_LEVEL, ENTRY_TIME_LEVEL, Effect, Event, EventKind, JobId,
     QUARANTINE_TIME_LEVEL, Rejection, TaskId, WORKER_RECOVERY_LEVEL, WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Marks a worker as suspect after missing heartbeats, or clears the mark. A suspect worker gets no new tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ pub struct SetQuarantine {
     pub quarantined: bool,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     /// Refuses messages of or about an earlier session of a worker, and of a lost worker.
     pub(crate) fn check_session(&self, worker: WorkerId, session: u64) -> Result<(), Rejection> {
         let row = self.rows.workers.get(&worker).ok_or(Rejection::UnknownWorker(worker))?;
@@ -176,7 +176,7 @@ impl Application<'_> {
         self.lose_held_until(attempt, Phase::Ready)
     }
 
-    /// Like [`Application::lose_held`], with the phase in which the task waits.
+    /// Like [`Transaction::lose_held`], with the phase in which the task waits.
     pub(crate) fn lose_held_until(&mut self, attempt: AttemptId, waiting: Phase) -> Result<JobId, Stop> {
         let live = self.rows.live.get(&attempt.task).ok_or(Stop::Bug("a live task disappeared"))?;
         let (job, _) = self.job_and_tenant(live.group)?;

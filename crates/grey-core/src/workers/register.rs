@@ -12,7 +12,7 @@ use crate::model::{
     Answer, Assignment, AttemptId, Devices, Effect, FORMER_LEASE_LEVEL, NODE_NAME_LEVEL,
     REPLACED_WORKERS_LEVEL, Rejection, Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Registers a worker. A worker sends it at its start and after every loss of contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ pub struct RegisterWorker {
     pub options: Vec<u16>,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn register_worker(&mut self, mut body: RegisterWorker) -> Result<Answer, Stop> {
         bounds(&body)?;
         let tier = self.admitted_tier(&body.node, &body.certificate)?;

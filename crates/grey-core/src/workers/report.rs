@@ -12,7 +12,7 @@ use crate::model::{
     JobId, Outcome, Rejection, ReportRecord, ReportedRun, RunContext, SignedRoot, StatementVersion, TaskId,
     TaskRange, WORKER_RECOVERY_LEVEL, WorkerId, limits, report_digest,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Attempts of a worker that started or ended since its last report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ struct Tally {
     latest_wall_ms: u64,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn report(&mut self, body: Report) -> Result<Answer, Stop> {
         check_shape(&body)?;
         let row = self.rows.workers.get(&body.worker).ok_or(Rejection::UnknownWorker(body.worker))?;

@@ -6,7 +6,7 @@ use crate::jobs::{Phase, Ran, held_count};
 use crate::model::{
     Answer, AttemptId, Effect, Event, EventKind, RETURN_ENDED_LEVEL, Rejection, WorkerId, limits,
 };
-use crate::state::{Application, Stop};
+use crate::state::{Stop, Transaction};
 
 /// Returns attempts that a worker has not started, so that an idle worker can run them. The worker never starts an
 /// attempt that it has returned. A draining worker also returns attempts that it has ended before their result.
@@ -17,7 +17,7 @@ pub struct Revoked {
     pub attempts: Vec<AttemptId>,
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn revoked(&mut self, body: &Revoked) -> Result<Answer, Stop> {
         if body.attempts.len() > limits::WORKER_SLOTS as usize {
             return Err(Rejection::OutOfBounds {

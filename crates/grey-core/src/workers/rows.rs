@@ -9,9 +9,9 @@ use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
 use crate::jobs::Sums;
 use crate::model::{
     Constraints, Devices, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier, WorkerId, isolation_of,
-    multiplied,
+    multiplied, tail,
 };
-use crate::state::{Application, State, Stop};
+use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
 
 /// Whether a worker can be reached, as the log has it.
@@ -65,9 +65,8 @@ pub struct Worker {
     pub devices: Vec<WorkerDevices>,
     /// Digest of its certificate.
     pub certificate: Digest,
-    /// The tags of the task options that the worker understands, ascending. The encoded row has them at its end if
-    /// there are any, and the state's loader reads them.
-    #[serde(skip_serializing_if = "Vec::is_empty", skip_deserializing)]
+    /// The tags of the task options that the worker understands, ascending.
+    #[serde(with = "tail")]
     pub options: Vec<u16>,
 }
 
@@ -223,7 +222,7 @@ impl State {
     }
 }
 
-impl Application<'_> {
+impl Transaction<'_> {
     pub(crate) fn worker_mut(&mut self, worker: WorkerId) -> Result<&mut Worker, Stop> {
         self.rows.workers.get_mut(&worker).ok_or(Stop::Bug("an attempt without its worker"))
     }

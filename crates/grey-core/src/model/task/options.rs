@@ -1,15 +1,11 @@
 //! Options of a task: the part of its specification that later versions can extend.
 //!
-//! The fields of a specification are stored by position, so none can be added. An option is stored with its tag. A
-//! later version adds an option with a new tag and a new feature level, and the stored form of everything else stays
-//! the same. A task with an option is placed only on workers that announce its tag.
+//! Options are tagged fields. A task with an option is placed only on workers that announce its tag.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use grey_proof::Digest;
-use serde::de::{DeserializeOwned, Error as _};
-use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::array_part::ArrayPart;
@@ -22,9 +18,10 @@ use super::trees::TaskTree;
 use crate::model::ids::JobId;
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
-    NETWORK_LEVEL, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL,
-    VERIFICATION_LEVEL,
+    NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL, VERIFICATION_LEVEL,
 };
+use crate::model::tagged::tagged_fields;
+use crate::model::tagged::tail::Tail;
 
 /// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, ascending by
 /// tag. The second one is for the cluster alone, and is not sent to workers.
@@ -35,10 +32,11 @@ macro_rules! task_options {
             $($(#[$own_doc:meta])* $own_name:ident: $own_kind:ty = $own_tag:literal, since $own_level:expr;)+
         }
     ) => {
-        #[derive(Debug, Clone, PartialEq, Eq, Default)]
-        pub struct TaskOptions {
-            $($(#[$doc])* pub $name: Option<$kind>,)+
-            $($(#[$own_doc])* pub $own_name: Option<$own_kind>,)+
+        tagged_fields! {
+            pub struct TaskOptions ends TaskSpec.options {
+                $($(#[$doc])* $name: $kind = $tag, since $level;)+
+                $($(#[$own_doc])* $own_name: $own_kind = $own_tag, since $own_level;)+
+            }
         }
 
         static NO_OPTIONS: TaskOptions = TaskOptions { $($name: None,)+ $($own_name: None,)+ };
@@ -50,36 +48,6 @@ macro_rules! task_options {
             /// The name and the tag of each option that a worker has to carry out, ascending by tag.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, u16)> {
                 [$(self.$name.is_some().then_some((stringify!($name), $tag))),+].into_iter().flatten()
-            }
-
-            /// The feature level that must be in force for these options.
-            pub fn feature_level(&self) -> u16 {
-                let levels = [
-                    $(if self.$name.is_some() { $level } else { OLDEST_FEATURE_LEVEL },)+
-                    $(if self.$own_name.is_some() { $own_level } else { OLDEST_FEATURE_LEVEL },)+
-                ];
-                levels.into_iter().fold(OLDEST_FEATURE_LEVEL, u16::max)
-            }
-
-            fn tagged(&self) -> Result<Vec<(u16, Vec<u8>)>, postcard::Error> {
-                let mut tagged = Vec::new();
-                $(if let Some(value) = &self.$name {
-                    tagged.push(($tag, postcard::to_allocvec(value)?));
-                })+
-                $(if let Some(value) = &self.$own_name {
-                    tagged.push(($own_tag, postcard::to_allocvec(value)?));
-                })+
-                tagged.sort_unstable_by_key(|(tag, _)| *tag);
-                Ok(tagged)
-            }
-
-            fn set(&mut self, tag: u16, value: &[u8]) -> Option<()> {
-                match tag {
-                    $($tag => self.$name = Some(whole(value)?),)+
-                    $($own_tag => self.$own_name = Some(whole(value)?),)+
-                    _ => return None,
-                }
-                Some(())
             }
 
             /// Whether an option is set that only the cluster needs.
@@ -179,14 +147,6 @@ impl<'de> Deserialize<'de> for SpecOptions {
     }
 }
 
-/// Decodes a value that must use all bytes.
-fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    match postcard::take_from_bytes(bytes) {
-        Ok((value, [])) => Some(value),
-        _ => None,
-    }
-}
-
 impl TaskOptions {
     /// The tag of [`TaskOptions::limits`]. A worker announces it only if it can enforce limits.
     pub const LIMITS_TAG: u16 = 2;
@@ -214,7 +174,7 @@ impl TaskOptions {
 
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {
-        *self == NO_OPTIONS
+        Tail::is_empty(self)
     }
 
     /// The tags of the options that a worker has to carry out, ascending.
@@ -253,29 +213,6 @@ impl TaskSpec {
             return self;
         }
         Arc::new(TaskSpec { options: self.options.without_own().into(), ..self.as_ref().clone() })
-    }
-}
-
-impl Serialize for TaskOptions {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.tagged().map_err(S::Error::custom)?.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for TaskOptions {
-    /// Refuses an unknown tag. The feature level is checked earlier, so valid input has none.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TaskOptions, D::Error> {
-        let tagged = Vec::<(u16, Vec<u8>)>::deserialize(deserializer)?;
-        if !tagged.is_sorted_by(|left, right| left.0 < right.0) {
-            return Err(D::Error::custom("the options are not in the order of their tags"));
-        }
-        let mut options = TaskOptions::default();
-        for (tag, value) in &tagged {
-            options
-                .set(*tag, value)
-                .ok_or_else(|| D::Error::custom(format!("option {tag} is unknown or malformed")))?;
-        }
-        Ok(options)
     }
 }
 

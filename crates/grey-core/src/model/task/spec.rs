@@ -242,7 +242,7 @@ pub(crate) const DUE_VARIABLE: &str = "GREY_DUE";
 impl TaskSpec {
     /// The feature level that must be in force for the task. Earlier versions refuse the variable of scheduled runs.
     pub(crate) fn feature_level(&self) -> u16 {
-        let of_options = self.options.feature_level();
+        let of_options = self.tail_level();
         let is_due = |(name, _): &(String, String)| name == DUE_VARIABLE;
         if self.environment.iter().any(is_due) { of_options.max(AUTOMATION_LEVEL) } else { of_options }
     }

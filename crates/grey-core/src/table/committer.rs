@@ -1,13 +1,9 @@
-//! Hashes the changes of an entry, and writes them into the tables.
-
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+//! Extends the hash of the state by the changes of an entry.
 
 use grey_proof::{Digest, DigestBuilder};
 use serde::Serialize;
 
-use super::RowKey;
-use crate::table::{Changed, Numbered, Table};
+use super::row_key::RowKey;
 
 /// Appends encoded data to a buffer.
 struct Sink<'a>(&'a mut Vec<u8>);
@@ -36,7 +32,6 @@ const HASHED_BYTES: usize = 4_096;
 /// Initial size of the buffer. It is enough for the changes of a small entry.
 const GATHERED_BYTES: usize = 1_024;
 
-/// Hashes an entry's changes and moves them into the tables, which mark the rows for the next checkpoint.
 pub(crate) struct Committer {
     hash: DigestBuilder,
     /// Fields that are not hashed yet.
@@ -45,7 +40,7 @@ pub(crate) struct Committer {
 
 impl Committer {
     /// Begins with the previous hash of the state and the position of the entry.
-    pub(super) fn new(before: &Digest, index: u64, term: u64) -> Committer {
+    pub(crate) fn new(before: &Digest, index: u64, term: u64) -> Committer {
         let mut hash = DigestBuilder::domain("grey/state/v1");
         hash.field(&before.0);
         hash.number(index);
@@ -72,7 +67,7 @@ impl Committer {
         self.fields.clear();
     }
 
-    pub(super) fn value<V: Serialize>(&mut self, value: Option<&V>) {
+    pub(crate) fn value<V: Serialize>(&mut self, value: Option<&V>) {
         self.field(|fields| {
             let encoded = value.map(|value| postcard::serialize_with_flavor(value, Sink(fields)));
             // As in `encode`, every type of a row can be encoded.
@@ -80,7 +75,7 @@ impl Committer {
         });
     }
 
-    fn row<K: RowKey, V: Serialize>(&mut self, table: u8, key: &K, value: Option<&V>) {
+    pub(super) fn row<K: RowKey, V: Serialize>(&mut self, table: u8, key: &K, value: Option<&V>) {
         self.field(|fields| {
             fields.push(table);
             key.write(fields);
@@ -88,51 +83,7 @@ impl Committer {
         self.value(value);
     }
 
-    pub(super) fn table<K: RowKey + Numbered, V: Serialize + Clone>(
-        &mut self,
-        table: u8,
-        base: &mut Table<K, V>,
-        changes: Changed<K, V>,
-    ) {
-        for (key, value) in changes.into_ascending() {
-            // A row that the entry both added and removed has not changed.
-            if value.is_some() || base.contains_key(&key) {
-                self.row(table, &key, value.as_ref());
-                base.set(key, value);
-            }
-        }
-    }
-
-    /// Commits rows whose keys are not numbers. `set` writes a row and returns the previous one.
-    pub(super) fn keyed<K: RowKey, V: Serialize>(
-        &mut self,
-        table: u8,
-        dirty: &mut BTreeMap<K, bool>,
-        changes: BTreeMap<K, Option<V>>,
-        mut set: impl FnMut(K, Option<V>) -> Option<V>,
-    ) {
-        for (key, value) in changes {
-            self.row(table, &key, value.as_ref());
-            let is_there = value.is_some();
-            let before = set(key.clone(), value);
-            match dirty.entry(key) {
-                Entry::Occupied(noted) => {
-                    if !is_there && !noted.get() {
-                        noted.remove();
-                    }
-                }
-                // This is the first change since the last checkpoint. So the checkpoint has the row exactly if it
-                // existed before.
-                Entry::Vacant(place) => {
-                    if is_there || before.is_some() {
-                        place.insert(before.is_some());
-                    }
-                }
-            }
-        }
-    }
-
-    pub(super) fn finish(mut self) -> Digest {
+    pub(crate) fn finish(mut self) -> Digest {
         self.flush();
         self.hash.finish()
     }
