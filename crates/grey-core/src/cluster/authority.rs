@@ -5,6 +5,7 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::{Audited, Description};
 use crate::model::{AUTHORITY_LEVEL, Answer, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction};
 
@@ -44,6 +45,14 @@ pub struct SetIssuingAuthority {
     pub not_after_wall_ms: u64,
     /// Wall clock, milliseconds since 1970.
     pub wall_ms: u64,
+}
+
+impl Audited for SetIssuingAuthority {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("cluster.issuing-key")
+            .with("serial", self.serial)
+            .with_expiry(self.not_after_wall_ms)
+    }
 }
 
 impl State {

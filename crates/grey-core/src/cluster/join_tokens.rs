@@ -4,6 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::node_rows::NodeRole;
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, refuse};
 
@@ -26,11 +27,25 @@ pub struct CreateJoinToken {
     pub token: JoinTokenRow,
 }
 
+impl Audited for CreateJoinToken {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::new("join-token.create", format!("join token {}", self.token.id))
+            .with("role", self.token.role.name())
+            .with_expiry(self.token.expires_wall_ms)
+    }
+}
+
 /// Revokes a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeJoinToken {
     /// Digest of its secret.
     pub id: Digest,
+}
+
+impl Audited for RevokeJoinToken {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::new("join-token.revoke", format!("join token {}", self.id))
+    }
 }
 
 impl State {
@@ -64,7 +79,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn revoke_join_token(&mut self, body: &RevokeJoinToken) -> Result<Answer, Stop> {
+    pub(crate) fn revoke_join_token(&mut self, body: RevokeJoinToken) -> Result<Answer, Stop> {
         let key = ClusterKey::JoinToken(body.id);
         if self.rows.cluster.get(&key).is_none() {
             return Err(Rejection::UnknownToken(body.id).into());

@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{REPLACED_WORKERS_LEVEL, Tier, limits};
-use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Transaction};
 use crate::workers::Presence;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -154,5 +154,15 @@ impl State {
             return Err(format!("node {node} has too many certificates, or one that is not kept for it"));
         }
         Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    /// The name of a node in audit records.
+    pub(crate) fn node_name(&self, node: &Digest) -> String {
+        match self.rows.cluster.get(&ClusterKey::Node(*node)) {
+            Some(ClusterRow::Node(row)) => format!("node {} ({node})", row.name),
+            _ => format!("node {node}"),
+        }
     }
 }

@@ -6,6 +6,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
+use crate::audit::{Audited, Description};
 use crate::model::{
     Answer, FORGET_REMOVED_NODES_LEVEL, REJECT_BLOCKED_REPORTS_LEVEL, REPLACED_CERTIFICATES_LEVEL, Rejection,
     Tier, limits,
@@ -23,6 +24,12 @@ pub struct EnrolFounder {
     pub token: TokenRow,
     /// Wall clock, milliseconds since 1970.
     pub wall_ms: u64,
+}
+
+impl Audited for EnrolFounder {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        self.node.describe_admission()
+    }
 }
 
 /// A node that joins.
@@ -48,6 +55,12 @@ pub struct NewNode {
     pub certificate: (Digest, Vec<u8>),
 }
 
+impl NewNode {
+    fn describe_admission(&self) -> Description {
+        Description::new("node.admit", format!("node {} ({})", self.name, self.node))
+    }
+}
+
 /// Admits a node. Uses up the token and the nonce before a certificate leaves the server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitNode {
@@ -58,6 +71,16 @@ pub struct AdmitNode {
     pub node: NewNode,
     /// Wall clock, milliseconds since 1970.
     pub wall_ms: u64,
+}
+
+impl Audited for AdmitNode {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        let node = &self.node;
+        node.describe_admission()
+            .with("role", node.role.name())
+            .with("tier", node.tier.name())
+            .with_some("address", Some(&node.address).filter(|address| !address.is_empty()))
+    }
 }
 
 /// Replaces a node's certificates.
@@ -80,11 +103,30 @@ pub struct RenewNode {
     pub wall_ms: u64,
 }
 
+impl Audited for RenewNode {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("node.renew", transaction.node_name(&self.node))
+            .with("tier", self.tier.name())
+            .with("serial", self.serial)
+    }
+}
+
 /// Changes the membership of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNodeStanding {
     pub node: Digest,
     pub standing: NodeStanding,
+}
+
+impl Audited for SetNodeStanding {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = match self.standing {
+            NodeStanding::Admitted => "node.readmit",
+            NodeStanding::Leaving => "node.remove",
+            NodeStanding::Blocked => "node.block",
+        };
+        Description::new(action, transaction.node_name(&self.node))
+    }
 }
 
 /// Stops or resumes new tasks for a worker. Its running tasks go on.
@@ -95,6 +137,13 @@ pub struct CordonNode {
     pub cordoned: bool,
 }
 
+impl Audited for CordonNode {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = if self.cordoned { "node.cordon" } else { "node.uncordon" };
+        Description::new(action, transaction.node_name(&self.node))
+    }
+}
+
 /// Changes the address of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetNodeAddress {
@@ -103,10 +152,22 @@ pub struct SetNodeAddress {
     pub address: String,
 }
 
+impl Audited for SetNodeAddress {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("node.address", transaction.node_name(&self.node)).with("address", &self.address)
+    }
+}
+
 /// Removes a node. Proofs of its results stay valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetNode {
     pub node: Digest,
+}
+
+impl Audited for ForgetNode {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("node.forget", transaction.node_name(&self.node))
+    }
 }
 
 impl Transaction<'_> {
@@ -274,7 +335,7 @@ impl Transaction<'_> {
         Ok(Answer::Admitted { server })
     }
 
-    pub(crate) fn set_node_standing(&mut self, body: &SetNodeStanding) -> Result<Answer, Stop> {
+    pub(crate) fn set_node_standing(&mut self, body: SetNodeStanding) -> Result<Answer, Stop> {
         let last = self.rows.base.meant_to_vote().all(|row| row.node == body.node);
         let row = self.node_row(body.node)?;
         if last && row.role == NodeRole::Server && body.standing != NodeStanding::Admitted {
@@ -294,7 +355,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn cordon_node(&mut self, body: &CordonNode) -> Result<Answer, Stop> {
+    pub(crate) fn cordon_node(&mut self, body: CordonNode) -> Result<Answer, Stop> {
         let row = self.node_row(body.node)?;
         if row.role != NodeRole::Worker {
             return not_admitted("the node is a server, and servers run no tasks");
@@ -316,7 +377,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn forget_node(&mut self, body: &ForgetNode) -> Result<Answer, Stop> {
+    pub(crate) fn forget_node(&mut self, body: ForgetNode) -> Result<Answer, Stop> {
         let row = self.node_row(body.node)?;
         if row.standing == NodeStanding::Admitted {
             return not_admitted("the node belongs to the cluster; remove it first");

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeStanding};
 use super::nodes::NewNode;
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, AttemptId, RECOVERY_TIME_LEVEL, Rejection, Tier, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 use crate::tokens::TokenRow;
@@ -22,6 +23,12 @@ pub struct Recover {
     pub keeper: RecoverySource,
     /// Wall clock, milliseconds since 1970.
     pub wall_ms: u64,
+}
+
+impl Audited for Recover {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("cluster.recover")
+    }
 }
 
 /// The server with which the cluster continues.

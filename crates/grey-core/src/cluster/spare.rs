@@ -5,6 +5,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, SPARE_LEVEL};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
@@ -16,6 +17,14 @@ pub struct SetSpare {
     pub spare: bool,
     /// The server that the new voter replaces, if any.
     pub replaces: Option<Digest>,
+}
+
+impl Audited for SetSpare {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = if self.spare { "node.spare" } else { "node.promote" };
+        let replaced = self.replaces.map(|node| transaction.node_name(&node));
+        Description::new(action, transaction.node_name(&self.node)).with_some("replaces", replaced)
+    }
 }
 
 impl State {
@@ -46,7 +55,7 @@ fn not_taken<T>(why: &str) -> Result<T, Stop> {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn set_spare(&mut self, body: &SetSpare) -> Result<Answer, Stop> {
+    pub(crate) fn set_spare(&mut self, body: SetSpare) -> Result<Answer, Stop> {
         self.must_be_server(body.node)?;
         if let Some(replaced) = body.replaces {
             self.must_be_server(replaced)?;

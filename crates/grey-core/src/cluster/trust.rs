@@ -7,6 +7,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::node_rows::NodeStanding;
+use crate::audit::{Audited, Description};
 use crate::model::{APPRAISAL_LEVEL, Answer, AttemptId, Effect, Rejection, TaskId, Tier, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
@@ -17,6 +18,12 @@ pub struct SetTrustPolicy {
     pub file: Vec<u8>,
     /// Whether the policy has roots of a laboratory.
     pub lab: bool,
+}
+
+impl Audited for SetTrustPolicy {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("cluster.trust-policy").with("policy", Digest::of(&self.file))
+    }
 }
 
 /// The trust policy in force.
@@ -38,6 +45,15 @@ impl TrustPolicyRow {
 pub struct AppraiseNode {
     pub node: Digest,
     pub appraisal: NodeAppraisal,
+}
+
+impl Audited for AppraiseNode {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("node.appraise", transaction.node_name(&self.node))
+            .with("tier", self.appraisal.certified_tier())
+            .with("claimed", &self.appraisal.claimed)
+            .with_some("note", Some(&self.appraisal.note).filter(|note| !note.is_empty()))
+    }
 }
 
 /// The verdict on a node's evidence.

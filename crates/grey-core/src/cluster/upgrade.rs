@@ -4,6 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
@@ -34,6 +35,19 @@ pub struct SetNodeVersion {
 pub struct RaiseFeatureLevel {
     /// The level in force plus 1.
     pub level: u16,
+}
+
+impl Audited for RaiseFeatureLevel {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("cluster.upgrade").with("feature_level", self.level)
+    }
+}
+
+impl RaiseFeatureLevel {
+    /// The entry has the new level, so a server that does not understand the level halts there and not later.
+    pub(crate) fn feature_level(&self) -> u16 {
+        self.level
+    }
 }
 
 impl State {
@@ -105,7 +119,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn raise_feature_level(&mut self, body: &RaiseFeatureLevel) -> Result<Answer, Stop> {
+    pub(crate) fn raise_feature_level(&mut self, body: RaiseFeatureLevel) -> Result<Answer, Stop> {
         self.rows.base.may_raise_to(body.level)?;
         self.rows.meta.feature_level = body.level;
         Ok(Answer::Identity)

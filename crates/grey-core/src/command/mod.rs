@@ -1,132 +1,76 @@
-//! Commands. The leader proposes them, and a committed log entry contains one.
+//! The list of all commands. The struct and the handler of each lie with its feature.
 
+mod declare;
 mod entry;
 mod requested;
 
 pub use entry::*;
 pub use requested::*;
 
-use crate::audit::{RecordExec, RecordRefusals};
-use crate::cluster::{
-    AdmitNode, AppraiseNode, Bootstrap, CordonNode, CreateJoinToken, EnrolFounder, ForgetNode,
-    RaiseFeatureLevel, Recover, RenewNode, RevokeJoinToken, SetIssuingAuthority, SetNodeAddress,
-    SetNodeStanding, SetNodeVersion, SetSpare, SetTrustPolicy,
-};
-use crate::content::{DeleteContent, ReleaseStorage, SetRetention};
-use crate::fair_share::SetServiceHalfLife;
-use crate::jobs::{Cancel, ChangeTimeout, Submit};
-use crate::quotas::{SetResourceQuota, SetTenantQuota};
-use crate::schedules::{Fire, PauseSchedule, RemoveSchedule, SetSchedule, SkipRuns};
-use crate::secrets::{
-    FinishSecretsKey, LockSecrets, ReencryptSecrets, RemoveSecret, ReplaceSecretsKey, SetSecret,
-};
-use crate::tenants::{CreateTenant, SetIsolation, SetNetwork, SetTenantSuspended};
-use crate::tokens::{CreateLoginToken, CreateToken, RevokeToken};
-use crate::verification::{AbandonVerification, StartVerification, VerifyTask};
-use crate::webhooks::RecordWebhooks;
-use crate::workers::{
-    LoseWorker, Plan, QuarantineWorker, RegisterWorker, Report, Revoked, SetQuarantine, SuspectWorker,
-};
+use crate::*;
+use declare::{Since, declare_commands};
 
-/// All commands.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
-    Bootstrap(Bootstrap),
-    Submit(Submit),
-    RegisterWorker(RegisterWorker),
-    Plan(Plan),
-    Report(Report),
-    Cancel(Cancel),
-    /// Return unstarted attempts.
-    Revoked(Revoked),
-    ChangeTimeout(ChangeTimeout),
-    SuspectWorker(SuspectWorker),
-    LoseWorker(LoseWorker),
-    /// Quarantine a worker that keeps failing.
-    QuarantineWorker(QuarantineWorker),
-    /// Start or end a quarantine on an operator's order.
-    SetQuarantine(SetQuarantine),
-    /// Enrol the first server.
-    EnrolFounder(EnrolFounder),
-    /// Continue with a single server after a loss.
-    Recover(Recover),
-    AdmitNode(AdmitNode),
-    /// Replace a node's certificates.
-    RenewNode(RenewNode),
-    /// Block a node, let it leave, or admit it again.
-    SetNodeStanding(SetNodeStanding),
-    /// Give a worker no new tasks, or end that.
-    CordonNode(CordonNode),
-    /// Change the address of a server.
-    SetNodeAddress(SetNodeAddress),
-    /// Remove a node that left.
-    ForgetNode(ForgetNode),
-    CreateJoinToken(CreateJoinToken),
-    RevokeJoinToken(RevokeJoinToken),
-    /// Create a token of the client API.
-    CreateToken(CreateToken),
-    RevokeToken(RevokeToken),
-    CreateTenant(CreateTenant),
-    /// Suspend a tenant, or end its suspension.
-    SetTenantSuspended(SetTenantSuspended),
-    /// Store the version of a server.
-    SetNodeVersion(SetNodeVersion),
-    /// Put the next feature level in force.
-    RaiseFeatureLevel(RaiseFeatureLevel),
-    SetTenantQuota(SetTenantQuota),
-    /// Change limits of what a tenant's tasks hold.
-    SetResourceQuota(SetResourceQuota),
-    /// Replace the issuing key.
-    SetIssuingAuthority(SetIssuingAuthority),
-    /// Change the decay of tenants' service.
-    SetServiceHalfLife(SetServiceHalfLife),
-    SetIsolation(SetIsolation),
-    SetNetwork(SetNetwork),
-    SetRetention(SetRetention),
-    /// End the retention of earlier jobs' content.
-    ReleaseStorage(ReleaseStorage),
-    /// Remove the content of an ended job.
-    DeleteContent(DeleteContent),
-    /// Request the verification of an ended task.
-    VerifyTask(VerifyTask),
-    /// Start the re-executions of a task.
-    StartVerification(Box<StartVerification>),
-    /// End a verification whose re-executions cannot start.
-    AbandonVerification(AbandonVerification),
-    SetTrustPolicy(SetTrustPolicy),
-    /// Store the verdict on a node's evidence.
-    AppraiseNode(AppraiseNode),
-    /// Make a server a spare or a voter.
-    SetSpare(SetSpare),
-    SetSecret(Box<SetSecret>),
-    RemoveSecret(RemoveSecret),
-    /// Note whether the leader has the secrets key.
-    LockSecrets(LockSecrets),
-    /// Create or replace a schedule.
-    SetSchedule(Box<SetSchedule>),
-    RemoveSchedule(RemoveSchedule),
-    /// Pause or resume a schedule.
-    PauseSchedule(PauseSchedule),
-    /// Submit the job of a schedule.
-    Fire(Fire),
-    /// Give up runs of a schedule, or note why one is delayed.
-    SkipRuns(SkipRuns),
-    /// Begin to replace the secrets key.
-    ReplaceSecretsKey(ReplaceSecretsKey),
-    /// Store secrets that are encrypted with the next key.
-    ReencryptSecrets(ReencryptSecrets),
-    /// End the replacement of the secrets key.
-    FinishSecretsKey(FinishSecretsKey),
-    /// Record a program inside of a running attempt.
-    RecordExec(RecordExec),
-    /// Record refused requests.
-    RecordRefusals(RecordRefusals),
-    /// Create a token for an identity of a provider.
-    CreateLoginToken(Box<CreateLoginToken>),
-    /// Record results of webhooks.
-    RecordWebhooks(RecordWebhooks),
-    /// A change with its requester, for its audit record.
-    Requested(Box<Requested>),
-    /// Advance cluster time. Proposed only when a deadline is due.
-    Tick,
+declare_commands! {
+    audited {
+        EnrolFounder = 13, since OLDEST_FEATURE_LEVEL => enrol_founder;
+        AdmitNode = 14, since OLDEST_FEATURE_LEVEL => admit_node;
+        RenewNode = 15, since OLDEST_FEATURE_LEVEL => renew_node;
+        SetNodeStanding = 16, since OLDEST_FEATURE_LEVEL => set_node_standing;
+        SetNodeAddress = 17, since OLDEST_FEATURE_LEVEL => set_node_address;
+        ForgetNode = 18, since OLDEST_FEATURE_LEVEL => forget_node;
+        CreateJoinToken = 19, since OLDEST_FEATURE_LEVEL => create_join_token;
+        RevokeJoinToken = 20, since OLDEST_FEATURE_LEVEL => revoke_join_token;
+        CreateToken = 21, since CreateToken::feature_level => create_token;
+        RevokeToken = 22, since OLDEST_FEATURE_LEVEL => revoke_token;
+        CreateTenant = 23, since OLDEST_FEATURE_LEVEL => create_tenant;
+        SetTenantSuspended = 24, since OLDEST_FEATURE_LEVEL => set_tenant_suspended;
+        Recover = 25, since OLDEST_FEATURE_LEVEL => recover;
+        CordonNode = 26, since OLDEST_FEATURE_LEVEL => cordon_node;
+        RaiseFeatureLevel = 28, since RaiseFeatureLevel::feature_level => raise_feature_level;
+        SetTenantQuota = 29, since QUOTA_LEVEL => set_tenant_quota;
+        SetIssuingAuthority = 30, since AUTHORITY_LEVEL => set_issuing_authority;
+        SetQuarantine = 31, since WORKER_RECOVERY_LEVEL => set_quarantine;
+        SetServiceHalfLife = 32, since SERVICE_LEVEL => set_service_half_life;
+        SetSpare = 33, since SPARE_LEVEL => set_spare;
+        SetIsolation = 38, since SetIsolation::feature_level => set_isolation;
+        SetResourceQuota = 40, since SetResourceQuota::feature_level => set_resource_quota;
+        SetRetention = 42, since STORAGE_LEVEL => set_retention;
+        DeleteContent = 44, since STORAGE_LEVEL => delete_content;
+        SetTrustPolicy = 48, since APPRAISAL_LEVEL => set_trust_policy;
+        AppraiseNode = 49, since APPRAISAL_LEVEL => appraise_node;
+        SetSecret(Box) = 51, since SECRETS_LEVEL => set_secret;
+        RemoveSecret = 52, since SECRETS_LEVEL => remove_secret;
+        SetNetwork = 58, since NETWORK_LEVEL => set_network;
+        RecordExec = 59, since EXEC_LEVEL => record_exec;
+        SetSchedule(Box) = 61, since SetSchedule::feature_level => set_schedule;
+        RemoveSchedule = 62, since AUTOMATION_LEVEL => remove_schedule;
+        PauseSchedule = 63, since AUTOMATION_LEVEL => pause_schedule;
+        CreateLoginToken(Box) = 71, since AUTOMATION_LEVEL => create_login_token;
+        ReplaceSecretsKey = 82, since AUTOMATION_LEVEL => replace_secrets_key;
+        FinishSecretsKey = 84, since AUTOMATION_LEVEL => finish_secrets_key;
+    }
+    unaudited {
+        Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
+        Submit = 2, since Submit::feature_level => submit;
+        RegisterWorker = 3, since RegisterWorker::feature_level => register_worker;
+        Plan = 4, since OLDEST_FEATURE_LEVEL => plan;
+        Report = 5, since Report::feature_level => report;
+        Cancel = 6, since OLDEST_FEATURE_LEVEL => cancel;
+        Revoked = 8, since OLDEST_FEATURE_LEVEL => revoked;
+        ChangeTimeout = 9, since OLDEST_FEATURE_LEVEL => change_timeout;
+        SuspectWorker = 10, since OLDEST_FEATURE_LEVEL => suspect_worker;
+        LoseWorker = 11, since OLDEST_FEATURE_LEVEL => lose_worker;
+        QuarantineWorker = 12, since OLDEST_FEATURE_LEVEL => quarantine_worker;
+        SetNodeVersion = 27, since OLDEST_FEATURE_LEVEL => set_node_version;
+        RecordRefusals = 37, since AUDIT_LEVEL => record_refusals;
+        ReleaseStorage = 43, since STORAGE_LEVEL => release_storage;
+        VerifyTask = 45, since VERIFICATION_LEVEL => verify_task;
+        StartVerification(Box) = 46, since VERIFICATION_LEVEL => start_verification;
+        AbandonVerification = 47, since VERIFICATION_LEVEL => abandon_verification;
+        LockSecrets = 53, since SECRETS_LEVEL => lock_secrets;
+        StartScheduledRun = 64, since AUTOMATION_LEVEL => start_scheduled_run;
+        SkipRuns = 65, since AUTOMATION_LEVEL => skip_runs;
+        RecordWebhooks = 70, since AUTOMATION_LEVEL => record_webhooks;
+        ReencryptSecrets = 83, since AUTOMATION_LEVEL => reencrypt_secrets;
+    }
 }

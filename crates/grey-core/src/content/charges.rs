@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
+use crate::audit::{Audited, Description};
 use crate::model::{
     Answer, AttemptResult, DELETED_CHARGE_LEVEL, EXPIRED_CHARGE_LEVEL, JobId, Rejection, STORAGE_LEVEL,
     TaskId, TaskRange, TenantId, limits,
@@ -16,6 +17,16 @@ use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 pub struct SetRetention {
     /// In milliseconds after the end of a job. Audit records count from their own time.
     pub times_ms: BTreeMap<Retained, u64>,
+}
+
+impl Audited for SetRetention {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        self.times_ms
+            .iter()
+            .fold(Description::of_cluster("cluster.retention"), |described, (retained, time_ms)| {
+                described.with(&format!("{}_ms", retained.name()), time_ms)
+            })
+    }
 }
 
 /// Ends the retention of the content of all jobs that ended at or before these times. Servers remove content only once
@@ -39,6 +50,13 @@ pub struct DeleteContent {
     pub stored: StoredBytes,
 }
 
+impl Audited for DeleteContent {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("job.delete", format!("job {}", self.job))
+            .in_tenant(transaction.tenant_name(self.tenant))
+    }
+}
+
 impl Transaction<'_> {
     pub(crate) fn retention(&self) -> Option<&RetentionRow> {
         match self.rows.cluster.get(&ClusterKey::Retention) {
@@ -47,8 +65,8 @@ impl Transaction<'_> {
         }
     }
 
-    pub(crate) fn set_retention(&mut self, body: &SetRetention) -> Result<Answer, Stop> {
-        let row = self.retention().cloned().unwrap_or_default().changed(body)?;
+    pub(crate) fn set_retention(&mut self, body: SetRetention) -> Result<Answer, Stop> {
+        let row = self.retention().cloned().unwrap_or_default().changed(&body)?;
         self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
     }
@@ -102,7 +120,7 @@ impl Transaction<'_> {
         self.rows.expiring.insert(key, sum.plus(stored));
     }
 
-    pub(crate) fn release_storage(&mut self, body: &ReleaseStorage) -> Result<Answer, Stop> {
+    pub(crate) fn release_storage(&mut self, body: ReleaseStorage) -> Result<Answer, Stop> {
         let Some(mut row) = self.retention().cloned() else { return Ok(Answer::Done) };
         for (retained, until_ms) in &body.until_ms {
             let released_ms = row.released_until_ms.entry(*retained).or_default();
@@ -132,7 +150,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn delete_content(&mut self, body: &DeleteContent) -> Result<Answer, Stop> {
+    pub(crate) fn delete_content(&mut self, body: DeleteContent) -> Result<Answer, Stop> {
         let (job, tasks) = (body.job, body.tasks);
         let meta = &self.rows.meta;
         let was_submitted = job.0 > 0
@@ -160,7 +178,7 @@ impl Transaction<'_> {
             }
             .into());
         }
-        self.release_deleted(body);
+        self.release_deleted(&body);
         let deleted = DeletedContent { job, tasks, ended_at_ms: body.ended_at_ms };
         self.rows.deleted.insert(tasks.first, deleted);
         Ok(Answer::Identity)

@@ -27,7 +27,7 @@ impl Transaction<'_> {
         }
     }
 
-    pub(crate) fn set_service_half_life(&mut self, body: &SetServiceHalfLife) -> Result<Answer, Stop> {
+    pub(crate) fn set_service_half_life(&mut self, body: SetServiceHalfLife) -> Result<Answer, Stop> {
         let Some(half_life_ms) = body.half_life_ms else {
             self.rows.cluster.remove(&ClusterKey::ServiceHalfLife);
             return Ok(Answer::Identity);

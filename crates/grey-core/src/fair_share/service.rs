@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::pool::Pool;
+use crate::audit::{Audited, Description};
 use crate::model::{JobId, Resources, SERVICE_LEVEL, TenantId, limits};
-use crate::state::{ClusterKey, ClusterRow, State};
+use crate::state::{ClusterKey, ClusterRow, State, Transaction};
 
 /// The expected run time of a job's tasks until one has ended, in microseconds.
 const UNKNOWN_DURATION_US: u64 = 1_000_000;
@@ -91,6 +92,12 @@ pub struct SetServiceHalfLife {
     /// The half-life in milliseconds of cluster time, from [`limits::MIN_HALF_LIFE_MS`] to
     /// [`limits::HALF_LIFE_MS`]. Service does not decay without one.
     pub half_life_ms: Option<u64>,
+}
+
+impl Audited for SetServiceHalfLife {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("cluster.half-life").with_setting("half_life_ms", self.half_life_ms)
+    }
 }
 
 /// The service of a task over its weight: its dominant share of the cluster's `totals` (cpu, memory, slots), times the

@@ -25,7 +25,7 @@ pub struct Cancel {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn cancel(&mut self, body: &Cancel) -> Result<Answer, Stop> {
+    pub(crate) fn cancel(&mut self, body: Cancel) -> Result<Answer, Stop> {
         let (job, row, tasks) = self.target(body.tenant, body.target)?;
         self.rows.meta.wall_ms = body.wall_ms;
         #[cfg(feature = "mutants")]

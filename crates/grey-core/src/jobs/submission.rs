@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Items, Rejection, TaskRange, TaskSpec, TenantId, limits};
+use crate::model::{
+    Items, ListedOptions, OLDEST_FEATURE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection, TaskRange, TaskSpec,
+    TenantId, limits,
+};
 
 /// A key that lets a client repeat a submission without creating a second job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +51,27 @@ pub struct Submit {
     /// entry of its own, because the encoding of the fields above never changes.
     #[serde(skip)]
     pub within_quota: bool,
+}
+
+impl Submit {
+    pub(crate) fn feature_level(&self) -> u16 {
+        let levels = self.groups.iter().map(|group| group.spec.feature_level());
+        let least = if self.within_quota { RESOURCE_QUOTA_LEVEL } else { OLDEST_FEATURE_LEVEL };
+        levels.fold(least, u16::max)
+    }
+
+    /// The options of its tasks, which are encoded behind it.
+    pub(crate) fn listed_options(&self) -> ListedOptions {
+        ListedOptions::of(self.groups.iter().map(|group| &group.spec))
+    }
+
+    /// The inverse of [`Submit::listed_options`], for a decoded submission.
+    pub(crate) fn with_options(mut self, options: ListedOptions) -> Option<Submit> {
+        if !options.is_empty() {
+            options.put_into(self.groups.iter_mut().map(|group| &mut group.spec))?;
+        }
+        Some(self)
+    }
 }
 
 /// The flow of a submission. It is empty for most.

@@ -39,7 +39,7 @@ impl Transaction<'_> {
         RunClock { started_ms, overdue_ms: overdue_ms(started_ms, timeout_ms, spec) }
     }
 
-    pub(crate) fn change_timeout(&mut self, body: &ChangeTimeout) -> Result<Answer, Stop> {
+    pub(crate) fn change_timeout(&mut self, body: ChangeTimeout) -> Result<Answer, Stop> {
         if body.timeout_ms == 0 || body.timeout_ms > limits::TIMEOUT_MS {
             return Err(Rejection::OutOfBounds {
                 field: "timeout_ms".to_owned(),

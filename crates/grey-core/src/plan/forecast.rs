@@ -8,7 +8,7 @@ use super::prefetch::CONTROL_LOOP_US;
 use super::room::times_fitting;
 use crate::fair_share::{PARTS, ReadyKey, service};
 use crate::model::{Resources, TaskId, TaskSpec, TenantId, limits};
-use crate::quotas::Limited;
+use crate::quotas::QuotaResource;
 use crate::state::State;
 
 /// Pairs of a group and a worker that are checked at most, so that the state's thread is not blocked.
@@ -163,7 +163,8 @@ fn may_reach_quota(state: &State, tenant: TenantId) -> bool {
             let count = times_fitting(&spec.resources, &cluster);
             usage.limited.needed_by(spec).saturating_mul(count.into()) > usage.limit
         };
-        *usage.limited == Limited::Storage || state.first_of_kinds(tenant).any(|(_, spec)| exceeds(spec))
+        *usage.limited == QuotaResource::Storage
+            || state.first_of_kinds(tenant).any(|(_, spec)| exceeds(spec))
     })
 }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::audit::{Audited, Description};
 use crate::model::{
     Answer, Gcra, QUOTA_LEVEL, RATE_CHANGE_LEVEL, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, TenantId,
     limits,
@@ -57,6 +58,23 @@ pub struct SetTenantQuota {
     pub rate: Option<Option<RateLimit>>,
 }
 
+impl Audited for SetTenantQuota {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let mut described = Description::of_tenant("tenant.quota", transaction.tenant_name(self.tenant))
+            .with_some("weight_milli", self.weight_milli);
+        if let Some(queued_tasks) = self.queued_tasks {
+            described = described.with_setting("queued_tasks", queued_tasks);
+        }
+        match self.rate {
+            None => described,
+            Some(None) => described.with("rate", "unset"),
+            Some(Some(rate)) => {
+                described.with("tasks_per_second", rate.tasks_per_second).with("burst", rate.burst)
+            }
+        }
+    }
+}
+
 impl SetTenantQuota {
     /// Checks the new values.
     ///
@@ -106,7 +124,7 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn set_tenant_quota(&mut self, body: &SetTenantQuota) -> Result<Answer, Stop> {
+    pub(crate) fn set_tenant_quota(&mut self, body: SetTenantQuota) -> Result<Answer, Stop> {
         body.check()?;
         let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) else {
             return Err(Rejection::UnknownTenant(body.tenant).into());

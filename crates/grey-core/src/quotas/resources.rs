@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::audit::{Audited, Description};
 use crate::model::{
     Answer, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, STORAGE_LEVEL, TaskSpec, TenantId,
     limits,
@@ -20,7 +21,7 @@ pub(crate) const DEFAULT_QUOTA: TenantId = TenantId(0);
 /// add more of them at a higher feature level.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "(u16, String)", try_from = "(u16, String)")]
-pub enum Limited {
+pub enum QuotaResource {
     /// Bytes of memory.
     Memory,
     /// Thousandths of processor cores.
@@ -39,65 +40,68 @@ pub enum Limited {
     Storage,
 }
 
-impl From<Limited> for (u16, String) {
-    fn from(limited: Limited) -> (u16, String) {
+impl From<QuotaResource> for (u16, String) {
+    fn from(limited: QuotaResource) -> (u16, String) {
         match limited {
-            Limited::Memory => (1, String::new()),
-            Limited::Cpu => (2, String::new()),
-            Limited::ConcurrentTasks => (3, String::new()),
-            Limited::Devices(name) => (4, name),
-            Limited::QueuedTasks => (5, String::new()),
-            Limited::TasksPerSecond => (6, String::new()),
-            Limited::BurstTasks => (7, String::new()),
-            Limited::Storage => (8, String::new()),
+            QuotaResource::Memory => (1, String::new()),
+            QuotaResource::Cpu => (2, String::new()),
+            QuotaResource::ConcurrentTasks => (3, String::new()),
+            QuotaResource::Devices(name) => (4, name),
+            QuotaResource::QueuedTasks => (5, String::new()),
+            QuotaResource::TasksPerSecond => (6, String::new()),
+            QuotaResource::BurstTasks => (7, String::new()),
+            QuotaResource::Storage => (8, String::new()),
         }
     }
 }
 
-impl TryFrom<(u16, String)> for Limited {
+impl TryFrom<(u16, String)> for QuotaResource {
     type Error = &'static str;
 
-    fn try_from((tag, name): (u16, String)) -> Result<Limited, &'static str> {
+    fn try_from((tag, name): (u16, String)) -> Result<QuotaResource, &'static str> {
         match (tag, name.is_empty()) {
-            (1, true) => Ok(Limited::Memory),
-            (2, true) => Ok(Limited::Cpu),
-            (3, true) => Ok(Limited::ConcurrentTasks),
-            (4, _) => Ok(Limited::Devices(name)),
-            (5, true) => Ok(Limited::QueuedTasks),
-            (6, true) => Ok(Limited::TasksPerSecond),
-            (7, true) => Ok(Limited::BurstTasks),
-            (8, true) => Ok(Limited::Storage),
+            (1, true) => Ok(QuotaResource::Memory),
+            (2, true) => Ok(QuotaResource::Cpu),
+            (3, true) => Ok(QuotaResource::ConcurrentTasks),
+            (4, _) => Ok(QuotaResource::Devices(name)),
+            (5, true) => Ok(QuotaResource::QueuedTasks),
+            (6, true) => Ok(QuotaResource::TasksPerSecond),
+            (7, true) => Ok(QuotaResource::BurstTasks),
+            (8, true) => Ok(QuotaResource::Storage),
             _ => Err("unknown limit of a quota"),
         }
     }
 }
 
-impl Limited {
+impl QuotaResource {
     /// The name of the limit, as in the API.
     pub fn name(&self) -> String {
         match self {
-            Limited::Memory => "max_memory_bytes".to_owned(),
-            Limited::Cpu => "max_cpu_units".to_owned(),
-            Limited::ConcurrentTasks => "max_concurrent_tasks".to_owned(),
-            Limited::Devices(name) => format!("max_devices.{name}"),
-            Limited::QueuedTasks => "max_queued_tasks".to_owned(),
-            Limited::TasksPerSecond => "max_tasks_per_second".to_owned(),
-            Limited::BurstTasks => "max_burst_tasks".to_owned(),
-            Limited::Storage => "max_storage_bytes".to_owned(),
+            QuotaResource::Memory => "max_memory_bytes".to_owned(),
+            QuotaResource::Cpu => "max_cpu_units".to_owned(),
+            QuotaResource::ConcurrentTasks => "max_concurrent_tasks".to_owned(),
+            QuotaResource::Devices(name) => format!("max_devices.{name}"),
+            QuotaResource::QueuedTasks => "max_queued_tasks".to_owned(),
+            QuotaResource::TasksPerSecond => "max_tasks_per_second".to_owned(),
+            QuotaResource::BurstTasks => "max_burst_tasks".to_owned(),
+            QuotaResource::Storage => "max_storage_bytes".to_owned(),
         }
     }
 
     /// Whether the limit concerns what the tenant's assigned and running tasks hold.
     pub(crate) fn is_held(&self) -> bool {
-        !matches!(self, Limited::QueuedTasks | Limited::TasksPerSecond | Limited::BurstTasks)
+        !matches!(
+            self,
+            QuotaResource::QueuedTasks | QuotaResource::TasksPerSecond | QuotaResource::BurstTasks
+        )
     }
 
     /// The bounds of the limit.
     fn bounds(&self) -> (u64, u64) {
         match self {
-            Limited::QueuedTasks => (0, limits::TENANT_QUEUED_TASKS),
-            Limited::TasksPerSecond => (1, limits::RATE_TASKS_PER_SECOND),
-            Limited::BurstTasks => (1, limits::RATE_BURST_TASKS),
+            QuotaResource::QueuedTasks => (0, limits::TENANT_QUEUED_TASKS),
+            QuotaResource::TasksPerSecond => (1, limits::RATE_TASKS_PER_SECOND),
+            QuotaResource::BurstTasks => (1, limits::RATE_BURST_TASKS),
             _ => (0, limits::QUOTA_AMOUNT),
         }
     }
@@ -105,10 +109,10 @@ impl Limited {
     /// The field of a task that the limit concerns, as in the API.
     pub(crate) fn field(&self) -> String {
         match self {
-            Limited::Memory => "memory_bytes".to_owned(),
-            Limited::Cpu => "cpu_millicores".to_owned(),
-            Limited::Devices(name) => format!("devices.{name}"),
-            Limited::Storage => "output_limit_bytes".to_owned(),
+            QuotaResource::Memory => "memory_bytes".to_owned(),
+            QuotaResource::Cpu => "cpu_millicores".to_owned(),
+            QuotaResource::Devices(name) => format!("devices.{name}"),
+            QuotaResource::Storage => "output_limit_bytes".to_owned(),
             _ => "count".to_owned(),
         }
     }
@@ -116,21 +120,24 @@ impl Limited {
     /// The amount that 1 attempt of a task holds.
     pub fn needed_by(&self, spec: &TaskSpec) -> u64 {
         match self {
-            Limited::Memory => spec.resources.memory_bytes,
-            Limited::Cpu => spec.resources.cpu_millicores,
-            Limited::ConcurrentTasks => 1,
-            Limited::Devices(name) => {
+            QuotaResource::Memory => spec.resources.memory_bytes,
+            QuotaResource::Cpu => spec.resources.cpu_millicores,
+            QuotaResource::ConcurrentTasks => 1,
+            QuotaResource::Devices(name) => {
                 let kind = spec.devices.iter().find(|kind| kind.name == *name);
                 kind.map_or(0, |kind| kind.count.into())
             }
             // A `noop` task has no output.
-            Limited::Storage if spec.executor == ExecutorKind::Process => spec.output_limit_bytes,
-            Limited::Storage | Limited::QueuedTasks | Limited::TasksPerSecond | Limited::BurstTasks => 0,
+            QuotaResource::Storage if spec.executor == ExecutorKind::Process => spec.output_limit_bytes,
+            QuotaResource::Storage
+            | QuotaResource::QueuedTasks
+            | QuotaResource::TasksPerSecond
+            | QuotaResource::BurstTasks => 0,
         }
     }
 
     fn check(&self) -> Result<(), Rejection> {
-        let Limited::Devices(name) = self else { return Ok(()) };
+        let QuotaResource::Devices(name) = self else { return Ok(()) };
         let kind = crate::model::Devices { name: name.clone(), count: 1 };
         crate::model::check_devices(&[kind])
     }
@@ -139,14 +146,14 @@ impl Limited {
 /// The limits of a tenant, or the cluster's default for tenants without their own. At most
 /// [`limits::QUOTA_LIMITS`], each at most [`limits::QUOTA_AMOUNT`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResourceQuota(BTreeMap<Limited, u64>);
+pub struct ResourceQuota(BTreeMap<QuotaResource, u64>);
 
 impl ResourceQuota {
-    pub fn get(&self, limited: &Limited) -> Option<u64> {
+    pub fn get(&self, limited: &QuotaResource) -> Option<u64> {
         self.0.get(limited).copied()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Limited, u64)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&QuotaResource, u64)> {
         self.0.iter().map(|(limited, amount)| (limited, *amount))
     }
 
@@ -187,6 +194,10 @@ impl ResourceQuota {
 }
 
 impl SetResourceQuota {
+    pub(crate) fn feature_level(&self) -> u16 {
+        if self.limits.contains_key(&QuotaResource::Storage) { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL }
+    }
+
     /// Checks the new values, apart from their number together with others.
     ///
     /// # Errors
@@ -202,7 +213,19 @@ pub struct SetResourceQuota {
     /// The tenant; `None` for the cluster's default.
     pub tenant: Option<TenantId>,
     /// The new amounts. `None` removes a limit.
-    pub limits: BTreeMap<Limited, Option<u64>>,
+    pub limits: BTreeMap<QuotaResource, Option<u64>>,
+}
+
+impl Audited for SetResourceQuota {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let described = match self.tenant {
+            Some(tenant) => Description::of_tenant("tenant.quota", transaction.tenant_name(tenant)),
+            None => Description::of_cluster("cluster.quota"),
+        };
+        self.limits.iter().fold(described, |described, (resource, amount)| {
+            described.with_setting(&resource.name(), *amount)
+        })
+    }
 }
 
 impl State {
@@ -212,22 +235,22 @@ impl State {
     }
 
     /// The tenant's limit of a resource: its own, or the cluster's default. `None` without a limit.
-    pub fn limit_of(&self, tenant: TenantId, limited: &Limited) -> Option<u64> {
+    pub fn limit_of(&self, tenant: TenantId, limited: &QuotaResource) -> Option<u64> {
         let own = self.resource_quota(Some(tenant)).and_then(|quota| quota.get(limited));
         own.or_else(|| self.resource_quota(None)?.get(limited))
     }
 
     /// The limit of waiting tasks of tenants without their own.
     pub fn default_queued_tasks(&self) -> u64 {
-        let usual = self.resource_quota(None).and_then(|quota| quota.get(&Limited::QueuedTasks));
+        let usual = self.resource_quota(None).and_then(|quota| quota.get(&QuotaResource::QueuedTasks));
         usual.unwrap_or(limits::TENANT_QUEUED_TASKS)
     }
 
     /// The submission rate of tenants without their own. If unset, only the servers' own limits apply.
     pub fn default_rate(&self) -> Option<RateLimit> {
         let usual = self.resource_quota(None)?;
-        let tasks_per_second = usual.get(&Limited::TasksPerSecond)?;
-        let burst = usual.get(&Limited::BurstTasks).unwrap_or(tasks_per_second);
+        let tasks_per_second = usual.get(&QuotaResource::TasksPerSecond)?;
+        let burst = usual.get(&QuotaResource::BurstTasks).unwrap_or(tasks_per_second);
         Some(RateLimit { tasks_per_second, burst })
     }
 
@@ -240,13 +263,16 @@ impl State {
         for (id, quota) in &self.resource_quotas {
             let is_default = *id == DEFAULT_QUOTA;
             let is_known = is_default || self.tenants.contains_key(id);
-            let is_valid = |(limited, amount): (&Limited, u64)| {
+            let is_valid = |(limited, amount): (&QuotaResource, u64)| {
                 let (least, most) = limited.bounds();
                 (least..=most).contains(&amount) && (is_default || limited.is_held())
             };
             let in_bounds = quota.0.len() <= limits::QUOTA_LIMITS && quota.iter().all(is_valid);
-            let level =
-                if quota.get(&Limited::Storage).is_some() { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
+            let level = if quota.get(&QuotaResource::Storage).is_some() {
+                STORAGE_LEVEL
+            } else {
+                RESOURCE_QUOTA_LEVEL
+            };
             if !is_known || quota.is_empty() || !in_bounds || self.meta.feature_level < level {
                 return Err(format!(
                     "the resource quota of tenant {id} is of no tenant, or says nothing, or is not in force"
@@ -258,12 +284,12 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn set_resource_quota(&mut self, body: &SetResourceQuota) -> Result<Answer, Stop> {
+    pub(crate) fn set_resource_quota(&mut self, body: SetResourceQuota) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant.filter(|tenant| !self.rows.tenants.contains(tenant)) {
             return Err(Rejection::UnknownTenant(tenant).into());
         }
         let key = body.tenant.unwrap_or(DEFAULT_QUOTA);
-        let quota = self.rows.resource_quotas.get(&key).cloned().unwrap_or_default().changed(body)?;
+        let quota = self.rows.resource_quotas.get(&key).cloned().unwrap_or_default().changed(&body)?;
         self.return_after_quota(body.tenant);
         if quota.is_empty() {
             self.rows.resource_quotas.remove(&key);

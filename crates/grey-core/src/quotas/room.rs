@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::resources::{Limited, ResourceQuota};
+use super::resources::{QuotaResource, ResourceQuota};
 use crate::jobs::{Source, Submit};
 use crate::model::{DELETED_RANGE_LEVEL, PARALLEL_QUOTA_LEVEL, Rejection, TaskId, TaskSpec, TenantId};
 use crate::state::{State, Transaction};
@@ -37,7 +37,7 @@ impl HeldAmounts {
     ) {
         if limits_storage {
             let sum = self.output_bytes.entry(tenant).or_default();
-            change(sum, Limited::Storage.needed_by(spec), attempts, present);
+            change(sum, QuotaResource::Storage.needed_by(spec), attempts, present);
             if *sum == 0 {
                 self.output_bytes.remove(&tenant);
             }
@@ -56,12 +56,12 @@ impl HeldAmounts {
     }
 
     /// The amount of a resource that the tenant holds, if it is counted here.
-    fn of(&self, tenant: TenantId, limited: &Limited) -> u64 {
+    fn of(&self, tenant: TenantId, limited: &QuotaResource) -> u64 {
         match limited {
-            Limited::Devices(name) => {
+            QuotaResource::Devices(name) => {
                 self.devices.get(&tenant).and_then(|held| held.get(name)).copied().unwrap_or(0)
             }
-            Limited::Storage => self.output_bytes.get(&tenant).copied().unwrap_or(0),
+            QuotaResource::Storage => self.output_bytes.get(&tenant).copied().unwrap_or(0),
             _ => 0,
         }
     }
@@ -70,7 +70,7 @@ impl HeldAmounts {
 /// A limit in force for a tenant, and its usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LimitUsage<'a> {
-    pub limited: &'a Limited,
+    pub limited: &'a QuotaResource,
     pub limit: u64,
     pub used: u64,
     /// Whether an earlier task of the tenant waits for this resource, so that later ones must not take it.
@@ -98,7 +98,7 @@ impl<'a> QuotaRoom<'a> {
 
     /// Whether no further task fits, whatever it needs.
     pub(crate) fn is_full(&self) -> bool {
-        self.0.iter().any(|usage| *usage.limited == Limited::ConcurrentTasks && usage.room() == 0)
+        self.0.iter().any(|usage| *usage.limited == QuotaResource::ConcurrentTasks && usage.room() == 0)
     }
 
     /// Charges the quota for attempts that the state does not count yet.
@@ -156,10 +156,10 @@ impl State {
         let limits = own.into_iter().flat_map(ResourceQuota::iter).chain(usual);
         let usage = limits.filter(|(limited, _)| limited.is_held()).map(|(limited, limit)| {
             let used = match limited {
-                Limited::Memory => row.usage.memory_bytes,
-                Limited::Cpu => row.usage.cpu_millicores,
-                Limited::ConcurrentTasks => row.held_tasks,
-                Limited::Storage => {
+                QuotaResource::Memory => row.usage.memory_bytes,
+                QuotaResource::Cpu => row.usage.cpu_millicores,
+                QuotaResource::ConcurrentTasks => row.held_tasks,
+                QuotaResource::Storage => {
                     self.stored_by(tenant).total().saturating_add(self.held.of(tenant, limited))
                 }
                 _ => self.held.of(tenant, limited),
@@ -209,7 +209,7 @@ impl State {
             let mut needed = needed.fold(0, u64::saturating_add);
             // Outputs stay in the storage after their task.
             let counts =
-                *usage.limited != Limited::Storage && self.meta.feature_level >= PARALLEL_QUOTA_LEVEL;
+                *usage.limited != QuotaResource::Storage && self.meta.feature_level >= PARALLEL_QUOTA_LEVEL;
             if let Some(parallel) = body.flow.parallel.filter(|_| counts) {
                 let largest = body.groups.iter().map(|group| usage.limited.needed_by(&group.spec)).max();
                 needed = needed.min(largest.unwrap_or(0).saturating_mul(parallel.into()));
@@ -225,7 +225,7 @@ impl State {
     /// Refuses a submission whose input files exceed the tenant's storage. They are stored from the submission on, so
     /// they cannot wait for room.
     fn check_input_storage(&self, body: &Submit, room: &QuotaRoom<'_>) -> Result<(), Rejection> {
-        let Some(usage) = room.0.iter().find(|usage| *usage.limited == Limited::Storage) else {
+        let Some(usage) = room.0.iter().find(|usage| *usage.limited == QuotaResource::Storage) else {
             return Ok(());
         };
         let needed = body.stored_inputs().total();

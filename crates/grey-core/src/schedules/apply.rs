@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{
     Overlap, RunOutcome, Schedule, ScheduleDefinition, ScheduleProgress, ScheduledRun, check_schedule_name,
 };
+use crate::audit::{Audited, Description, audit_text};
+use crate::command::level_of_entry;
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
-use crate::model::{AfterJob, Answer, JobId, Rejection, TenantId, limits};
+use crate::model::{AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, TenantId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Creates or replaces a schedule.
@@ -24,10 +27,34 @@ pub struct SetSchedule {
     pub replaces: bool,
 }
 
+impl Audited for SetSchedule {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("schedule.set", format!("schedule {}", audit_text(&self.name)))
+            .in_tenant(transaction.tenant_name(self.tenant))
+            .with("cron", audit_text(&self.definition.cron))
+            .with("zone", audit_text(&self.definition.zone))
+            .with("job", Digest::of(&self.definition.job))
+    }
+}
+
+impl SetSchedule {
+    /// Every server must be able to decode the job.
+    pub(crate) fn feature_level(&self) -> u16 {
+        level_of_entry(&self.definition.job).unwrap_or(0).max(AUTOMATION_LEVEL)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveSchedule {
     pub tenant: TenantId,
     pub name: String,
+}
+
+impl Audited for RemoveSchedule {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("schedule.remove", format!("schedule {}", audit_text(&self.name)))
+            .in_tenant(transaction.tenant_name(self.tenant))
+    }
 }
 
 /// Pauses a schedule, or resumes it.
@@ -36,6 +63,14 @@ pub struct PauseSchedule {
     pub tenant: TenantId,
     pub name: String,
     pub paused: bool,
+}
+
+impl Audited for PauseSchedule {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = if self.paused { "schedule.pause" } else { "schedule.resume" };
+        Description::new(action, format!("schedule {}", audit_text(&self.name)))
+            .in_tenant(transaction.tenant_name(self.tenant))
+    }
 }
 
 /// The due time of a run. All times are wall clock, milliseconds since 1970.
@@ -54,7 +89,7 @@ pub struct DueRun {
 
 /// Submits the job of a schedule. The leader proposes it when a run is due, and a user at any time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fire {
+pub struct StartScheduledRun {
     pub tenant: TenantId,
     pub name: String,
     /// Unset for a run that a user demands.
@@ -180,8 +215,8 @@ impl Transaction<'_> {
     }
 
     /// Submits a run, unless the previous one has to end first. A refusal changes nothing, so the run remains due.
-    pub(crate) fn fire(&mut self, body: Fire) -> Result<Answer, Stop> {
-        let Fire { tenant, name, due, submitter, wall_ms } = body;
+    pub(crate) fn start_scheduled_run(&mut self, body: StartScheduledRun) -> Result<Answer, Stop> {
+        let StartScheduledRun { tenant, name, due, submitter, wall_ms } = body;
         let key = (tenant, name);
         let (schedule, progress) = (self.rows.schedules.get(&key), self.rows.schedule_progress.get(&key));
         let (Some(schedule), Some(mut progress)) = (schedule.cloned(), progress.cloned()) else {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use grey_proof::utc;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Command, Entry, level_of_entry};
+use crate::command::{Command, Entry};
 use crate::content::StoredBytes;
 use crate::jobs::{Source, Submit};
-use crate::model::{AUTOMATION_LEVEL, DUE_VARIABLE, JobId, KeyId, Rejection, TenantId, limits};
+use crate::model::{DUE_VARIABLE, JobId, KeyId, Rejection, TenantId, limits};
 use crate::state::State;
 use crate::table::RowIndex;
 
@@ -199,11 +199,6 @@ pub fn check_schedule_name(name: &str) -> Result<(), Rejection> {
 }
 
 impl ScheduleDefinition {
-    /// The feature level that the stored job needs.
-    pub(crate) fn feature_level(&self) -> u16 {
-        level_of_entry(&self.job).unwrap_or(0).max(AUTOMATION_LEVEL)
-    }
-
     /// The job as its author submitted it.
     pub fn submission(&self) -> Option<Submit> {
         match Entry::decode(&self.job).ok()?.command {

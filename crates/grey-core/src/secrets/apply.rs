@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rotation::next_key_row;
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
+use crate::audit::{Audited, Description, audit_text};
 use crate::model::{Answer, KeyId, Rejection, TenantId, check_secret_name, limits};
 use crate::state::{Stop, Transaction};
 
@@ -18,10 +19,25 @@ pub struct SetSecret {
     pub secret: SealedSecret,
 }
 
+impl Audited for SetSecret {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("secret.set", format!("secret {}", audit_text(&self.name)))
+            .in_tenant(transaction.tenant_name(self.tenant))
+            .with("version", self.secret.version)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveSecret {
     pub tenant: TenantId,
     pub name: String,
+}
+
+impl Audited for RemoveSecret {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("secret.remove", format!("secret {}", audit_text(&self.name)))
+            .in_tenant(transaction.tenant_name(self.tenant))
+    }
 }
 
 /// Notes whether the leader has the secrets key. The leader proposes it when that changes.
@@ -135,7 +151,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn lock_secrets(&mut self, body: &LockSecrets) -> Result<Answer, Stop> {
+    pub(crate) fn lock_secrets(&mut self, body: LockSecrets) -> Result<Answer, Stop> {
         // The key can have changed since the leader looked.
         let rows = [(KEY_ROW, self.secrets_key()), (next_key_row(), self.next_secrets_key())];
         for (place, row) in rows {

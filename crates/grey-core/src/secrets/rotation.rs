@@ -9,6 +9,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, KeyId, Rejection, TenantId, UNUSED_NEXT_KEY_LEVEL, limits};
 use crate::state::{State, Stop, Transaction};
 
@@ -25,6 +26,12 @@ pub(crate) fn next_key_row() -> KeyId {
 pub struct ReplaceSecretsKey {
     /// The id of the next key.
     pub key: Digest,
+}
+
+impl Audited for ReplaceSecretsKey {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("secret.rekey").with("key", self.key)
+    }
 }
 
 /// A secret with the same value and another ciphertext.
@@ -51,6 +58,12 @@ pub struct ReencryptSecrets {
 pub struct FinishSecretsKey {
     /// The id of the next key.
     pub key: Digest,
+}
+
+impl Audited for FinishSecretsKey {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_cluster("secret.rekey-end").with("key", self.key)
+    }
 }
 
 impl State {
@@ -111,7 +124,7 @@ impl Transaction<'_> {
         self.rows.secrets.insert(next_key_row(), SecretRow::Key(next));
     }
 
-    pub(crate) fn replace_secrets_key(&mut self, body: &ReplaceSecretsKey) -> Result<Answer, Stop> {
+    pub(crate) fn replace_secrets_key(&mut self, body: ReplaceSecretsKey) -> Result<Answer, Stop> {
         let Some(row) = self.secrets_key() else {
             return Err(refuse("secrets", "do not exist yet, so no key has to be replaced", 0));
         };
@@ -156,7 +169,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn finish_secrets_key(&mut self, body: &FinishSecretsKey) -> Result<Answer, Stop> {
+    pub(crate) fn finish_secrets_key(&mut self, body: FinishSecretsKey) -> Result<Answer, Stop> {
         let (row, next) = (self.secrets_key(), self.next_secrets_key());
         let Some((row, next)) = row.zip(next).filter(|(_, next)| next.id == body.key) else {
             return Err(refuse("key", "is not the next key of the secrets", 0));

@@ -4,7 +4,7 @@ use super::{Changes, State};
 use crate::fair_share::{ReadyKey, TaskKind};
 use crate::jobs::{LiveTask, Phase};
 use crate::model::{JobId, KeyId, TaskId, TaskRange, WorkerId};
-use crate::quotas::{HeldAmounts, Limited};
+use crate::quotas::{HeldAmounts, QuotaResource};
 use crate::workers::{FreeCapacity, WorkerBreakers};
 
 /// An event that is due at a cluster time.
@@ -221,7 +221,7 @@ impl State {
     }
 
     pub(super) fn has_storage_quota(&self) -> bool {
-        self.resource_quotas.values().any(|quota| quota.get(&Limited::Storage).is_some())
+        self.resource_quotas.values().any(|quota| quota.get(&QuotaResource::Storage).is_some())
     }
 
     /// Begins or ends the count of the output limits of held attempts, after quotas have changed.

@@ -129,77 +129,11 @@ impl<'a> Transaction<'a> {
         {
             self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(requester.wall_ms);
         }
-        let description = self.describe(&command);
-        let answer = self.execute(command)?;
+        let description = command.describe(self);
+        let answer = command.execute(self)?;
         if let Some(description) = description {
             self.record_change(description, requester.as_ref())?;
         }
         Ok(answer)
-    }
-
-    fn execute(&mut self, command: Command) -> Result<Answer, Stop> {
-        match command {
-            Command::Bootstrap(body) => self.bootstrap(body),
-            Command::Submit(body) => self.submit(body),
-            Command::RegisterWorker(body) => self.register_worker(body),
-            Command::Plan(body) => self.plan(&body),
-            Command::Report(body) => self.report(body),
-            Command::Cancel(body) => self.cancel(&body),
-            Command::Revoked(body) => self.revoked(&body),
-            Command::ChangeTimeout(body) => self.change_timeout(&body),
-            Command::SuspectWorker(body) => self.suspect_worker(&body),
-            Command::LoseWorker(body) => self.lose_worker(&body),
-            Command::QuarantineWorker(body) => self.quarantine_worker(&body),
-            Command::SetQuarantine(body) => self.set_quarantine(&body),
-            Command::EnrolFounder(body) => self.enrol_founder(body),
-            Command::AdmitNode(body) => self.admit_node(body),
-            Command::RenewNode(body) => self.renew_node(body),
-            Command::SetNodeStanding(body) => self.set_node_standing(&body),
-            Command::CordonNode(body) => self.cordon_node(&body),
-            Command::SetNodeAddress(body) => self.set_node_address(body),
-            Command::ForgetNode(body) => self.forget_node(&body),
-            Command::CreateJoinToken(body) => self.create_join_token(body),
-            Command::RevokeJoinToken(body) => self.revoke_join_token(&body),
-            Command::CreateToken(body) => self.create_token(body),
-            Command::CreateLoginToken(body) => self.create_login_token(*body),
-            Command::RevokeToken(body) => self.revoke_token(&body),
-            Command::CreateTenant(body) => self.create_tenant(body),
-            Command::SetTenantSuspended(body) => self.set_tenant_suspended(&body),
-            Command::Recover(body) => self.recover(body),
-            Command::SetNodeVersion(body) => self.set_node_version(body),
-            Command::RaiseFeatureLevel(body) => self.raise_feature_level(&body),
-            Command::SetTenantQuota(body) => self.set_tenant_quota(&body),
-            Command::SetResourceQuota(body) => self.set_resource_quota(&body),
-            Command::SetIssuingAuthority(body) => self.set_issuing_authority(body),
-            Command::SetServiceHalfLife(body) => self.set_service_half_life(&body),
-            Command::SetIsolation(body) => self.set_isolation(&body),
-            Command::SetNetwork(body) => self.set_network(&body),
-            // Its audit record is all that remains of it.
-            Command::RecordExec(_) => Ok(Answer::Done),
-            Command::SetRetention(body) => self.set_retention(&body),
-            Command::ReleaseStorage(body) => self.release_storage(&body),
-            Command::DeleteContent(body) => self.delete_content(&body),
-            Command::VerifyTask(body) => self.verify_task(body),
-            Command::StartVerification(body) => self.start_verification(*body),
-            Command::AbandonVerification(body) => self.abandon_verification(body),
-            Command::SetTrustPolicy(body) => self.set_trust_policy(body),
-            Command::AppraiseNode(body) => self.appraise_node(body),
-            Command::SetSpare(body) => self.set_spare(&body),
-            Command::SetSecret(body) => self.set_secret(*body),
-            Command::RemoveSecret(body) => self.remove_secret(body),
-            Command::LockSecrets(body) => self.lock_secrets(&body),
-            Command::SetSchedule(body) => self.set_schedule(*body),
-            Command::RemoveSchedule(body) => self.remove_schedule(body),
-            Command::PauseSchedule(body) => self.pause_schedule(body),
-            Command::Fire(body) => self.fire(body),
-            Command::SkipRuns(body) => self.skip_runs(body),
-            Command::ReplaceSecretsKey(body) => self.replace_secrets_key(&body),
-            Command::ReencryptSecrets(body) => self.reencrypt_secrets(body),
-            Command::FinishSecretsKey(body) => self.finish_secrets_key(&body),
-            Command::RecordRefusals(body) => self.record_refusals(body),
-            Command::RecordWebhooks(body) => self.record_webhooks(body),
-            Command::Requested(_) => Err(Rejection::Malformed.into()),
-            Command::Tick => Ok(Answer::Done),
-        }
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::rows::Tenant;
+use crate::audit::{Audited, Description};
 use crate::model::{Answer, MANY_TENANTS_LEVEL, Rejection, Resources, TaskDefaults, TenantId, limits};
 use crate::state::{Stop, Transaction, full, name, refuse};
 
@@ -17,12 +18,25 @@ pub struct CreateTenant {
     pub weight_milli: u32,
 }
 
+impl Audited for CreateTenant {
+    fn describe(&self, _: &Transaction<'_>) -> Description {
+        Description::of_tenant("tenant.create", self.name.clone()).with("weight_milli", self.weight_milli)
+    }
+}
+
 /// Suspends a tenant or ends its suspension. A suspended tenant cannot submit jobs. Its submitted jobs go on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetTenantSuspended {
     pub tenant: TenantId,
     /// Whether the tenant is suspended afterwards.
     pub suspended: bool,
+}
+
+impl Audited for SetTenantSuspended {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = if self.suspended { "tenant.suspend" } else { "tenant.resume" };
+        Description::of_tenant(action, transaction.tenant_name(self.tenant))
+    }
 }
 
 impl Transaction<'_> {
@@ -58,7 +72,7 @@ impl Transaction<'_> {
         Ok(Answer::TenantCreated { tenant })
     }
 
-    pub(crate) fn set_tenant_suspended(&mut self, body: &SetTenantSuspended) -> Result<Answer, Stop> {
+    pub(crate) fn set_tenant_suspended(&mut self, body: SetTenantSuspended) -> Result<Answer, Stop> {
         match self.rows.tenants.get_mut(&body.tenant) {
             Some(row) => row.suspended = body.suspended,
             None => return Err(Rejection::UnknownTenant(body.tenant).into()),

@@ -3,7 +3,8 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Answer, Rejection, SandboxLevel, TASK_LIMITS_LEVEL, TenantId};
+use crate::audit::{Audited, Description};
+use crate::model::{Answer, FULL_ISOLATION_LEVEL, Rejection, SandboxLevel, TASK_LIMITS_LEVEL, TenantId};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Sets the least isolation of a tenant's tasks, or of all tasks. It applies to jobs that are submitted afterwards.
@@ -13,6 +14,22 @@ pub struct SetIsolation {
     pub tenant: Option<TenantId>,
     /// The least isolation; `None` removes the setting.
     pub least: Option<SandboxLevel>,
+}
+
+impl Audited for SetIsolation {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let described = match self.tenant {
+            Some(tenant) => Description::of_tenant("tenant.isolation", transaction.tenant_name(tenant)),
+            None => Description::of_cluster("cluster.isolation"),
+        };
+        described.with_setting("least", self.least.map(SandboxLevel::name))
+    }
+}
+
+impl SetIsolation {
+    pub(crate) fn feature_level(&self) -> u16 {
+        if self.least >= Some(SandboxLevel::Full) { FULL_ISOLATION_LEVEL } else { TASK_LIMITS_LEVEL }
+    }
 }
 
 /// The digest in the key of a setting: it has the tenant's number, or is zero for the cluster.
@@ -53,7 +70,7 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn set_isolation(&mut self, body: &SetIsolation) -> Result<Answer, Stop> {
+    pub(crate) fn set_isolation(&mut self, body: SetIsolation) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant
             && self.rows.tenants.get(&tenant).is_none()
         {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::isolation::setting_digest;
+use crate::audit::{Audited, Description};
 use crate::jobs::Submit;
 use crate::model::{
     Answer, ExecutorKind, NETWORK_LEVEL, Rejection, SandboxLevel, TaskNetwork, TaskSpec, TenantId,
@@ -17,6 +18,16 @@ pub struct SetNetwork {
     pub tenant: Option<TenantId>,
     /// The widest network; `None` removes the setting.
     pub widest: Option<TaskNetwork>,
+}
+
+impl Audited for SetNetwork {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let described = match self.tenant {
+            Some(tenant) => Description::of_tenant("tenant.network", transaction.tenant_name(tenant)),
+            None => Description::of_cluster("cluster.network"),
+        };
+        described.with_setting("widest", self.widest.map(TaskNetwork::name))
+    }
 }
 
 /// The widest network without any setting. A network of its own gives a task no access to machines of the cluster.
@@ -75,7 +86,7 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn set_network(&mut self, body: &SetNetwork) -> Result<Answer, Stop> {
+    pub(crate) fn set_network(&mut self, body: SetNetwork) -> Result<Answer, Stop> {
         if let Some(tenant) = body.tenant
             && self.rows.tenants.get(&tenant).is_none()
         {

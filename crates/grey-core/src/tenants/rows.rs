@@ -41,6 +41,11 @@ impl State {
 }
 
 impl Transaction<'_> {
+    /// The name of a tenant in audit records.
+    pub(crate) fn tenant_name(&self, tenant: TenantId) -> String {
+        self.rows.tenants.get(&tenant).map_or_else(|| tenant.to_string(), |row| row.name.to_string())
+    }
+
     pub(crate) fn tenant_mut(&mut self, tenant: TenantId) -> Result<&mut Tenant, Stop> {
         self.rows.tenants.get_mut(&tenant).ok_or(Stop::Bug("a job without its tenant"))
     }

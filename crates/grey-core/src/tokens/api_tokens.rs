@@ -3,7 +3,10 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Answer, EXPIRED_TOKENS_LEVEL, Rejection, TenantId, limits};
+use crate::audit::{Audited, Description};
+use crate::model::{
+    AUDIT_LEVEL, Answer, EXPIRED_TOKENS_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, TenantId, limits,
+};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, name, refuse};
 
 /// The role of a principal with a token.
@@ -75,11 +78,32 @@ pub struct CreateToken {
     pub token: TokenRow,
 }
 
+impl Audited for CreateToken {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        transaction.describe_new_token("token.create", &self.token)
+    }
+}
+
+impl CreateToken {
+    pub(crate) fn feature_level(&self) -> u16 {
+        if self.token.role == TokenRole::AuditReader { AUDIT_LEVEL } else { OLDEST_FEATURE_LEVEL }
+    }
+}
+
 /// Revokes a token of the client API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeToken {
     /// Digest of its secret.
     pub id: Digest,
+}
+
+impl Audited for RevokeToken {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        match transaction.rows.cluster.get(&ClusterKey::Token(self.id)) {
+            Some(ClusterRow::Token(row)) => transaction.describe_token("token.revoke", row),
+            _ => Description::new("token.revoke", format!("token {}", self.id)),
+        }
+    }
 }
 
 impl State {
@@ -94,6 +118,15 @@ impl State {
 }
 
 impl Transaction<'_> {
+    pub(super) fn describe_token(&self, action: &'static str, token: &TokenRow) -> Description {
+        let tenant = token.tenant.map(|tenant| self.tenant_name(tenant)).unwrap_or_default();
+        Description::new(action, format!("token {} ({})", token.name, token.id)).in_tenant(tenant)
+    }
+
+    pub(super) fn describe_new_token(&self, action: &'static str, token: &TokenRow) -> Description {
+        self.describe_token(action, token).with("role", token.role.name()).with_expiry(token.expires_wall_ms)
+    }
+
     pub(crate) fn check_token(&self, token: &TokenRow) -> Result<(), Stop> {
         name("name", &token.name)?;
         if token.created_by.len() > limits::NAME_BYTES {
@@ -143,7 +176,7 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn revoke_token(&mut self, body: &RevokeToken) -> Result<Answer, Stop> {
+    pub(crate) fn revoke_token(&mut self, body: RevokeToken) -> Result<Answer, Stop> {
         let key = ClusterKey::Token(body.id);
         if self.rows.cluster.get(&key).is_none() {
             return Err(Rejection::UnknownToken(body.id).into());

@@ -4,6 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::api_tokens::{CreateToken, TokenRow};
+use crate::audit::{Audited, Description, audit_text};
 use crate::model::{Answer, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -17,6 +18,15 @@ pub struct CreateLoginToken {
     pub subject: String,
     /// The nonce of a login that counts only once.
     pub nonce: Option<LoginNonce>,
+}
+
+impl Audited for CreateLoginToken {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        transaction
+            .describe_new_token("token.login", &self.token)
+            .with("issuer", audit_text(&self.issuer))
+            .with("subject", audit_text(&self.subject))
+    }
 }
 
 /// The nonce of a login.

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use grey_proof::Digest;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::rows::{ComparedResult, RequestedVerification, Verification, VerifiedJob};
 use crate::content::{Retained, RetentionRow};
@@ -39,6 +40,21 @@ pub struct StartVerification {
     /// A job with a single task that computes the same. `apply` repeats the task for each re-execution, and keeps the
     /// re-executions apart.
     pub submission: Submit,
+}
+
+impl Serialize for StartVerification {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.task, &self.submission, self.submission.listed_options()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StartVerification {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<StartVerification, D::Error> {
+        let (task, submission, options): (_, Submit, _) = Deserialize::deserialize(deserializer)?;
+        let submission =
+            submission.with_options(options).ok_or_else(|| D::Error::custom("misplaced options"))?;
+        Ok(StartVerification { task, submission })
+    }
 }
 
 /// Ends a verification whose re-executions cannot start.

@@ -17,7 +17,7 @@ pub struct Plan {
 }
 
 impl<'a> Transaction<'a> {
-    pub(crate) fn plan(&mut self, plan: &Plan) -> Result<Answer, Stop> {
+    pub(crate) fn plan(&mut self, plan: Plan) -> Result<Answer, Stop> {
         let (mut placed, mut stale) = (0u64, 0u64);
         self.effects.reserve(plan.placements.len().min(limits::PLAN_PLACEMENTS));
         for placement in plan.placements.iter().take(limits::PLAN_PLACEMENTS) {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, WorkerHealth};
 use super::rows::{Presence, Worker};
+use crate::audit::{Audited, Description};
 use crate::jobs::Phase;
 use crate::model::{
     Answer, AttemptId, DRAINED_LOSS_LEVEL, ENTRY_TIME_LEVEL, Effect, Event, EventKind, JobId,
@@ -52,6 +53,13 @@ pub struct SetQuarantine {
     pub quarantined: bool,
 }
 
+impl Audited for SetQuarantine {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let action = if self.quarantined { "node.quarantine" } else { "node.release" };
+        Description::new(action, transaction.node_name(&self.node))
+    }
+}
+
 impl Transaction<'_> {
     /// Refuses messages of or about an earlier session of a worker, and of a lost worker.
     pub(crate) fn check_session(&self, worker: WorkerId, session: u64) -> Result<(), Rejection> {
@@ -71,21 +79,21 @@ impl Transaction<'_> {
         self.check_session(worker, session)
     }
 
-    pub(crate) fn suspect_worker(&mut self, body: &SuspectWorker) -> Result<Answer, Stop> {
+    pub(crate) fn suspect_worker(&mut self, body: SuspectWorker) -> Result<Answer, Stop> {
         self.check_life(body.worker, body.incarnation, body.session)?;
         let event = if body.suspected { HealthEvent::Suspected } else { HealthEvent::Heard };
         self.judge(body.worker, event)?;
         Ok(Answer::Done)
     }
 
-    pub(crate) fn quarantine_worker(&mut self, body: &QuarantineWorker) -> Result<Answer, Stop> {
+    pub(crate) fn quarantine_worker(&mut self, body: QuarantineWorker) -> Result<Answer, Stop> {
         self.check_life(body.worker, body.incarnation, body.session)?;
         self.judge(body.worker, HealthEvent::Failed)?;
         Ok(Answer::Done)
     }
 
     /// An operator's order. It names the node, because it concerns the machine and not one session of its worker.
-    pub(crate) fn set_quarantine(&mut self, body: &SetQuarantine) -> Result<Answer, Stop> {
+    pub(crate) fn set_quarantine(&mut self, body: SetQuarantine) -> Result<Answer, Stop> {
         let known = self.rows.base.workers.iter().find(|(_, row)| row.node == body.node);
         let Some((worker, _)) = known else {
             return match self.rows.base.node(&body.node) {
@@ -140,7 +148,7 @@ impl Transaction<'_> {
     }
 
     /// Returns all tasks of a lost worker to the queue.
-    pub(crate) fn lose_worker(&mut self, body: &LoseWorker) -> Result<Answer, Stop> {
+    pub(crate) fn lose_worker(&mut self, body: LoseWorker) -> Result<Answer, Stop> {
         self.check_life(body.worker, body.incarnation, body.session)?;
         let worker = body.worker;
         let held: Vec<AttemptId> = self

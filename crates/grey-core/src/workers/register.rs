@@ -10,7 +10,8 @@ use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
     Answer, Assignment, AttemptId, Devices, Effect, FORMER_LEASE_LEVEL, NODE_NAME_LEVEL,
-    REPLACED_WORKERS_LEVEL, Rejection, Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
+    OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, REPLACED_WORKERS_LEVEL, Rejection, Resources, SandboxLevel, TaskId,
+    TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -44,6 +45,12 @@ pub struct RegisterWorker {
     /// encoding of the fields above never changes.
     #[serde(skip)]
     pub options: Vec<u16>,
+}
+
+impl RegisterWorker {
+    pub(crate) fn feature_level(&self) -> u16 {
+        if self.options.is_empty() { OLDEST_FEATURE_LEVEL } else { OPTIONS_LEVEL }
+    }
 }
 
 impl Transaction<'_> {

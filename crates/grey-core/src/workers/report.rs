@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, Effect, Event, EventKind, ExecutorKind, Finished, HistoryRecord,
-    JobId, Outcome, Rejection, ReportRecord, ReportedRun, RunContext, SignedRoot, StatementVersion, TaskId,
+    Answer, AttemptId, AttemptPointer, Effect, Event, EventKind, ExecutorKind, FULL_ISOLATION_LEVEL,
+    Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome, Rejection, ReportRecord, ReportedRun,
+    RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId,
     TaskRange, WORKER_RECOVERY_LEVEL, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
@@ -34,6 +35,22 @@ pub struct Report {
 }
 
 impl Report {
+    /// Earlier versions halt at the header of the entry, and do not decode a later level of isolation.
+    pub(crate) fn feature_level(&self) -> u16 {
+        let statements = match self.version() {
+            StatementVersion::V1 => OLDEST_FEATURE_LEVEL,
+            StatementVersion::V2 => STATEMENT_V2_LEVEL,
+        };
+        let isolation = self.finished.iter().map(|run| match run.result.sandbox {
+            SandboxLevel::None | SandboxLevel::ProcessGroup | SandboxLevel::PidNamespace => {
+                OLDEST_FEATURE_LEVEL
+            }
+            SandboxLevel::Limits => TASK_LIMITS_LEVEL,
+            SandboxLevel::Full => FULL_ISOLATION_LEVEL,
+        });
+        isolation.fold(statements, u16::max)
+    }
+
     /// The version of its statements. A report without results has none, and counts as version 1.
     pub fn version(&self) -> StatementVersion {
         self.signed.as_ref().map_or(StatementVersion::V1, |signed| signed.version)

@@ -18,7 +18,7 @@ pub struct Revoked {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn revoked(&mut self, body: &Revoked) -> Result<Answer, Stop> {
+    pub(crate) fn revoked(&mut self, body: Revoked) -> Result<Answer, Stop> {
         if body.attempts.len() > limits::WORKER_SLOTS as usize {
             return Err(Rejection::OutOfBounds {
                 field: "attempts".to_owned(),
