@@ -3,7 +3,7 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{REPLACED_WORKERS_LEVEL, Tier, limits};
+use crate::model::{Tier, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Transaction};
 use crate::workers::Presence;
 
@@ -104,7 +104,7 @@ impl State {
     /// a new one can replace.
     pub fn surplus_worker(&self, crowded: usize) -> Option<Digest> {
         if self.workers.len() < crowded
-            || self.feature_level() < REPLACED_WORKERS_LEVEL
+            || self.old_rules().keeps_lost_workers()
             || self.worker_without_node().is_some()
         {
             return None;

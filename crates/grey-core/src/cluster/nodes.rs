@@ -7,10 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
-use crate::model::{
-    Answer, FORGET_REMOVED_NODES_LEVEL, REJECT_BLOCKED_REPORTS_LEVEL, REPLACED_CERTIFICATES_LEVEL, Rejection,
-    Tier, limits,
-};
+use crate::model::{Answer, Rejection, Tier, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction, full, name, not_admitted, refuse};
 use crate::tokens::TokenRow;
 use crate::workers::Worker;
@@ -326,7 +323,7 @@ impl Transaction<'_> {
             let replaced: Vec<Digest> = row.certificates.drain(..excess).collect();
             // The other half of the limit is for the latest certificates of all nodes.
             let has_room = self.rows.base.certificates_kept() < limits::CERTIFICATES / 2;
-            if !has_room || self.rows.meta.feature_level < REPLACED_CERTIFICATES_LEVEL {
+            if !has_room || self.old_rules().drops_replaced_certificates() {
                 for old in replaced {
                     self.rows.cluster.remove(&ClusterKey::Certificate(old));
                 }
@@ -382,7 +379,7 @@ impl Transaction<'_> {
         if row.standing == NodeStanding::Admitted {
             return not_admitted("the node belongs to the cluster; remove it first");
         }
-        if self.rows.meta.feature_level >= FORGET_REMOVED_NODES_LEVEL {
+        if !self.old_rules().keeps_removed_workers() {
             self.forget_worker(&body.node)?;
         } else if let Some(worker) = self.worker_of(&body.node) {
             // A worker that joins again starts without a cordon.
@@ -415,7 +412,7 @@ impl Transaction<'_> {
             Some(ClusterRow::Node(row)) => row.standing,
             _ => return Ok(()),
         };
-        if standing == NodeStanding::Blocked && self.rows.meta.feature_level >= REJECT_BLOCKED_REPORTS_LEVEL {
+        if standing == NodeStanding::Blocked && !self.old_rules().accepts_blocked_reports() {
             return Err(Rejection::NotAdmitted("the node is blocked".to_owned()).into());
         }
         Ok(())
@@ -429,7 +426,7 @@ impl Transaction<'_> {
         }
         let finishes_attempts = |row: &NodeRow| {
             row.standing == NodeStanding::Leaving
-                && self.rows.meta.feature_level >= crate::model::LEAVING_WORKER_LEVEL
+                && !self.old_rules().refuses_leaving_workers()
                 && self.rows.base.workers.values().any(|worker| worker.node == *node && worker.held > 0)
         };
         match self.rows.base.node(node) {

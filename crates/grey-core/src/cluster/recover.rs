@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeStanding};
 use super::nodes::NewNode;
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, AttemptId, RECOVERY_TIME_LEVEL, Rejection, Tier, WorkerId, limits};
+use crate::model::{Answer, AttemptId, Rejection, Tier, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 use crate::tokens::TokenRow;
 use crate::workers::Presence;
@@ -59,7 +59,7 @@ impl Transaction<'_> {
             return Err(Rejection::NotAdmitted("only a server can continue the cluster".to_owned()).into());
         }
         self.skip_numbers()?;
-        if self.rows.meta.feature_level >= RECOVERY_TIME_LEVEL {
+        if !self.old_rules().ignores_recovery_time() {
             self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(body.wall_ms);
         }
         self.lose_all_workers()?;

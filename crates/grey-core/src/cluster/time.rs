@@ -1,7 +1,7 @@
 //! Cluster time, which advances with every entry.
 
 use crate::jobs::Phase;
-use crate::model::{ENTRY_TIME_LEVEL, QUIET_TIME_LEVEL, limits};
+use crate::model::limits;
 use crate::state::{Deadline, Stop, Transaction};
 use crate::workers::HealthEvent;
 
@@ -10,9 +10,10 @@ impl Transaction<'_> {
     pub(crate) fn pass_time(&mut self, proposed_ms: u64) -> Result<(), Stop> {
         self.entry_time_ms = proposed_ms;
         let last_ms = self.rows.meta.time_ms;
-        let step_ms = match self.rows.meta.feature_level {
-            ..QUIET_TIME_LEVEL => limits::TIME_STEP_MS,
-            _ => limits::QUIET_PERIOD_MS,
+        let step_ms = if self.old_rules().lags_after_quiet_period() {
+            limits::TIME_STEP_MS
+        } else {
+            limits::QUIET_PERIOD_MS
         };
         let now_ms = proposed_ms.clamp(last_ms, last_ms.saturating_add(step_ms));
         self.rows.meta.time_ms = now_ms;
@@ -49,10 +50,10 @@ impl Transaction<'_> {
         self.settle_dependents()
     }
 
-    /// The time from which a new deadline counts. Below [`QUIET_TIME_LEVEL`] cluster time lags after a quiet period,
-    /// and the deadline would be over once it has caught up.
+    /// The time from which a new deadline counts. If cluster time lags after a quiet period, a deadline that
+    /// counted from it would be over once it has caught up.
     pub(crate) fn deadline_base_ms(&self) -> u64 {
         let now_ms = self.rows.meta.time_ms;
-        if self.rows.meta.feature_level < ENTRY_TIME_LEVEL { now_ms } else { now_ms.max(self.entry_time_ms) }
+        if self.old_rules().counts_from_lagging_time() { now_ms } else { now_ms.max(self.entry_time_ms) }
     }
 }

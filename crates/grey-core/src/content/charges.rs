@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, AttemptResult, DELETED_CHARGE_LEVEL, EXPIRED_CHARGE_LEVEL, JobId, Rejection, STORAGE_LEVEL,
-    TaskId, TaskRange, TenantId, limits,
+    Answer, AttemptResult, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TenantId, limits,
 };
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -202,11 +201,11 @@ impl Transaction<'_> {
         let Some(retention) = self.retention().cloned() else { return };
         let key = StorageExpiry::new(retention.expiry_s(body.ended_at_ms), body.tenant);
         let rest = self.release_from(key, body.stored);
-        if self.rows.meta.feature_level < DELETED_CHARGE_LEVEL {
+        if self.old_rules().releases_one_row() {
             return;
         }
         let is_expired = |retained| retention.released_until_ms(retained) >= body.ended_at_ms;
-        if self.rows.meta.feature_level >= EXPIRED_CHARGE_LEVEL {
+        if !self.old_rules().keeps_expired_charge() {
             // A row of the default times outlasts the content. The search below would take the charges of later jobs.
             let usual = StorageExpiry::new(RetentionRow::default().expiry_s(body.ended_at_ms), body.tenant);
             if usual != key {

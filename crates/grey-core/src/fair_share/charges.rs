@@ -4,10 +4,7 @@ use super::pool::{PoolServices, pools_of};
 use super::pool_floor::Placed;
 use super::service::{JobService, SetServiceHalfLife, TenantService, expected_us};
 use crate::jobs::{LiveTask, Ran};
-use crate::model::{
-    Answer, IDLE_RETURN_LEVEL, JobId, LOST_TIME_LEVEL, Rejection, SERVICE_LEVEL, TaskSpec, TenantId,
-    WorkerId, limits,
-};
+use crate::model::{Answer, JobId, Rejection, SERVICE_LEVEL, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 impl Transaction<'_> {
@@ -19,7 +16,7 @@ impl Transaction<'_> {
     /// would wait, after it has lost its work, until all others have got as much service as the lost attempt.
     pub(crate) fn ran_in_vain(&self, live: &LiveTask) -> Ran {
         match live.clock {
-            Some(clock) if self.rows.meta.feature_level < LOST_TIME_LEVEL => {
+            Some(clock) if self.old_rules().charges_lost_time() => {
                 let run_ms = self.rows.meta.time_ms.saturating_sub(clock.started_ms);
                 Ran::Stopped(run_ms.saturating_mul(1_000))
             }
@@ -102,9 +99,8 @@ impl Transaction<'_> {
             let own = self.rows.pool_services.get(&tenant).and_then(|row| row.get(used.pool));
             let settled = own.map_or(0, |of| of.service.settled).max(least);
             // `raise_free_pools` may have counted attempts that still run.
-            let raised = own
-                .filter(|_| self.rows.meta.feature_level >= IDLE_RETURN_LEVEL)
-                .map_or(0, |of| of.at_placement);
+            let raised =
+                own.filter(|_| !self.old_rules().owes_for_idle_use()).map_or(0, |of| of.at_placement);
             let floor =
                 self.floor_after_backfill(&Placed { tenant, settled, spec, used, expected_us, worker });
             if let Some(row) = self.rows.pool_services.get_mut(&tenant) {

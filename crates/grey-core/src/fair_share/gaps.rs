@@ -8,7 +8,7 @@ use core::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::pool::{names_pool, shared_pool};
-use crate::model::{FREE_ROOM_LEVEL, TaskSpec, TenantId, limits};
+use crate::model::{TaskSpec, TenantId, limits};
 use crate::state::State;
 use crate::workers::Worker;
 
@@ -86,7 +86,7 @@ impl State {
         }
         let mut firsts =
             Firsts { for_room, for_devices: self.firsts(&tenants, true), known: Vec::new(), pairs: 0 };
-        let protects_waiting = self.meta.feature_level >= FREE_ROOM_LEVEL;
+        let protects_waiting = !self.old_rules().credits_free_room();
         let unsettled = |service: u128, tenant| service.saturating_sub(self.tenant_service(tenant).settled);
         let needs_devices = |tenant| self.first_of_kinds(tenant).any(|(_, spec)| !spec.devices.is_empty());
         let with_devices = tenants.iter().filter(|(_, tenant)| needs_devices(*tenant));

@@ -9,7 +9,7 @@ use super::contention::RoomCheck;
 use super::pool::{Pool, PoolUse};
 use super::service::expected_us;
 use super::waiting::ReadyKey;
-use crate::model::{BACKFILL_CREDIT_LEVEL, Resources, TaskSpec, TenantId, WorkerId};
+use crate::model::{Resources, TaskSpec, TenantId, WorkerId};
 use crate::state::{State, Transaction};
 
 /// Kinds of a tenant's waiting tasks that can earn credit.
@@ -132,7 +132,7 @@ impl Transaction<'_> {
     /// share would get ahead without a bound, and a newcomer could starve it.
     pub(crate) fn floor_after_backfill(&mut self, placed: &Placed<'_>) -> Option<u128> {
         let (state, pool, halvings) = (self.rows.base, placed.used.pool, self.halvings);
-        if self.rows.meta.feature_level < BACKFILL_CREDIT_LEVEL || state.ready.len() < 2 {
+        if self.old_rules().backfill_takes_credit() || state.ready.len() < 2 {
             return None;
         }
         let longest_us = self.placed_pools.longest_us.entry((pool, placed.worker));

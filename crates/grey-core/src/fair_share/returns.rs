@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 
 use super::contention::RoomCheck;
 use super::service::TenantService;
-use crate::model::{
-    CONTENTION_LEVEL, FAIR_RETURN_LEVEL, FREE_ROOM_LEVEL, IDLE_RETURN_LEVEL, JobId, SERVICE_LEVEL, TenantId,
-    UNUSED_SHARE_LEVEL, limits,
-};
+use crate::model::{JobId, TenantId, limits};
 use crate::state::Transaction;
 
 /// The tenants whose tasks an entry has released.
@@ -22,21 +19,22 @@ impl Transaction<'_> {
     /// Raises the settled service of a tenant that returns after a pause to that of its competitors, so that the pause
     /// earns no credit.
     pub(crate) fn return_to_service(&mut self, tenant: TenantId, needs_devices: bool) {
-        let lowest = match self.rows.meta.feature_level {
-            ..SERVICE_LEVEL => None,
-            SERVICE_LEVEL..CONTENTION_LEVEL => self.lowest_of_active(tenant),
-            _ if self.contends(tenant) => None,
-            CONTENTION_LEVEL..FAIR_RETURN_LEVEL => self.lowest_of_contending(true, None),
+        let lowest = if self.old_rules().credits_pauses() {
+            self.old_return_service(tenant)
+        } else if self.contends(tenant) {
+            None
+        } else if self.holds_tasks(tenant) {
             // Its attempts may use devices. Above the tenants that wait for them, it would get none again.
-            _ if self.holds_tasks(tenant) => self.lowest_of_contending(true, Some(tenant)),
-            _ => self.lowest_of_contending(needs_devices, None),
+            self.lowest_of_contending(true, Some(tenant))
+        } else {
+            self.lowest_of_contending(needs_devices, None)
         };
         self.raise_service(tenant, lowest);
     }
 
     /// Lets the waiting tasks that a changed quota may release return without credit: those of `tenant`, or of all.
     pub(crate) fn return_after_quota(&mut self, tenant: Option<TenantId>) {
-        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL {
+        if self.old_rules().credits_pauses() {
             return;
         }
         let (state, lowest) = (self.rows.base, self.lowest_of_contending(true, None));
@@ -58,18 +56,18 @@ impl Transaction<'_> {
         self.raise_service(tenant, lowest);
     }
 
-    /// Closes the gaps of `service_gap.rs` if an interval has ended since `last_ms`.
+    /// Closes the gaps of `gaps.rs` if an interval has ended since `last_ms`.
     pub(crate) fn close_service_gaps(&mut self, last_ms: u64) {
         let [last, now] =
             [last_ms, self.rows.meta.time_ms].map(|time_ms| time_ms / limits::SERVICE_GAP_INTERVAL_MS);
         if last == now || !self.rows.base.counts_pools() {
             return;
         }
-        if self.rows.meta.feature_level >= IDLE_RETURN_LEVEL {
+        if !self.old_rules().owes_for_idle_use() {
             self.raise_free_pools();
         }
         let mut lowest = 0;
-        if self.rows.meta.feature_level >= FREE_ROOM_LEVEL {
+        if !self.old_rules().credits_free_room() {
             lowest = self.lowest_of_contending(false, None).unwrap_or(0);
             self.drop_unused_credit(lowest);
         }
@@ -101,7 +99,7 @@ impl Transaction<'_> {
     /// Converts a tenant's lead over its competitors to a higher weight. Otherwise the correction of a tiny weight would
     /// leave it without a processor for many times as long as it has run.
     pub(crate) fn reweigh_service(&mut self, tenant: TenantId, before_milli: u32, weight_milli: u32) {
-        if self.rows.meta.feature_level < FAIR_RETURN_LEVEL || weight_milli <= before_milli {
+        if self.old_rules().credits_pauses() || weight_milli <= before_milli {
             return;
         }
         self.reweigh_in_pools(tenant, before_milli, weight_milli);
@@ -131,13 +129,13 @@ impl Transaction<'_> {
     }
 
     /// This entry may have halved the service, so it is not that of `rows.base`.
-    fn settled_service(&self, tenant: TenantId) -> u128 {
+    pub(crate) fn settled_service(&self, tenant: TenantId) -> u128 {
         self.rows.tenant_services.get(&tenant).map_or(0, |row| row.settled)
     }
 
     /// The service of a tenant's present attempts. Their ends settle it, so a return must not count it as well.
     fn unsettled_service(&self, tenant: TenantId) -> u128 {
-        if self.rows.meta.feature_level < UNUSED_SHARE_LEVEL {
+        if self.old_rules().credits_unused_share() {
             return 0;
         }
         let state = self.rows.base;
@@ -150,27 +148,16 @@ impl Transaction<'_> {
         self.rows.tenants.get(&tenant).is_some_and(|row| row.held_tasks > 0)
     }
 
-    /// Whether a tenant waits for room, or holds tasks below [`UNUSED_SHARE_LEVEL`]. An unknown one gets no service
-    /// either.
-    fn contends(&self, tenant: TenantId) -> bool {
+    /// Whether a tenant waits for room. An unknown one gets no service either.
+    pub(crate) fn contends(&self, tenant: TenantId) -> bool {
         self.rows.tenants.get(&tenant).is_none()
-            || (self.rows.meta.feature_level < UNUSED_SHARE_LEVEL && self.holds_tasks(tenant))
+            || (self.old_rules().credits_unused_share() && self.holds_tasks(tenant))
             || RoomCheck::of(self.rows.base).waits(tenant, true)
-    }
-
-    /// The lowest settled service of tenants with live tasks. `None` if `tenant` has some itself.
-    fn lowest_of_active(&self, tenant: TenantId) -> Option<u128> {
-        let is_active = |row: &crate::tenants::Tenant| row.queued_tasks > 0 || row.held_tasks > 0;
-        if self.rows.tenants.get(&tenant).is_none_or(is_active) {
-            return None;
-        }
-        let others = self.rows.base.tenants.iter().filter(|(other, row)| **other != tenant && is_active(row));
-        others.map(|(other, _)| self.rows.base.tenant_service(*other).settled).min()
     }
 
     /// The lowest settled service of tenants that wait for room. The service of a tenant that waits for anything else
     /// stands still, and a newcomer that started there would get the whole cluster.
-    fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
+    pub(crate) fn lowest_of_contending(&self, with_devices: bool, except: Option<TenantId>) -> Option<u128> {
         let state = self.rows.base;
         let mut check = RoomCheck::of(state);
         let counts = |other: &&TenantId| Some(**other) != except;
@@ -179,20 +166,11 @@ impl Transaction<'_> {
             let is_lower = lowest.is_none_or(|lowest| service < lowest);
             if is_lower && check.waits(*other, with_devices) { Some(service) } else { lowest }
         });
-        let holding = state.tenants.iter().filter(|(other, row)| row.held_tasks > 0 && counts(other));
-        let holding = holding.map(|(other, _)| self.settled_service(*other));
-        waiting.or_else(|| match self.rows.meta.feature_level {
-            ..FREE_ROOM_LEVEL => holding.min(),
-            // Nobody waits, so nobody is owed anything.
-            FREE_ROOM_LEVEL..IDLE_RETURN_LEVEL => holding.max().max(self.highest_of_two()),
-            _ => state.tenants.keys().filter(counts).map(|other| self.settled_service(*other)).max(),
-        })
-    }
-
-    /// The highest settled service that 2 tenants have reached. One may only have started at that of the other, so a
-    /// newcomer below it would go first for service that nobody got.
-    fn highest_of_two(&self) -> Option<u128> {
-        let services = self.rows.base.tenants.keys().map(|tenant| Some(self.settled_service(*tenant)));
-        services.fold((None, None), |(first, second), next| (first.max(next), second.max(first.min(next)))).1
+        if waiting.is_none() && self.old_rules().owes_for_idle_use() {
+            return self.old_idle_service(except);
+        }
+        // If nobody waits, nobody is owed anything.
+        waiting
+            .or_else(|| state.tenants.keys().filter(counts).map(|other| self.settled_service(*other)).max())
     }
 }

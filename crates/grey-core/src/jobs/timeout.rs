@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::cancel::Target;
 use super::rows::{Phase, RunClock};
 use crate::model::{
-    Answer, AttemptId, Effect, Rejection, TASK_TIMEOUT_LEVEL, TaskId, TaskRange, TaskSpec, TenantId,
-    WorkerId, limits,
+    Answer, AttemptId, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -61,7 +60,7 @@ impl Transaction<'_> {
             Target::Task(task) => {
                 let found = self.rows.base.group_of(task).filter(|(_, group)| group.tasks.count == 1);
                 if let Some((first, _)) = found
-                    && self.rows.meta.feature_level >= TASK_TIMEOUT_LEVEL
+                    && !self.old_rules().keeps_specified_timeout()
                 {
                     self.change_spec(first, body.timeout_ms)?;
                 }

@@ -3,7 +3,7 @@
 use super::rows::{Group, Job, LiveTask, Phase};
 use crate::model::{
     AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, JobId, JobRecord, LostAttempt,
-    STOPPED_JOB_TIME_LEVEL, TaskId, TaskRange, TenantId, WorkerId, limits,
+    TaskId, TaskRange, TenantId, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -185,7 +185,7 @@ impl Transaction<'_> {
         let Some(row) = self.rows.jobs.get(&job).cloned() else { return Ok(()) };
         if row.counts.live() == 0
             && row.stopping > 0
-            && self.rows.meta.feature_level >= STOPPED_JOB_TIME_LEVEL
+            && !self.old_rules().ends_stopped_jobs_early()
             && grey_proof::utc(wall_ms).is_some()
         {
             // The job ends with the stop of its last attempt, for which the worker may report no time.

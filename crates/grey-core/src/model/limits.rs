@@ -3,7 +3,7 @@
 /// The most tenants of a cluster. A plan, a submission and the end of a half-life visit all of them.
 pub const TENANTS: usize = 10_000;
 
-/// The most tenants at its founding, and below [`MANY_TENANTS_LEVEL`](crate::model::MANY_TENANTS_LEVEL).
+/// The most tenants of a cluster at its founding.
 pub const FOUNDING_TENANTS: usize = 1_024;
 
 /// The most tasks that one submission may list one by one.

@@ -4,7 +4,6 @@
 //! not on the number of workers, tenants or tasks.
 
 mod forecast;
-mod held_share;
 mod line;
 mod pool_order;
 mod prefetch;
@@ -16,12 +15,12 @@ mod steal;
 mod what_if;
 
 pub use forecast::expected_wait_us;
+pub(crate) use room::{Room, Run};
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
 pub use steal::steal;
 pub use what_if::{Outlook, TenantOutlook, simulate};
 
-use crate::model::SERVICE_LEVEL;
 use crate::state::State;
 use crate::workers::Plan;
 
@@ -37,8 +36,8 @@ impl State {
 
 /// Places waiting tasks, at most `budget` of them. An empty plan means that no task can be placed.
 pub fn plan(state: &State, budget: u32) -> Plan {
-    if state.feature_level() < SERVICE_LEVEL {
-        held_share::plan(state, budget)
+    if state.old_rules().shares_held_resources() {
+        state.old_plan(budget)
     } else {
         service_share::plan(state, budget)
     }

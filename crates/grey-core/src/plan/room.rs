@@ -29,19 +29,19 @@ static NONE: CapacityIndex = CapacityIndex::EMPTY;
 const AFTER_ALL: ByRoom = (u64::MAX, u64::MAX, WorkerId(u32::MAX));
 
 /// The seats of the state, with the changes of the plan.
-pub(super) struct Room<'a> {
-    pub(super) state: &'a State,
+pub(crate) struct Room<'a> {
+    pub(crate) state: &'a State,
     /// The seat of the last placement, and the specification of its task. `moved` and `seats` have the seat only after
     /// [`Room::settle`], because the next tasks mostly go to the same worker.
     open: Option<(FreeCapacity, &'a TaskSpec)>,
-    pub(super) moved: BTreeMap<WorkerId, FreeCapacity>,
-    pub(super) seats: CapacityIndex,
+    pub(crate) moved: BTreeMap<WorkerId, FreeCapacity>,
+    pub(crate) seats: CapacityIndex,
     /// The number of seats with a free slot.
-    pub(super) with_slots: usize,
+    pub(crate) with_slots: usize,
     /// Whether `seats` contains all seats, so that the state's index is not needed.
     owns_index: bool,
     /// Changed seats that were skipped in the state's index so far.
-    pub(super) skipped: usize,
+    pub(crate) skipped: usize,
     /// For an amount of free cpu, the first seat of the state's index from there on that this plan has not changed. A
     /// changed seat stays changed, so later searches begin here.
     first_unchanged: BTreeMap<u64, ByRoom>,
@@ -54,7 +54,7 @@ pub(super) struct Room<'a> {
     /// Probes that this plan has assigned to executors with a half-open breaker.
     probes: BTreeMap<(WorkerId, ExecutorKind), u32>,
     /// Workers that were checked and rejected so far.
-    pub(super) looked_at: usize,
+    pub(crate) looked_at: usize,
     /// Workers that were checked for tasks without room in their tenant's quota.
     checked_for_quota: usize,
     /// The number of tasks that a job may still have held, for jobs with such a limit.
@@ -66,22 +66,22 @@ pub(super) struct Room<'a> {
 }
 
 /// Neighbouring waiting tasks of a group.
-pub(super) struct Run<'a> {
-    pub(super) group: TaskId,
-    pub(super) job: JobId,
+pub(crate) struct Run<'a> {
+    pub(crate) group: TaskId,
+    pub(crate) job: JobId,
     /// The requirements of the tasks. See [`Needs`](crate::fair_share::Needs) for its other fields.
-    pub(super) spec: &'a TaskSpec,
+    pub(crate) spec: &'a TaskSpec,
     /// The next tasks.
-    pub(super) range: TaskRange,
+    pub(crate) range: TaskRange,
     /// The tasks after them.
     others: core::slice::Iter<'a, TaskRange>,
-    pub(super) epoch: Epoch,
+    pub(crate) epoch: Epoch,
 }
 
 impl<'a> Run<'a> {
     /// The waiting tasks of a key. The outer `None` means that the state contradicts itself or an epoch is exhausted,
     /// the inner one that the key has no tasks.
-    pub(super) fn next_of(state: &'a State, key: &ReadyKey, spec: &'a TaskSpec) -> Option<Option<Run<'a>>> {
+    pub(crate) fn next_of(state: &'a State, key: &ReadyKey, spec: &'a TaskSpec) -> Option<Option<Run<'a>>> {
         let group = key.group;
         let row = state.groups.get(&group)?;
         let job = row.job;
@@ -94,7 +94,7 @@ impl<'a> Run<'a> {
     }
 
     /// The run without its first `count` tasks. `None` if no task remains.
-    pub(super) fn after(mut self, count: u32) -> Option<Run<'a>> {
+    pub(crate) fn after(mut self, count: u32) -> Option<Run<'a>> {
         if count < self.range.count {
             let first = TaskId(self.range.first.0 + u64::from(count));
             self.range = TaskRange { first, count: self.range.count - count };
@@ -106,7 +106,7 @@ impl<'a> Run<'a> {
 }
 
 impl<'a> Room<'a> {
-    pub(super) fn new(state: &'a State) -> Room<'a> {
+    pub(crate) fn new(state: &'a State) -> Room<'a> {
         Room {
             state,
             open: None,
@@ -129,7 +129,7 @@ impl<'a> Room<'a> {
     }
 
     /// Assigns tasks to a seat.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         seat: &mut FreeCapacity,
         spec: &'a TaskSpec,
@@ -157,7 +157,7 @@ impl<'a> Room<'a> {
     }
 
     /// Writes the seat of the last placement into `moved` and `seats`.
-    pub(super) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         if let Some((seat, _)) = self.open.take() {
             self.seats.set(&seat, true);
             self.moved.insert(seat.worker, seat);
@@ -166,7 +166,7 @@ impl<'a> Room<'a> {
 
     /// The seat of the last placement, if it has room for a further task with the same requirements. It is the tightest
     /// fit then: it was that before, it has less room now, and no other seat has changed.
-    pub(super) fn fitting_again(&self, spec: &TaskSpec) -> Option<(FreeCapacity, u32)> {
+    pub(crate) fn fitting_again(&self, spec: &TaskSpec) -> Option<(FreeCapacity, u32)> {
         let (seat, last) = self.open.as_ref()?;
         let is_alike =
             core::ptr::eq(*last, spec) || (last.resources == spec.resources && last.is_of_same_kind(spec));
@@ -179,7 +179,7 @@ impl<'a> Room<'a> {
     }
 
     /// Takes tasks from a limited job's allowance. Returns the number of tasks that the job may have held.
-    pub(super) fn take_of_job(&mut self, group: TaskId, count: u32) -> u32 {
+    pub(crate) fn take_of_job(&mut self, group: TaskId, count: u32) -> u32 {
         match self.limited_job(group).and_then(|job| self.rooms.get_mut(&job)) {
             Some(room) => {
                 let count = count.min(*room);
@@ -191,19 +191,19 @@ impl<'a> Room<'a> {
     }
 
     /// Whether a task with the same requirements and no more resources was found to fit nowhere.
-    pub(super) fn is_unfit(&self, spec: &TaskSpec) -> bool {
+    pub(crate) fn is_unfit(&self, spec: &TaskSpec) -> bool {
         self.unfit.iter().any(|unfit| unfit.suits_workers_of(spec))
     }
 
     /// Notes that a task fits nowhere.
-    pub(super) fn note_unfit(&mut self, spec: &'a TaskSpec) {
+    pub(crate) fn note_unfit(&mut self, spec: &'a TaskSpec) {
         if self.unfit.len() < UNPLACEABLE_CACHE_SIZE {
             self.unfit.push(spec);
         }
     }
 
     /// The seat with the tightest fit for a task, and the number of such tasks that fit there.
-    pub(super) fn fitting(
+    pub(crate) fn fitting(
         &mut self,
         spec: &'a TaskSpec,
         rare: Option<&[WorkerId]>,
@@ -219,7 +219,7 @@ impl<'a> Room<'a> {
     }
 
     /// The job of a group, if it limits the number of its held tasks, or runs a task again.
-    pub(super) fn limited_job(&self, group: TaskId) -> Option<JobId> {
+    pub(crate) fn limited_job(&self, group: TaskId) -> Option<JobId> {
         if self.state.flows.is_empty() && self.state.reexecutions.is_empty() {
             return None;
         }
@@ -228,7 +228,7 @@ impl<'a> Room<'a> {
         (is_limited || self.state.reexecutions.contains_key(&job)).then_some(job)
     }
 
-    pub(super) fn room_of_job(&mut self, group: TaskId) -> Option<u32> {
+    pub(crate) fn room_of_job(&mut self, group: TaskId) -> Option<u32> {
         let job = self.limited_job(group)?;
         let held = u32::try_from(self.state.jobs.get(&job)?.held()).unwrap_or(u32::MAX);
         let room = match self.state.flows.get(&job).and_then(|flow| flow.parallel) {
@@ -241,7 +241,7 @@ impl<'a> Room<'a> {
 
     /// Whether any worker that takes tasks could run this one when empty. After [`QUOTA_WORKERS_CHECKED`] workers in this
     /// plan, the answer is no.
-    pub(super) fn is_suited_by_any(&mut self, spec: &TaskSpec) -> bool {
+    pub(crate) fn is_suited_by_any(&mut self, spec: &TaskSpec) -> bool {
         let left = QUOTA_WORKERS_CHECKED.saturating_sub(self.checked_for_quota);
         let mut workers = self.state.workers.values().take(left);
         workers.any(|row| {
@@ -251,7 +251,7 @@ impl<'a> Room<'a> {
     }
 
     /// The workers that meet a task's requirements, if they are few enough to check each.
-    pub(super) fn rare_kind(&mut self, spec: &'a TaskSpec) -> Option<Vec<WorkerId>> {
+    pub(crate) fn rare_kind(&mut self, spec: &'a TaskSpec) -> Option<Vec<WorkerId>> {
         if spec.devices.is_empty() && spec.constraints == Constraints::default() && spec.options.is_empty() {
             return None;
         }
@@ -275,7 +275,7 @@ impl<'a> Room<'a> {
     }
 
     /// A worker's seat with the changes of this plan, if it has a free slot and could run the task when empty.
-    pub(super) fn suitable(&self, spec: &TaskSpec, worker: WorkerId) -> Option<FreeCapacity> {
+    pub(crate) fn suitable(&self, spec: &TaskSpec, worker: WorkerId) -> Option<FreeCapacity> {
         let row = self.state.workers.get(&worker)?;
         let seat = self.moved.get(&worker).copied().unwrap_or_else(|| FreeCapacity::of(worker, row));
         (seat.slots_free > 0 && row.suits(spec) && self.probes_left(spec, worker) > 0).then_some(seat)
@@ -283,12 +283,12 @@ impl<'a> Room<'a> {
 
     /// Like [`Room::suitable`], for a task that waits on the worker. Executors with a half-open breaker are excluded,
     /// because a probe has to start at once.
-    pub(super) fn suitable_to_wait(&self, spec: &TaskSpec, worker: WorkerId) -> Option<FreeCapacity> {
+    pub(crate) fn suitable_to_wait(&self, spec: &TaskSpec, worker: WorkerId) -> Option<FreeCapacity> {
         self.suitable(spec, worker).filter(|_| self.probes_left(spec, worker) == u32::MAX)
     }
 
     /// The number of attempts that a worker's executor may still be given. [`u32::MAX`] without a breaker.
-    pub(super) fn probes_left(&self, spec: &TaskSpec, worker: WorkerId) -> u32 {
+    pub(crate) fn probes_left(&self, spec: &TaskSpec, worker: WorkerId) -> u32 {
         if self.state.breakers.is_empty() {
             return u32::MAX;
         }
@@ -299,7 +299,7 @@ impl<'a> Room<'a> {
     }
 
     /// The number of such tasks for which a worker has free devices.
-    pub(super) fn times_devices_free(&self, spec: &TaskSpec, worker: WorkerId) -> u32 {
+    pub(crate) fn times_devices_free(&self, spec: &TaskSpec, worker: WorkerId) -> u32 {
         if spec.devices.is_empty() {
             return u32::MAX;
         }
@@ -315,14 +315,14 @@ impl<'a> Room<'a> {
     }
 
     /// Whether a task fits on a seat and can start at once.
-    pub(super) fn fits_now(&self, spec: &TaskSpec, seat: &FreeCapacity) -> bool {
+    pub(crate) fn fits_now(&self, spec: &TaskSpec, seat: &FreeCapacity) -> bool {
         spec.resources.fits(&seat.free)
             && self.times_devices_free(spec, seat.worker) > 0
             && (self.reserved.is_empty()
                 || self.reserved.get(&seat.worker).is_none_or(|kept| kept.admits(spec, self.end)))
     }
 
-    pub(super) fn tightest_of(&mut self, spec: &TaskSpec, workers: &[WorkerId]) -> Option<FreeCapacity> {
+    pub(crate) fn tightest_of(&mut self, spec: &TaskSpec, workers: &[WorkerId]) -> Option<FreeCapacity> {
         self.looked_at += workers.len();
         let seats = workers.iter().filter_map(|worker| self.suitable(spec, *worker));
         seats
@@ -331,7 +331,7 @@ impl<'a> Room<'a> {
     }
 
     /// The seat with the least free cpu, then memory, on which a task can start at once.
-    pub(super) fn tightest(&mut self, spec: &TaskSpec) -> Option<FreeCapacity> {
+    pub(crate) fn tightest(&mut self, spec: &TaskSpec) -> Option<FreeCapacity> {
         let from = (spec.resources.cpu_millicores, 0, WorkerId(0));
         let mut in_vain = 0;
         let mut fitting = |worker: WorkerId| {
@@ -364,13 +364,13 @@ impl<'a> Room<'a> {
     }
 
     /// The state's index. Empty once this plan has its own copy.
-    pub(super) fn of_state(&self) -> &'a CapacityIndex {
+    pub(crate) fn of_state(&self) -> &'a CapacityIndex {
         if self.owns_index { &NONE } else { &self.state.seats }
     }
 
     /// Copies the state's index once that is cheaper. Skipping the seats that this plan changed costs more with each
     /// placement. The copy is made when the skipped seats outnumber the index.
-    pub(super) fn copy_index_if_cheaper(&mut self) {
+    pub(crate) fn copy_index_if_cheaper(&mut self) {
         if self.owns_index || self.skipped <= self.state.seats.by_free_resources.len() {
             return;
         }
@@ -389,7 +389,7 @@ impl<'a> Room<'a> {
 }
 
 /// The number of times that `resources` fits into `room`. At least 1, because the caller has checked that it fits.
-pub(super) fn times_fitting(resources: &Resources, room: &Resources) -> u32 {
+pub(crate) fn times_fitting(resources: &Resources, room: &Resources) -> u32 {
     let times = |need: u64, have: u64| have.checked_div(need).unwrap_or(u64::MAX);
     let lowest = times(resources.cpu_millicores, room.cpu_millicores)
         .min(times(resources.memory_bytes, room.memory_bytes))

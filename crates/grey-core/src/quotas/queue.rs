@@ -3,10 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{
-    Answer, Gcra, QUOTA_LEVEL, RATE_CHANGE_LEVEL, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, TenantId,
-    limits,
-};
+use crate::model::{Answer, Gcra, QUOTA_LEVEL, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, TenantId, limits};
 use crate::state::{State, Stop, Transaction};
 
 /// The limits of a tenant, below those that apply to all tenants. Applying a submission checks them, so they hold at
@@ -144,7 +141,7 @@ impl Transaction<'_> {
             // The used part of the rate is counted in tasks, so it stays valid under another rate.
             let used = match before.quota.rate.or(self.rows.base.default_rate()) {
                 _ if quota.rate.is_none() => Default::default(),
-                Some(rate) if self.rows.meta.feature_level >= RATE_CHANGE_LEVEL => {
+                Some(rate) if !self.old_rules().drains_at_new_rate() => {
                     before.used.settled(rate, self.rows.meta.time_ms)
                 }
                 _ => before.used,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::resources::{QuotaResource, ResourceQuota};
 use crate::jobs::{Source, Submit};
-use crate::model::{DELETED_RANGE_LEVEL, PARALLEL_QUOTA_LEVEL, Rejection, TaskId, TaskSpec, TenantId};
+use crate::model::{Rejection, TaskId, TaskSpec, TenantId};
 use crate::state::{State, Transaction};
 use crate::tenants::Tenant;
 
@@ -209,7 +209,7 @@ impl State {
             let mut needed = needed.fold(0, u64::saturating_add);
             // Outputs stay in the storage after their task.
             let counts =
-                *usage.limited != QuotaResource::Storage && self.meta.feature_level >= PARALLEL_QUOTA_LEVEL;
+                *usage.limited != QuotaResource::Storage && !self.old_rules().needs_quota_for_all_tasks();
             if let Some(parallel) = body.flow.parallel.filter(|_| counts) {
                 let largest = body.groups.iter().map(|group| usage.limited.needed_by(&group.spec)).max();
                 needed = needed.min(largest.unwrap_or(0).saturating_mul(parallel.into()));
@@ -249,7 +249,7 @@ impl State {
         for source in sources {
             let Source::Tasks(tasks) = source else { continue };
             let later = self.deleted.range(tasks.first..tasks.end()).next().map(|(_, deleted)| deleted);
-            let later = later.filter(|_| self.meta().feature_level >= DELETED_RANGE_LEVEL);
+            let later = later.filter(|_| !self.old_rules().checks_first_source_only());
             if let Some(deleted) = self.deleted_of(tasks.first).or(later) {
                 return Err(Rejection::ContentDeleted(deleted.job));
             }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, KeyId, Rejection, TenantId, UNUSED_NEXT_KEY_LEVEL, limits};
+use crate::model::{Answer, KeyId, Rejection, TenantId, limits};
 use crate::state::{State, Stop, Transaction};
 
 /// The most rows that a search for secrets looks at, so that it is short.
@@ -133,7 +133,7 @@ impl Transaction<'_> {
         }
         match self.next_secrets_key() {
             Some(next) if next.id == body.key => {}
-            Some(next) if next.secrets > 0 || self.rows.meta.feature_level < UNUSED_NEXT_KEY_LEVEL => {
+            Some(next) if next.secrets > 0 || self.old_rules().keeps_unused_next_key() => {
                 return Err(Rejection::OtherSecretsKey { needed: next.id, given: body.key }.into());
             }
             _ => {

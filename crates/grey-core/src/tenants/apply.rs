@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::Tenant;
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, MANY_TENANTS_LEVEL, Rejection, Resources, TaskDefaults, TenantId, limits};
+use crate::model::{Answer, Rejection, Resources, TaskDefaults, TenantId, limits};
 use crate::state::{Stop, Transaction, full, name, refuse};
 
 /// Creates a tenant.
@@ -50,8 +50,8 @@ impl Transaction<'_> {
             return refuse("name", "belongs to another tenant", 0);
         }
         let last = self.rows.base.tenants().keys().next_back().copied();
-        let has_room_for_many = self.rows.meta.feature_level >= MANY_TENANTS_LEVEL;
-        let limit = if has_room_for_many { limits::TENANTS } else { limits::FOUNDING_TENANTS };
+        let limit =
+            if self.old_rules().has_few_tenants() { limits::FOUNDING_TENANTS } else { limits::TENANTS };
         if self.rows.base.tenants().len() >= limit {
             return full("tenants", limit);
         }

@@ -4,9 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{
-    AUDIT_LEVEL, Answer, EXPIRED_TOKENS_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, TenantId, limits,
-};
+use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, name, refuse};
 
 /// The role of a principal with a token.
@@ -153,7 +151,7 @@ impl Transaction<'_> {
             return refuse("id", "is taken", 0);
         }
         let wall_ms = body.token.created_wall_ms;
-        let counts_expired = self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL;
+        let counts_expired = self.old_rules().counts_expired_tokens();
         let (mut all, mut alike) = (0_usize, 0);
         for row in self.rows.base.tokens() {
             all += 1;

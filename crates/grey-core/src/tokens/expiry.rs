@@ -2,7 +2,7 @@
 
 use grey_proof::Digest;
 
-use crate::model::{EXPIRED_TOKENS_LEVEL, limits};
+use crate::model::limits;
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction, full, not_admitted};
 
 impl State {
@@ -41,7 +41,7 @@ impl Transaction<'_> {
     /// The rows of a kind that [`Transaction::sweep`] has removed in this entry. The state still has them, and a refusal
     /// because of them would undo the sweep.
     pub(crate) fn swept(&self, wall_ms: u64, is_of_kind: impl Fn(&ClusterKey) -> bool) -> usize {
-        if self.rows.meta.feature_level < EXPIRED_TOKENS_LEVEL {
+        if self.old_rules().counts_expired_tokens() {
             return 0;
         }
         let expired = self.rows.base.expired_identities(wall_ms, limits::IDENTITIES_SWEPT);

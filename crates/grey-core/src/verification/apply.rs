@@ -317,8 +317,8 @@ impl Transaction<'_> {
         if let Some(task) = self.rows.reexecutions.get(&job).copied() {
             self.rows.reexecutions.remove(&job);
             if self.rows.verifications.get(&task).is_some_and(|row| row.started == Some(job)) {
-                let level = self.rows.meta.feature_level;
-                self.conclude(task, |row| row.judge(level))?;
+                let blames_refused_inputs = self.old_rules().blames_refused_inputs();
+                self.conclude(task, |row| row.judge(blames_refused_inputs))?;
             }
         }
         let Some(row) = self.rows.verified_jobs.get(&job).cloned() else { return Ok(()) };

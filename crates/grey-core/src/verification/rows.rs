@@ -11,10 +11,7 @@ use std::collections::BTreeMap;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::model::{
-    Epoch, JobId, Outcome, REFUSED_INPUT_LEVEL, TaskId, TaskRange, TenantId, VERIFICATION_LEVEL, Verdict,
-    limits,
-};
+use crate::model::{Epoch, JobId, Outcome, TaskId, TaskRange, TenantId, VERIFICATION_LEVEL, Verdict, limits};
 use crate::state::State;
 
 /// The result of an attempt, as far as it is compared. Task and epoch name the attempt's proof.
@@ -32,17 +29,17 @@ pub struct ComparedResult {
 impl ComparedResult {
     /// Whether both results contradict one another. Some outcomes depend on a worker's speed, memory or programs, so a
     /// difference to them says nothing about the task.
-    fn contradicts(&self, other: &ComparedResult, level: u16) -> bool {
+    fn contradicts(&self, other: &ComparedResult, blames_refused_inputs: bool) -> bool {
         self.result_hash != other.result_hash
-            && depends_on_task_alone(self.outcome, level)
-            && depends_on_task_alone(other.outcome, level)
+            && depends_on_task_alone(self.outcome, blames_refused_inputs)
+            && depends_on_task_alone(other.outcome, blames_refused_inputs)
     }
 }
 
-fn depends_on_task_alone(outcome: Outcome, level: u16) -> bool {
+fn depends_on_task_alone(outcome: Outcome, blames_refused_inputs: bool) -> bool {
     match outcome {
         Outcome::Exited(_) | Outcome::Signaled(_) | Outcome::OutputLimit | Outcome::OutputRefused => true,
-        Outcome::InputRefused => level < REFUSED_INPUT_LEVEL,
+        Outcome::InputRefused => blames_refused_inputs,
         Outcome::TimedOut
         | Outcome::Cancelled
         | Outcome::OutOfMemory
@@ -72,8 +69,8 @@ pub struct Verification {
 
 impl Verification {
     /// The verdict over the results, after all re-executions have ended, and the reason if it is inconclusive.
-    pub(crate) fn judge(&self, level: u16) -> (Verdict, String) {
-        if self.results.iter().any(|result| result.contradicts(&self.first, level)) {
+    pub(crate) fn judge(&self, blames_refused_inputs: bool) -> (Verdict, String) {
+        if self.results.iter().any(|result| result.contradicts(&self.first, blames_refused_inputs)) {
             return (Verdict::NotReproducible, String::new());
         }
         let missing = usize::from(self.reexecutions).saturating_sub(self.results.len());
@@ -85,8 +82,9 @@ impl Verification {
         match self.results.iter().find(|result| result.result_hash != self.first.result_hash) {
             None => (Verdict::Reproduced, String::new()),
             Some(_) => {
-                let class =
-                    all.map(|result| result.outcome).find(|outcome| !depends_on_task_alone(*outcome, level));
+                let class = all
+                    .map(|result| result.outcome)
+                    .find(|outcome| !depends_on_task_alone(*outcome, blames_refused_inputs));
                 let cause = match class {
                     Some(Outcome::InputRefused) => "so its program did not start",
                     _ => "which can depend on its worker",

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{WebhookRow, WebhookState};
 use crate::jobs::Submit;
-use crate::model::{Answer, JobId, OUTCOME_ORDER_LEVEL, Rejection, TaskRange, TaskSpec, TenantId, limits};
+use crate::model::{Answer, JobId, Rejection, TaskRange, TaskSpec, TenantId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Records results of requests.
@@ -107,7 +107,7 @@ impl Transaction<'_> {
                 *ended.entry(row.tenant).or_default() += 1;
             }
         }
-        let by_outcome = self.rows.meta.feature_level >= OUTCOME_ORDER_LEVEL;
+        let by_outcome = !self.old_rules().drops_outcomes_by_job();
         for (tenant, more) in ended {
             for job in self.rows.base.webhooks.surplus(tenant, more, by_outcome) {
                 self.rows.webhooks.remove(&job);

@@ -9,10 +9,7 @@ use super::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, Worker
 use super::rows::{Presence, Worker};
 use crate::audit::{Audited, Description};
 use crate::jobs::Phase;
-use crate::model::{
-    Answer, AttemptId, DRAINED_LOSS_LEVEL, ENTRY_TIME_LEVEL, Effect, Event, EventKind, JobId,
-    QUARANTINE_TIME_LEVEL, Rejection, TaskId, WORKER_RECOVERY_LEVEL, WorkerId, limits,
-};
+use crate::model::{Answer, AttemptId, Effect, Event, EventKind, JobId, Rejection, TaskId, WorkerId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Marks a worker as suspect after missing heartbeats, or clears the mark. A suspect worker gets no new tasks.
@@ -113,7 +110,7 @@ impl Transaction<'_> {
         let options = QuarantineOptions::default();
         let room = event != HealthEvent::Failed || self.has_quarantine_room(worker, &options);
         let begins = matches!(event, HealthEvent::Failed | HealthEvent::QuarantineOrdered);
-        let now_ms = match begins && self.rows.meta.feature_level >= QUARANTINE_TIME_LEVEL {
+        let now_ms = match begins && !self.old_rules().quarantines_from_lagging_time() {
             true => self.deadline_base_ms(),
             false => self.rows.meta.time_ms,
         };
@@ -130,7 +127,7 @@ impl Transaction<'_> {
         let workers = &self.rows.base.workers;
         let in_quarantine =
             |row: &Worker| matches!(row.quarantine.standing, WorkerHealth::Quarantined { .. });
-        let counts_all = self.rows.meta.feature_level < DRAINED_LOSS_LEVEL;
+        let counts_all = self.old_rules().penalises_drained_workers();
         let counted = workers.iter().filter(|(id, row)| {
             counts_all || **id == judged || row.presence != Presence::Lost || in_quarantine(row)
         });
@@ -159,8 +156,7 @@ impl Transaction<'_> {
             .filter(|(_, live)| live.phase.worker() == Some(worker))
             .map(|(task, live)| AttemptId { task: *task, epoch: live.epoch })
             .collect();
-        let level = self.rows.meta.feature_level;
-        let was_drained = level >= DRAINED_LOSS_LEVEL
+        let was_drained = !self.old_rules().penalises_drained_workers()
             && held.is_empty()
             && self.rows.workers.get(&worker).is_some_and(|row| row.slots == 0);
         let mut jobs = BTreeSet::new();
@@ -169,7 +165,7 @@ impl Transaction<'_> {
         }
         self.worker_mut(worker)?.presence = Presence::Lost;
         self.judge(worker, HealthEvent::Suspected)?;
-        if level < WORKER_RECOVERY_LEVEL || !was_drained && self.is_another_heard(worker) {
+        if self.old_rules().penalises_every_loss() || !was_drained && self.is_another_heard(worker) {
             self.judge(worker, HealthEvent::Failed)?;
         }
         for job in jobs {
@@ -212,7 +208,7 @@ impl Transaction<'_> {
         let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;
         let timeout_ms = changed_ms.unwrap_or(spec.timeout_ms);
         self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
-        if self.rows.meta.feature_level < ENTRY_TIME_LEVEL || self.is_another_heard(worker) {
+        if self.old_rules().penalises_only_worker() || self.is_another_heard(worker) {
             self.judge(worker, HealthEvent::Failed)?;
         }
         Ok(())

@@ -9,9 +9,8 @@ use super::quarantine::{HealthEvent, Quarantine};
 use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
-    Answer, Assignment, AttemptId, Devices, Effect, FORMER_LEASE_LEVEL, NODE_NAME_LEVEL,
-    OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, REPLACED_WORKERS_LEVEL, Rejection, Resources, SandboxLevel, TaskId,
-    TaskRange, Tier, WorkerId, limits,
+    Answer, Assignment, AttemptId, Devices, Effect, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, Rejection,
+    Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -59,7 +58,7 @@ impl Transaction<'_> {
         let tier = self.admitted_tier(&body.node, &body.certificate)?;
         let node = self.rows.base.node(&body.node);
         let cordoned = node.is_some_and(|row| row.cordoned);
-        if let Some(row) = node.filter(|_| self.rows.meta.feature_level >= NODE_NAME_LEVEL) {
+        if let Some(row) = node.filter(|_| !self.old_rules().takes_announced_name()) {
             body.name.clone_from(&row.name);
         }
         let known = self.rows.base.workers.iter().find(|(_, worker)| worker.node == body.node);
@@ -95,8 +94,7 @@ impl Transaction<'_> {
     fn first_registration(&mut self, body: &RegisterWorker, node: OfNode) -> Result<WorkerId, Stop> {
         let registered = self.rows.meta.workers_registered;
         // The worker of a local cluster has no node either.
-        let replaces = self.rows.meta.feature_level >= REPLACED_WORKERS_LEVEL
-            && self.rows.base.node(&body.node).is_some();
+        let replaces = !self.old_rules().keeps_lost_workers() && self.rows.base.node(&body.node).is_some();
         if let Some(replaced) = replaces.then(|| self.rows.base.worker_without_node()).flatten() {
             self.forget_worker(&replaced)?;
         } else if self.rows.base.workers.len() >= limits::WORKERS {
@@ -127,7 +125,7 @@ impl Transaction<'_> {
         // The former incarnation may still run, if the new one has started from a copy of its disk. The worker of a
         // local cluster is no node and has no lease.
         let may_run = !same_life && self.rows.base.node(&body.node).is_some();
-        let waiting = match may_run && self.rows.meta.feature_level >= FORMER_LEASE_LEVEL {
+        let waiting = match may_run && !self.old_rules().ignores_former_lease() {
             true => {
                 Phase::Backoff { until_ms: self.deadline_base_ms().saturating_add(limits::FORMER_LEASE_MS) }
             }

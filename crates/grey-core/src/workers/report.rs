@@ -11,7 +11,7 @@ use crate::model::{
     Answer, AttemptId, AttemptPointer, Effect, Event, EventKind, ExecutorKind, FULL_ISOLATION_LEVEL,
     Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome, Rejection, ReportRecord, ReportedRun,
     RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId,
-    TaskRange, WORKER_RECOVERY_LEVEL, WorkerId, limits, report_digest,
+    TaskRange, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -322,7 +322,7 @@ impl Transaction<'_> {
     /// The phase of a task after its worker could not run it. Without a back-off the task might return to the same
     /// worker before the worker's fault is detected, and a few broken workers would use up all its retries.
     fn phase_after_loss(&self, attempt: AttemptId, losses: u16) -> Phase {
-        if self.rows.meta.feature_level < WORKER_RECOVERY_LEVEL {
+        if self.old_rules().penalises_every_loss() {
             return Phase::Ready;
         }
         Phase::Backoff { until_ms: self.deadline_base_ms().saturating_add(backoff_ms(attempt, losses)) }

@@ -3,9 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::{Phase, Ran, held_count};
-use crate::model::{
-    Answer, AttemptId, Effect, Event, EventKind, RETURN_ENDED_LEVEL, Rejection, WorkerId, limits,
-};
+use crate::model::{Answer, AttemptId, Effect, Event, EventKind, Rejection, WorkerId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Returns attempts that a worker has not started, so that an idle worker can run them. The worker never starts an
@@ -49,7 +47,7 @@ impl Transaction<'_> {
         if live.epoch != attempt.epoch {
             return Ok(false);
         }
-        let may_have_started = self.rows.meta.feature_level >= RETURN_ENDED_LEVEL;
+        let may_have_started = !self.old_rules().returns_only_unstarted();
         let is_returned = live.phase == (Phase::Assigned { worker })
             || (may_have_started && live.phase == (Phase::Running { worker }));
         if is_returned {

@@ -159,39 +159,6 @@ impl Worker {
             && spec.devices.iter().all(has_free)
     }
 
-    /// Whether the attempts that the worker holds need more than it has, so that some wait for others.
-    pub(crate) fn is_overcharged(&self) -> bool {
-        !self.charged.fits(&self.capacity)
-            || self.devices.iter().any(|kind| kind.charged > u64::from(kind.count))
-    }
-
-    /// Whether some attempts wait on the worker for others. It lacks resources, or it holds more than the slots that
-    /// it asks for. The latter happens when long attempts follow a run of short ones.
-    pub(crate) fn is_overfull(&self) -> bool {
-        self.is_overcharged() || self.held > self.slots
-    }
-
-    /// Whether the worker would be less overfull without a task. Revoking any other task is useless, because the
-    /// planner would assign it to the worker again.
-    pub(crate) fn is_relieved_of(&self, spec: &TaskSpec) -> bool {
-        let (charged, capacity, needed) = (&self.charged, &self.capacity, &spec.resources);
-        let over = |charged: u64, capacity: u64, needed: u64| charged > capacity && needed > 0;
-        let over_devices = |needed: &Devices| {
-            let kind = self.devices.iter().find(|kind| kind.name == needed.name);
-            kind.is_some_and(|kind| over(kind.charged, kind.count.into(), needed.count.into()))
-        };
-        self.held > self.slots
-            || over(charged.cpu_millicores, capacity.cpu_millicores, needed.cpu_millicores)
-            || over(charged.memory_bytes, capacity.memory_bytes, needed.memory_bytes)
-            || over(charged.disk_bytes, capacity.disk_bytes, needed.disk_bytes)
-            || spec.devices.iter().any(over_devices)
-    }
-
-    /// The number of attempts that the worker starts at once, from its slots. It asks for at least twice as many.
-    pub(crate) fn started_at_once(&self) -> u32 {
-        self.slots.div_ceil(2)
-    }
-
     /// Charges the worker for attempts of a task. `None` if a charge would overflow.
     pub(crate) fn charge(&mut self, spec: &TaskSpec, attempts: u32) -> Option<()> {
         self.held = self.held.checked_add(attempts)?;

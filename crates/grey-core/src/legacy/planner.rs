@@ -1,4 +1,4 @@
-//! The planning rule of feature levels below [`crate::level::SERVICE_LEVEL`]. Tenants take turns by weighted
+//! The planning rule of feature levels below [`crate::SERVICE_LEVEL`]. Tenants take turns by weighted
 //! dominant-resource fairness over the resources that their tasks hold (Ghodsi et al., NSDI 2011). A task goes to the
 //! worker with the tightest fit. If all workers are full, it waits on the one with the most free slots.
 
@@ -6,9 +6,9 @@ use core::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
-use super::room::{Room, Run};
 use crate::fair_share::InOrder;
 use crate::model::{Placement, Resources, TaskRange, TaskSpec, TenantId, WorkerId, limits};
+use crate::plan::{Room, Run};
 use crate::state::State;
 use crate::tenants::Tenant;
 use crate::workers::{BySlots, FreeCapacity, Plan};
@@ -244,5 +244,11 @@ impl<'a> Planner<'a> {
         found.sort_unstable_by_key(|(key, _)| *key);
         let (_, seat) = found.first()?;
         Some((*seat, found.len() == 1))
+    }
+}
+
+impl State {
+    pub(crate) fn old_plan(&self, budget: u32) -> Plan {
+        plan(self, budget)
     }
 }
