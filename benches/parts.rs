@@ -55,7 +55,7 @@ fn founded() -> State {
     let tenants = vec![TenantRecord { name: "default".to_owned(), defaults }];
     step(&mut state, Command::Bootstrap(Bootstrap { cluster: SIGNER.cluster, wall_ms: 1, tenants })).unwrap();
     for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-        step(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
+        step(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
     }
     let register = RegisterWorker {
         node: SIGNER.node,

@@ -92,7 +92,7 @@ impl Cluster {
         let tenants = (0..tenants).map(tenant).collect();
         cluster.step(Command::Bootstrap(Bootstrap { cluster: Digest::of(b"cluster"), wall_ms: 1, tenants }));
         for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-            cluster.step(Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+            cluster.step(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         }
         for number in 0..workers {
             let node = Digest::of(&number.to_le_bytes());

@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use grey_core::{
-    Answer, Cancel, ChangeTimeout, Command, CreateTenant, IdempotencyKey, JobId, Limited, Outcome,
+    Answer, Cancel, ChangeTimeout, Command, CreateTenant, IdempotencyKey, JobId, Outcome, QuotaResource,
     RaiseFeatureLevel, RateLimit, Rejection, Resources, SetResourceQuota, SetTenantQuota, Submit, Target,
     TaskDefaults, TaskId, TaskRange, TaskSpec, TenantId,
 };
@@ -26,7 +26,7 @@ const ATTEMPT_MS: u64 = 100;
 fn cluster(weights_milli: &[u32]) -> (Simulation, Vec<TenantId>) {
     let mut simulation = Simulation::new();
     for level in simulation.state().feature_level() + 1..=grey_core::NEWEST_FEATURE_LEVEL {
-        simulation.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
+        simulation.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
     }
     let defaults = TaskDefaults {
         resources: Resources::default(),
@@ -58,7 +58,7 @@ fn submit(simulation: &mut Simulation, tenant: TenantId, spec: TaskSpec, count: 
     }
 }
 
-fn limit(simulation: &mut Simulation, tenant: TenantId, limits: &[(Limited, u64)]) {
+fn limit(simulation: &mut Simulation, tenant: TenantId, limits: &[(QuotaResource, u64)]) {
     let limits = limits.iter().map(|(limited, most)| (limited.clone(), Some(*most))).collect();
     let change = SetResourceQuota { tenant: Some(tenant), limits };
     simulation.propose(Command::SetResourceQuota(change)).unwrap();
@@ -79,7 +79,8 @@ fn test_quota_enforcement() {
     simulation.add_worker(4_000);
     simulation.add_worker(4_000);
     // Given: a tenant that may run 3 tasks, and use 1.2 cores and 8 MiB.
-    let quota = [(Limited::ConcurrentTasks, 3), (Limited::Cpu, 1_200), (Limited::Memory, 8 << 20)];
+    let quota =
+        [(QuotaResource::ConcurrentTasks, 3), (QuotaResource::Cpu, 1_200), (QuotaResource::Memory, 8 << 20)];
     limit(&mut simulation, limited, &quota);
     // Then: a task that can never fit is refused, with the field and the limit.
     let refused = simulation.propose(Command::Submit(job(limited, task(1_201), 1))).unwrap_err();
@@ -179,7 +180,7 @@ fn test_resource_isolation() {
     }
     assert_eq!(simulation.counts(of_red).pending, 2);
     // Usage, quotas and keys of one tenant do not count for the other.
-    limit(&mut simulation, red, &[(Limited::ConcurrentTasks, 0)]);
+    limit(&mut simulation, red, &[(QuotaResource::ConcurrentTasks, 0)]);
     simulation.add_worker(1_000);
     simulation.run(50);
     let state = simulation.state();

@@ -28,7 +28,7 @@ use authority::Authority;
 use enclave::{Behaviour, Enclave};
 use grey_api::{ENDPOINTS, Right};
 use grey_proof::{Certificate, Digest, ProofError, Role, SigningKey};
-use log_commands::{WAYS, Way, commands};
+use log_commands::{WAYS, Way};
 use node_calls::{Callers, calls, credentials, is_let_in};
 use serde_json::Value;
 use simulator::Simulator;
@@ -419,8 +419,11 @@ fn every_call_between_nodes_is_refused_to_nodes_that_may_not_make_it() {
 
 #[test]
 fn every_command_of_the_log_has_a_restricted_way_into_it() {
-    let listed: Vec<&str> = WAYS.iter().map(|(command, _)| *command).collect();
-    assert_eq!(listed, commands(), "list each command with its ways into the log");
+    let mut listed: Vec<&str> = WAYS.iter().map(|(command, _)| *command).collect();
+    let mut declared = grey_core::Command::NAMES.to_vec();
+    listed.sort_unstable();
+    declared.sort_unstable();
+    assert_eq!(listed, declared, "list each command with its ways into the log");
     let calls = calls();
     for (command, ways) in WAYS {
         assert!(!ways.is_empty(), "{command}");

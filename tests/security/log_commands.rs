@@ -2,9 +2,6 @@
 //! `route_answers_exactly_roles_with_its_right` takes the endpoints, and
 //! `every_call_between_nodes_is_refused_to_nodes_that_may_not_make_it` the calls.
 
-/// The commands of the log, as their enum lists them.
-const COMMANDS: &str = include_str!("../../crates/grey-core/src/command.rs");
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     /// A client sends a request: the method and path of the endpoint.
@@ -93,7 +90,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         "PauseSchedule",
         &[Endpoint("post /v1/schedules/{schedule}/pause"), Endpoint("post /v1/schedules/{schedule}/resume")],
     ),
-    ("Fire", &[Endpoint("post /v1/schedules/{schedule}/run"), Server]),
+    ("StartScheduledRun", &[Endpoint("post /v1/schedules/{schedule}/run"), Server]),
     ("SkipRuns", &[Server]),
     ("ReplaceSecretsKey", &[Endpoint("post /v1/cluster/secrets-key")]),
     ("ReencryptSecrets", &[Server]),
@@ -105,11 +102,3 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("Requested", &[Server]),
     ("Tick", &[Server]),
 ];
-
-/// The names of all commands, in the order of their enum.
-pub fn commands() -> Vec<&'static str> {
-    let (_, variants) = COMMANDS.split_once("pub enum Command {").unwrap();
-    let (variants, _) = variants.split_once("\n}").unwrap();
-    let names = variants.lines().map(str::trim).filter(|line| !line.starts_with("//") && !line.is_empty());
-    names.map(|line| line.split(['(', ',']).next().unwrap()).collect()
-}

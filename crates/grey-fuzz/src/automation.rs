@@ -1,8 +1,8 @@
 //! Commands of schedules, and jobs that wait for others.
 
 use grey_core::{
-    AfterJob, Command, DueRun, Entry, Fire, JobId, MissedRuns, Overlap, PauseSchedule, RemoveSchedule,
-    ScheduleDefinition, SetSchedule, SkipRuns, State, Submit, TenantId,
+    AfterJob, Command, DueRun, Entry, JobId, MissedRuns, Overlap, PauseSchedule, RemoveSchedule,
+    ScheduleDefinition, SetSchedule, SkipRuns, StartScheduledRun, State, Submit, TenantId,
 };
 
 use crate::bytes::Bytes;
@@ -58,7 +58,13 @@ pub(crate) fn schedule(state: &State, bytes: &mut Bytes<'_>, submission: Submit)
             let next_ms = bytes.near(due_ms.saturating_add(1));
             let due = DueRun { expected_ms, due_ms, next_ms, waits: bytes.chance(2) };
             let due = (!bytes.chance(4)).then_some(due);
-            Command::Fire(Fire { tenant, name, due, submitter: String::new(), wall_ms: bytes.near(WALL_MS) })
+            Command::StartScheduledRun(StartScheduledRun {
+                tenant,
+                name,
+                due,
+                submitter: String::new(),
+                wall_ms: bytes.near(WALL_MS),
+            })
         }
     }
 }

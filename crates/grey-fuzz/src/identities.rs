@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use grey_core::{
     AdmitNode, AppraiseNode, AttemptId, Command, CordonNode, CreateJoinToken, CreateLoginToken, CreateTenant,
     CreateToken, DeleteContent, EnrolFounder, Entry, Epoch, ExecEvent, FinishSecretsKey, ForgetNode, JobId,
-    JoinTokenRow, Limited, LockSecrets, LoginNonce, NewNode, NodeAppraisal, NodeRole, NodeStanding,
-    NodeVersion, RaiseFeatureLevel, RateLimit, RecordExec, RecordRefusals, RecordWebhooks, Recover,
+    JoinTokenRow, LockSecrets, LoginNonce, NewNode, NodeAppraisal, NodeRole, NodeStanding, NodeVersion,
+    QuotaResource, RaiseFeatureLevel, RateLimit, RecordExec, RecordRefusals, RecordWebhooks, Recover,
     RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode,
     ReplaceSecretsKey, Requester, Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret,
     SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion,
@@ -150,7 +150,7 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
             },
         }),
-        15 => Command::RaiseFeatureLevel(RaiseFeatureLevel { level: 3 + u16::from(bytes.below(4)) }),
+        15 => Command::RaiseFeatureLevel(RaiseFeatureLevel::to(3 + u16::from(bytes.below(4)))),
         16 => Command::SetTenantQuota(SetTenantQuota {
             tenant: TenantId(seed.into()),
             weight_milli: bytes.chance(2).then(|| bytes.near(1_000) as u32),
@@ -199,14 +199,14 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
         }),
         23 => {
             let limited = match bytes.below(8) {
-                0 => Limited::Memory,
-                1 => Limited::Cpu,
-                2 => Limited::ConcurrentTasks,
-                3 => Limited::Storage,
-                4 => Limited::QueuedTasks,
-                5 => Limited::TasksPerSecond,
-                6 => Limited::BurstTasks,
-                _ => Limited::Devices(String::from_utf8_lossy(bytes.slice(4)).into_owned()),
+                0 => QuotaResource::Memory,
+                1 => QuotaResource::Cpu,
+                2 => QuotaResource::ConcurrentTasks,
+                3 => QuotaResource::Storage,
+                4 => QuotaResource::QueuedTasks,
+                5 => QuotaResource::TasksPerSecond,
+                6 => QuotaResource::BurstTasks,
+                _ => QuotaResource::Devices(String::from_utf8_lossy(bytes.slice(4)).into_owned()),
             };
             let amount = bytes.chance(4).then(|| bytes.near(20));
             Command::SetResourceQuota(SetResourceQuota {

@@ -125,7 +125,7 @@ impl AdmissionControl {
                 work(body.tenant, if known { 0 } else { tasks }, 0)
             }
             Command::ChangeTimeout(body) => work(body.tenant, 0, 0),
-            Command::Fire(body) => {
+            Command::StartScheduledRun(body) => {
                 let Some((schedule, progress)) = state.schedule(body.tenant, &body.name) else {
                     return work(body.tenant, 0, 0);
                 };

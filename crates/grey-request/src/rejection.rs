@@ -1,7 +1,7 @@
 //! The client's errors for rejections by the state machine.
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Limited, RateRefusal, Rejection, amount, limits};
+use grey_core::{QuotaResource, RateRefusal, Rejection, amount, limits};
 
 /// The longest wait before a retry that the server asks for, in milliseconds.
 const MAX_RETRY_AFTER_MS: u64 = 60_000;
@@ -80,7 +80,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .retry_after_ms(*retry_after_ms)
         }
         // Each task needs 1, so `field` names no value that the submitter could lower.
-        Rejection::AboveQuota { quota, limit, .. } if *quota == Limited::ConcurrentTasks.name() => {
+        Rejection::AboveQuota { quota, limit, .. } if *quota == QuotaResource::ConcurrentTasks.name() => {
             let detail = format!("the tenant's quota `{quota}` is {limit}, so none of its tasks can run");
             Problem::new(ErrorCode::QuotaExceeded, detail)
                 .limit(*limit)
@@ -96,7 +96,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .hint("ask for less, or split the task; an operator can raise the limit: `grey tenant quota`")
         }
         Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms } => {
-            let hint = if *quota == Limited::Storage.name() {
+            let hint = if *quota == QuotaResource::Storage.name() {
                 let room = retry_after_ms.map_or_else(String::new, |wait_ms| {
                     format!("retention makes room in {}; ", rounded_up(wait_ms))
                 });
@@ -110,7 +110,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                     .to_owned()
             };
             let [needed_text, limit_text, used_text] = [*needed, *limit, *used].map(|value| of_quota(quota, value));
-            let users = if *quota == Limited::Storage.name() {
+            let users = if *quota == QuotaResource::Storage.name() {
                 "stored content and the output limits of running tasks"
             } else {
                 "running and waiting tasks"
@@ -157,7 +157,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
 
 /// An amount in the unit of a quota.
 fn of_quota(quota: &str, value: u64) -> String {
-    amount::of_field(if quota == Limited::Cpu.name() { "cpu_millicores" } else { quota }, value)
+    amount::of_field(if quota == QuotaResource::Cpu.name() { "cpu_millicores" } else { quota }, value)
 }
 
 /// Whether a limit is that of a task's whole command or environment, in bytes.
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn task_above_its_quota_has_amounts_with_units() {
-        let (field, quota) = ("cpu_millicores".to_owned(), Limited::Cpu.name());
+        let (field, quota) = ("cpu_millicores".to_owned(), QuotaResource::Cpu.name());
         let detail = rejected(&Rejection::AboveQuota { field, needed: 2_000, quota, limit: 500 }).detail;
         assert!(
             detail.ends_with("is 2 processor(s); the tenant's quota `max_cpu_units` is 0.5 processor(s)"),
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn quota_of_0_tasks_blames_no_field() {
-        let (field, quota) = ("tasks[0].count".to_owned(), Limited::ConcurrentTasks.name());
+        let (field, quota) = ("tasks[0].count".to_owned(), QuotaResource::ConcurrentTasks.name());
         let detail = rejected(&Rejection::AboveQuota { field, needed: 1, quota, limit: 0 }).detail;
         assert_eq!(detail, "the tenant's quota `max_concurrent_tasks` is 0, so none of its tasks can run");
     }
@@ -247,16 +247,16 @@ mod tests {
     #[test]
     fn job_above_its_quota_is_not_told_to_wait() {
         let hint = |needed: u64| {
-            let quota = Limited::Cpu.name();
+            let quota = QuotaResource::Cpu.name();
             let rejection = Rejection::QuotaInUse { quota, needed, used: 3, limit: 4, retry_after_ms: None };
             rejected(&rejection).hint.unwrap_or_default()
         };
         assert!(hint(4).contains("again once tasks of the tenant have ended"));
         assert!(hint(5).contains("never fit at once"));
-        let (quota, retry_after_ms) = (Limited::Cpu.name(), None);
+        let (quota, retry_after_ms) = (QuotaResource::Cpu.name(), None);
         let rejection = Rejection::QuotaInUse { quota, needed: 5_000, used: 0, limit: 2_000, retry_after_ms };
         assert!(rejected(&rejection).detail.starts_with("the job needs 5 processor(s) of"));
-        let quota = Limited::Storage.name();
+        let quota = QuotaResource::Storage.name();
         let rejection =
             Rejection::QuotaInUse { quota, needed: 2 << 20, used: 1 << 30, limit: 1 << 30, retry_after_ms };
         assert!(rejected(&rejection).detail.ends_with("output limits of running tasks need 1 GiB"));

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    Command, CreateTenant, GroupSubmission, Limited, Quota, RESOURCE_QUOTA_LEVEL, RateLimit, Resources,
+    Command, CreateTenant, GroupSubmission, Quota, QuotaResource, RESOURCE_QUOTA_LEVEL, RateLimit, Resources,
     Retries, STORAGE_LEVEL, SetResourceQuota, SetTenantQuota, State, TaskDefaults, TaskSpec, TenantId,
 };
 
@@ -156,17 +156,18 @@ impl MixedTenants {
                     rate: Some(quota.rate),
                 }));
             }
-            let in_force = |limited: &Limited| {
-                let level = if *limited == Limited::Storage { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
+            let in_force = |limited: &QuotaResource| {
+                let level =
+                    if *limited == QuotaResource::Storage { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
                 state.feature_level() >= level
             };
             let present =
-                |limited: &Limited| state.resource_quota(Some(tenant)).and_then(|row| row.get(limited));
-            let limits: BTreeMap<Limited, Option<u64>> = held
+                |limited: &QuotaResource| state.resource_quota(Some(tenant)).and_then(|row| row.get(limited));
+            let limits: BTreeMap<QuotaResource, Option<u64>> = held
                 .into_iter()
                 // The stored content of a live job stays charged, so a job can fill its tenant's quota and wait for itself.
                 .map(|(limited, most)| {
-                    (limited.clone(), Some(most).filter(|_| !calm || limited != Limited::Storage))
+                    (limited.clone(), Some(most).filter(|_| !calm || limited != QuotaResource::Storage))
                 })
                 .filter(|(limited, most)| in_force(limited) && present(limited) != *most)
                 .collect();
@@ -178,7 +179,7 @@ impl MixedTenants {
     }
 
     /// The quota of a tenant, and the limits of what its tasks hold. One task of the tenant always fits.
-    fn quota(self, number: u32) -> (Quota, BTreeMap<Limited, u64>) {
+    fn quota(self, number: u32) -> (Quota, BTreeMap<QuotaResource, u64>) {
         let mut chance = Stream::new(self.seed, 8_000 + u64::from(number));
         let (mut quota, mut held) = (Quota::default(), BTreeMap::new());
         if chance.chance(300_000) {
@@ -189,15 +190,15 @@ impl MixedTenants {
         if chance.chance(400_000) {
             match self.work(number) {
                 Work::Short => {
-                    held.insert(Limited::ConcurrentTasks, chance.between(2, 16));
-                    held.insert(Limited::Storage, chance.between(4, 24) << 20);
+                    held.insert(QuotaResource::ConcurrentTasks, chance.between(2, 16));
+                    held.insert(QuotaResource::Storage, chance.between(4, 24) << 20);
                 }
                 Work::Core => {
-                    held.insert(Limited::Cpu, chance.between(1_000, 4_000));
-                    held.insert(Limited::Storage, chance.between(2, 8) << 20);
+                    held.insert(QuotaResource::Cpu, chance.between(1_000, 4_000));
+                    held.insert(QuotaResource::Storage, chance.between(2, 8) << 20);
                 }
-                Work::Hour => drop(held.insert(Limited::ConcurrentTasks, 1)),
-                Work::Machine => drop(held.insert(Limited::Memory, 1 << 20)),
+                Work::Hour => drop(held.insert(QuotaResource::ConcurrentTasks, 1)),
+                Work::Machine => drop(held.insert(QuotaResource::Memory, 1 << 20)),
             }
         }
         (quota, held)

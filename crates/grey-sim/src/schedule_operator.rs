@@ -2,8 +2,8 @@
 //! most due times are proposed several times. Runs that overlap wait for earlier ones.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Command, DueRun, Entry, Fire, MissedRuns, Overlap, RemoveSchedule, ScheduleDefinition,
-    ScheduleProgress, SetSchedule, TenantId,
+    AUTOMATION_LEVEL, Command, DueRun, Entry, MissedRuns, Overlap, RemoveSchedule, ScheduleDefinition,
+    ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
 };
 
 use crate::network::NodeIndex;
@@ -66,6 +66,7 @@ fn run(name: String, progress: &ScheduleProgress, now_ms: u64) -> Option<Command
     let due_ms = progress.next_due_ms;
     let (next_ms, waits) = (due_ms + INTERVAL_MS, due_ms.is_multiple_of(3));
     let due = DueRun { expected_ms: due_ms, due_ms, next_ms, waits };
-    let body = Fire { tenant: TENANT, name, due: Some(due), submitter: String::new(), wall_ms: now_ms };
-    (due_ms <= now_ms).then_some(Command::Fire(body))
+    let body =
+        StartScheduledRun { tenant: TENANT, name, due: Some(due), submitter: String::new(), wall_ms: now_ms };
+    (due_ms <= now_ms).then_some(Command::StartScheduledRun(body))
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    Command, Limited, NEWEST_FEATURE_LEVEL, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, Quota,
+    Command, NEWEST_FEATURE_LEVEL, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, Quota, QuotaResource,
     RaiseFeatureLevel, RateLimit, ResourceQuota, SetNodeStanding, SetResourceQuota, SetTenantQuota, TenantId,
 };
 use grey_proof::Digest;
@@ -40,7 +40,7 @@ pub struct Upgrade {
 struct Wanted {
     quota: Quota,
     /// Limits of what the tenant's tasks hold.
-    held: BTreeMap<Limited, u64>,
+    held: BTreeMap<QuotaResource, u64>,
     until_us: u64,
     has_come_about: bool,
 }
@@ -49,9 +49,9 @@ struct Wanted {
 fn held_change(
     tenant: TenantId,
     present: Option<&ResourceQuota>,
-    wanted: &BTreeMap<Limited, u64>,
+    wanted: &BTreeMap<QuotaResource, u64>,
 ) -> Option<Command> {
-    let present: BTreeMap<Limited, u64> = present
+    let present: BTreeMap<QuotaResource, u64> = present
         .into_iter()
         .flat_map(ResourceQuota::iter)
         .map(|(limited, most)| (limited.clone(), most))
@@ -105,11 +105,11 @@ impl World {
         let mut chance = Stream::new(self.seed ^ until_us, 3_030);
         let mut held = BTreeMap::new();
         for (limited, most) in [
-            (Limited::ConcurrentTasks, 12),
-            (Limited::Cpu, 4_000),
-            (Limited::Memory, 64 << 20),
-            (Limited::Devices("gpu".to_owned()), 2),
-            (Limited::Storage, 16 << 20),
+            (QuotaResource::ConcurrentTasks, 12),
+            (QuotaResource::Cpu, 4_000),
+            (QuotaResource::Memory, 64 << 20),
+            (QuotaResource::Devices("gpu".to_owned()), 2),
+            (QuotaResource::Storage, 16 << 20),
         ] {
             if chance.chance(300_000) {
                 held.insert(limited, chance.below(most));
@@ -148,7 +148,7 @@ impl World {
         let mut commands = Vec::new();
         if (OLDEST_FEATURE_LEVEL..NEWEST_FEATURE_LEVEL).contains(&in_force) {
             // The command is usually too early. Then the leader must refuse it before it is in any log.
-            commands.push(Command::RaiseFeatureLevel(RaiseFeatureLevel { level: in_force + 1 }));
+            commands.push(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(in_force + 1)));
         }
         if has_mixed {
             commands.extend(self.plan.mixed.missing(state, DEFAULTS, calm));

@@ -8,7 +8,7 @@ use super::{TestCluster, USAGE, process, result};
 fn draining_worker_returns_tasks_that_it_cannot_finish_and_uses_up_no_retry() {
     let mut cluster = TestCluster::new();
     for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
+        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
     }
     let mut spec = process(500);
     spec.retries.infrastructure = 0;

@@ -8,7 +8,7 @@ use super::{TestCluster, USAGE, result};
 fn worker_signs_version_2_in_sessions_that_take_it_also_after_restart() {
     let mut cluster = TestCluster::new();
     for level in cluster.state.feature_level() + 1..=STATEMENT_V2_LEVEL {
-        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).unwrap();
+        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
     }
     cluster.takes_version_2 = true;
     cluster.submit(2);

@@ -5,8 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, limits};
+use crate::model::{
+    Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, OPEN_LEVEL, Rejection, draft_of, limits,
+    tagged_fields, tail,
+};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
+use crate::table::{KeyedTable, numbered_keys};
 
 /// The version of a node, as the node reported it to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +39,43 @@ pub struct SetNodeVersion {
 pub struct RaiseFeatureLevel {
     /// The level in force plus 1.
     pub level: u16,
+    #[serde(with = "tail")]
+    pub added: RaiseFields,
+}
+
+tagged_fields! {
+    pub struct RaiseFields ends RaiseFeatureLevel.added {
+        /// The draft of the level, if it has one.
+        draft: u32 = 1, since OPEN_LEVEL;
+    }
+}
+
+/// The draft with which each level came into force.
+pub(crate) type Drafts = KeyedTable<LevelKey, u32>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LevelKey(u16);
+
+numbered_keys!(LevelKey(u16));
+
+/// Data of an unreleased feature level that this version would misread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the data has draft {} of feature level {level}, and this build of Grey reads only draft {}; the level was not \
+     released when the data was written, so run the build that wrote it, or return to a copy or backup from before \
+     level {level}",
+    found.unwrap_or(0),
+    draft_of(*level).unwrap_or(0)
+)]
+pub struct OtherDraft {
+    pub level: u16,
+    pub found: Option<u32>,
+}
+
+impl OtherDraft {
+    fn check(level: u16, found: Option<u32>) -> Result<(), OtherDraft> {
+        if found == draft_of(level) { Ok(()) } else { Err(OtherDraft { level, found }) }
+    }
 }
 
 impl Audited for RaiseFeatureLevel {
@@ -44,6 +85,14 @@ impl Audited for RaiseFeatureLevel {
 }
 
 impl RaiseFeatureLevel {
+    pub fn to(level: u16) -> RaiseFeatureLevel {
+        RaiseFeatureLevel { level, added: RaiseFields { draft: draft_of(level) } }
+    }
+
+    pub(crate) fn check_draft(&self) -> Result<(), OtherDraft> {
+        OtherDraft::check(self.level, self.added.draft)
+    }
+
     /// The entry has the new level, so a server that does not understand the level halts there and not later.
     pub(crate) fn feature_level(&self) -> u16 {
         self.level
@@ -51,6 +100,11 @@ impl RaiseFeatureLevel {
 }
 
 impl State {
+    pub(crate) fn check_draft(&self) -> Result<(), OtherDraft> {
+        let level = self.feature_level();
+        OtherDraft::check(level, self.drafts.get(&LevelKey(level)).copied())
+    }
+
     /// The feature level in force; 0 before the cluster is founded.
     pub fn feature_level(&self) -> u16 {
         self.meta().feature_level
@@ -122,6 +176,9 @@ impl Transaction<'_> {
     pub(crate) fn raise_feature_level(&mut self, body: RaiseFeatureLevel) -> Result<Answer, Stop> {
         self.rows.base.may_raise_to(body.level)?;
         self.rows.meta.feature_level = body.level;
+        if let Some(draft) = body.added.draft {
+            self.rows.drafts.insert(LevelKey(body.level), draft);
+        }
         Ok(Answer::Identity)
     }
 }

@@ -63,6 +63,9 @@ macro_rules! declare_commands {
         const DECLARED_KINDS: &[u16] = &[$($kind),+];
 
         impl Command {
+            /// The names of all commands.
+            pub const NAMES: &[&str] = &[$(stringify!($name),)+ "Requested", "Tick"];
+
             /// The feature level that must be in force for this command. For [`Command::RaiseFeatureLevel`], the level
             /// that it puts in force.
             pub fn feature_level(&self) -> u16 {

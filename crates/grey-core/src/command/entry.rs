@@ -5,9 +5,11 @@ use serde::Serialize;
 use super::requested::Requested;
 use super::{Command, DECLARED_KINDS};
 use crate::audit::Requester;
+use crate::cluster::OtherDraft;
 use crate::jobs::Submit;
 use crate::model::{
-    ListedOptions, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, StatementVersion, decode_whole, limits,
+    ListedOptions, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, RELEASED_LEVEL, StatementVersion,
+    decode_whole, limits,
 };
 use crate::workers::{RegisterWorker, Report};
 
@@ -60,6 +62,8 @@ pub enum EntryError {
         level: u16,
         kind: u16,
     },
+    #[error(transparent)]
+    Draft(#[from] OtherDraft),
     /// The kind is known, but the body does not decode.
     #[error("entry of kind {kind} has a body that does not decode")]
     Malformed {
@@ -78,7 +82,7 @@ pub enum EntryError {
 impl EntryError {
     /// Whether the node must stop. Another version wrote the entry, and skipping it would make replicas differ.
     pub fn must_halt(&self) -> bool {
-        matches!(self, EntryError::Unknown { .. })
+        matches!(self, EntryError::Unknown { .. } | EntryError::Draft(_))
     }
 }
 
@@ -149,8 +153,18 @@ impl Entry {
             KIND_TICK => body.is_empty().then_some(Command::Tick),
             _ => Command::decode_declared(kind, body).ok_or(EntryError::Unknown { level, kind })?,
         };
-        let command = command.filter(|command| command.feature_level() == level);
-        let command = command.ok_or(EntryError::Malformed { kind })?;
+        let Some(command) = command.filter(|command| command.feature_level() == level) else {
+            // A later build of the open level may have applied the entry, such as one with a further tagged field.
+            let is_open = level > RELEASED_LEVEL;
+            return Err(if is_open {
+                EntryError::Unknown { level, kind }
+            } else {
+                EntryError::Malformed { kind }
+            });
+        };
+        if let Command::RaiseFeatureLevel(raise) = &command {
+            raise.check_draft()?;
+        }
         Ok(Entry { time_ms: u64::from_le_bytes(time), command })
     }
 }

@@ -29,7 +29,7 @@ impl Transaction<'_> {
 
 macro_rules! old_rules {
     ($($(#[$doc:meta])* $name:ident: below $level:expr;)+) => {
-        $(const _: () = assert!($level <= crate::NEWEST_FEATURE_LEVEL, "all new work shares the open level");)+
+        $(const _: () = assert!($level <= crate::RELEASED_LEVEL + 1, "all new work shares the open level");)+
 
         impl OldRules {
             $($(#[$doc])* pub(crate) fn $name(self) -> bool {

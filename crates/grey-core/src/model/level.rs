@@ -5,13 +5,31 @@
 //! the level that introduced it, and the state has the level in force. An entry raises the level in force by 1, once
 //! every server has reported that it understands the next one. The raising entry itself has the new level, so a server
 //! that does not understand the level halts there and not later.
+//!
+//! Each release brings 1 level. All changes until the next release share [`OPEN_LEVEL`].
 
 /// The level in force in a new cluster, and the level of every kind of entry without a later one. Levels 1 and 2 were
 /// never released.
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
+/// The newest level of the last release. The entries, rows and rules up to it never change.
+pub const RELEASED_LEVEL: u16 = 34;
+
+/// The level of everything that the next release brings. Its entries, rows and rules may still change.
+pub const OPEN_LEVEL: u16 = 35;
+
 /// The newest level that this version understands.
-pub const NEWEST_FEATURE_LEVEL: u16 = ARRAY_PART_LEVEL;
+pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
+
+/// The draft of a level that this version reads and writes. Count up the draft of [`OPEN_LEVEL`] when data that the
+/// previous one wrote would be read or applied differently: such data is then refused, instead of misread. A release keeps
+/// its last draft.
+pub const fn draft_of(level: u16) -> Option<u32> {
+    match level {
+        35 => Some(1),
+        _ => None,
+    }
+}
 
 /// Introduces quotas of tenants.
 pub(crate) const QUOTA_LEVEL: u16 = 4;

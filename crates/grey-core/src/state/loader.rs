@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{META_TABLE, State, TABLES};
+use crate::cluster::OtherDraft;
 use crate::jobs::KeptSpec;
 use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec, decode_whole};
 use crate::schedules::Schedule;
@@ -26,6 +27,8 @@ pub enum LoadError {
         /// The feature level of the state.
         level: u16,
     },
+    #[error(transparent)]
+    Draft(#[from] OtherDraft),
     /// The rows decode but contradict one another.
     #[error("the state breaks an invariant: {0}")]
     Invariant(String),
@@ -89,6 +92,9 @@ impl StateLoader {
         // version are read.
         if self.state.feature_level() > NEWEST_FEATURE_LEVEL {
             return Err(LoadError::FeatureLevel { level: self.state.feature_level() });
+        }
+        if table != META_TABLE {
+            self.state.check_draft()?;
         }
         self.state.load_row(table, key, value).ok_or_else(|| LoadError::Row {
             table,

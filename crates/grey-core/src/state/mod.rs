@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use grey_proof::Digest;
 
-use crate::cluster::Meta;
+use crate::cluster::{Drafts, Meta};
 use crate::content::{DeletedContent, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{Dependents, EndedJob, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress};
@@ -37,13 +37,16 @@ use crate::verification::{RequestedVerification, Verification, VerifiedJob};
 use crate::webhooks::{WebhookIndex, WebhookRow};
 use crate::workers::{CapacityIndex, Totals, Worker, WorkerBreakers};
 
-/// The table of the row of the cluster as a whole, which has no key.
+/// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
+/// read the feature level.
 const META_TABLE: u8 = 1;
 /// The table of the row with the index, term and hash of the last applied entry.
 const POSITION_TABLE: u8 = 9;
 
 declare::declare_state! {
     tables {
+        /// Its rows follow [`Meta`] at once, because a loader must know the draft before it reads others.
+        drafts: Drafts = 1;
         tenants: Table<TenantId, Tenant> = 2;
         workers: Table<WorkerId, Worker> = 3;
         jobs: Table<JobId, Job> = 4;

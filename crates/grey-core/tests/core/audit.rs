@@ -148,7 +148,7 @@ fn long_texts_of_requester_are_cut_and_impossible_time_is_replaced() {
 fn records_begin_with_their_feature_level() {
     let mut state = founded().0;
     for level in state.feature_level() + 1..AUDIT_LEVEL {
-        let raised = applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+        let raised = applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         assert!(records(&raised).is_empty());
     }
     assert!(records(&applied(&mut state, create("early"))).is_empty());
@@ -160,7 +160,7 @@ fn records_begin_with_their_feature_level() {
         let refused = applied(&mut state, command).answer;
         assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: AUDIT_LEVEL, .. })), "{refused:?}");
     }
-    let raised = one(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level: AUDIT_LEVEL }));
+    let raised = one(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(AUDIT_LEVEL)));
     assert_eq!((raised.number, raised.action.as_str()), (1, "cluster.upgrade"));
 }
 

@@ -52,7 +52,7 @@ fn rekeyable() -> State {
             .answer
             .unwrap();
     }
-    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL })).answer.unwrap();
+    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(LEVEL))).answer.unwrap();
     state
 }
 
@@ -158,7 +158,7 @@ fn re_keying_needs_its_feature_level_and_a_cluster_of_servers() {
     standing(&mut state, 2, NodeStanding::Blocked);
     assert_eq!(state.issuing_authority(), None, "below its level there is no such row");
     let (mut alone, _) = founded();
-    applied(&mut alone, Command::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL })).answer.unwrap();
+    applied(&mut alone, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(LEVEL))).answer.unwrap();
     assert!(set(&mut alone, next(2)).unwrap_err().to_string().contains("a local cluster has no issuing key"));
 }
 

@@ -18,7 +18,7 @@ const BREAKER_LEVEL: u16 = 5;
 fn cluster(workers: u8) -> State {
     let (mut state, _) = founded();
     for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     for node in 1..=workers {
         applied(&mut state, register(node, 1, 16, vec![])).answer.unwrap();
@@ -224,7 +224,7 @@ fn breakers_open_on_at_most_half_of_workers_but_always_on_one() {
 fn breaker_counts_nothing_below_its_feature_level() {
     let (mut state, _) = founded();
     for level in OLDEST_FEATURE_LEVEL + 1..BREAKER_LEVEL {
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     applied(&mut state, register(1, 1, 16, vec![])).answer.unwrap();
     submitted(&mut state, ExecutorKind::Process, 16);

@@ -600,13 +600,13 @@ fn expected_wait_ignores_a_quota_that_the_cluster_cannot_fill() {
     let (one, other) = (cluster.add_tenant(1, 1_000), cluster.add_tenant(1, 1_000));
     let first = cluster.submit(one, task(1), 20_000);
     cluster.submit(other, task(1), 20_000);
-    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(1));
+    cluster.limit(other, grey_core::QuotaResource::ConcurrentTasks, Some(1));
     cluster.run(20_000);
     assert_eq!(expected_wait_us(&cluster.state, TaskId(first.0 + 500)), None);
-    cluster.limit(other, grey_core::Limited::ConcurrentTasks, Some(4));
-    cluster.limit(other, grey_core::Limited::Storage, Some(1 << 40));
+    cluster.limit(other, grey_core::QuotaResource::ConcurrentTasks, Some(4));
+    cluster.limit(other, grey_core::QuotaResource::Storage, Some(1 << 40));
     assert_eq!(expected_wait_us(&cluster.state, TaskId(first.0 + 500)), None);
-    cluster.limit(other, grey_core::Limited::Storage, None);
+    cluster.limit(other, grey_core::QuotaResource::Storage, None);
     assert_foreseen(&mut cluster, first, &[500]);
 }
 

@@ -321,7 +321,7 @@ fn cluster_has_room_for_more_tenants_from_level_20_on() {
         (1_024, "the cluster's tenants are at their limit of 1024")
     );
     for level in state.feature_level() + 1..=20 {
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     assert_eq!(fill_with_tenants(&mut state).0, 10_000);
     state.check().unwrap();
@@ -455,7 +455,7 @@ fn forget_node_removes_its_worker_once_all_attempts_have_ended() {
     for level in state.feature_level() + 1..=grey_core::FORGET_REMOVED_NODES_LEVEL {
         let newest = runs_newest(&state);
         applied(&mut state, newest).answer.unwrap();
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     let refused = applied(&mut state, Command::ForgetNode(ForgetNode { node })).answer.unwrap_err();
     assert!(refused.to_string().contains("attempts have not ended yet"), "{refused}");
@@ -499,7 +499,7 @@ fn reports_of_blocked_worker_are_refused_until_it_is_unblocked() {
     for level in state.feature_level() + 1..=grey_core::REJECT_BLOCKED_REPORTS_LEVEL {
         let newest = runs_newest(&state);
         applied(&mut state, newest).answer.unwrap();
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     let refused = applied(&mut state, report.clone());
     assert!(refused.answer.unwrap_err().to_string().contains("the node is blocked"));
@@ -671,7 +671,7 @@ fn raise_to(state: &mut State, newest: u16) {
             let version = SetNodeVersion { node, version: NodeVersion::newest("1") };
             applied(state, Command::SetNodeVersion(version)).answer.unwrap();
         }
-        applied(state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
 }
 

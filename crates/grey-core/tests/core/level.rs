@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use grey_core::{
     AdmitNode, Answer, Command, CreateJoinToken, EnrolFounder, Entry, EntryError, ForgetNode, JoinTokenRow,
     LoadError, Meta, NEWEST_FEATURE_LEVEL, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL,
-    RaiseFeatureLevel, RateLimit, RateRefusal, Rejection, SetNodeStanding, SetNodeVersion, SetQuarantine,
-    SetTenantQuota, State, TenantId, TokenRole, TokenRow, apply, level_of_entry, limits,
+    OPEN_LEVEL, OtherDraft, RELEASED_LEVEL, RaiseFeatureLevel, RateLimit, RateRefusal, Rejection, Requester,
+    SetNodeStanding, SetNodeVersion, SetQuarantine, SetTenantQuota, State, TenantId, TokenRole, TokenRow,
+    apply, level_of_entry, limits,
 };
 use grey_proof::Digest;
 
@@ -46,7 +47,7 @@ fn runs(seed: u8, understands: u16) -> Command {
 }
 
 fn raise(level: u16) -> Command {
-    Command::RaiseFeatureLevel(RaiseFeatureLevel { level })
+    Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))
 }
 
 fn quota(queued_tasks: Option<Option<u64>>, rate: Option<Option<RateLimit>>) -> Command {
@@ -281,4 +282,52 @@ fn level_and_quota_command_encodings_are_stable() {
         "06001f00040302010000000072cd6e8422c407fb6d098690f1130b7ded7ec2f7f5e1d30bd9d521f01536379301",
     ];
     assert_eq!(found, published);
+}
+
+#[test]
+fn rows_of_another_draft_of_the_open_level_are_refused_by_name() {
+    let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = at_newest().all_rows().into_iter().collect();
+    let key = [&[1][..], &OPEN_LEVEL.to_be_bytes()].concat();
+    assert_eq!(rows.keys().nth(1), Some(&key), "the draft follows the row with the level");
+    rows.insert(key.clone(), vec![99]);
+    // The draft is the reason, and not the first row that it has changed.
+    rows.insert(vec![2, 0, 0, 0, 1], vec![1]);
+    let error = loaded(&rows).err().unwrap();
+    assert_eq!(error, LoadError::Draft(OtherDraft { level: OPEN_LEVEL, found: Some(99) }));
+    let expected = format!("draft 99 of feature level {OPEN_LEVEL}");
+    assert!(error.to_string().contains(&expected) && error.to_string().contains("run the build"), "{error}");
+    rows.remove(&key);
+    assert_eq!(loaded(&rows).err(), Some(LoadError::Draft(OtherDraft { level: OPEN_LEVEL, found: None })));
+}
+
+#[test]
+fn entry_of_another_draft_of_the_open_level_halts() {
+    let mut other = RaiseFeatureLevel::to(OPEN_LEVEL);
+    other.added.draft = Some(99);
+    let command = Command::RaiseFeatureLevel(other);
+    for command in [command.clone(), command.requested_by(Requester::cluster(NOW))] {
+        let error = Entry::decode(&Entry { time_ms: 1, command }.encode().unwrap()).unwrap_err();
+        assert_eq!(error, EntryError::Draft(OtherDraft { level: OPEN_LEVEL, found: Some(99) }));
+        assert!(error.must_halt());
+    }
+}
+
+#[test]
+fn entry_with_an_unknown_tagged_field_halts_only_at_the_open_level() {
+    let with_tail = |level: u16| {
+        let mut bytes = Entry { time_ms: 1, command: raise(4) }.encode().unwrap();
+        bytes[..2].copy_from_slice(&level.to_le_bytes());
+        bytes.extend([1, 99, 1, 0]);
+        Entry::decode(&bytes).unwrap_err()
+    };
+    assert!(with_tail(RELEASED_LEVEL + 1).must_halt());
+    assert!(!with_tail(4).must_halt());
+}
+
+#[test]
+fn entry_has_the_level_of_the_tagged_fields_that_are_set() {
+    let mut body = RaiseFeatureLevel::to(NEXT);
+    assert_eq!(Command::RaiseFeatureLevel(body.clone()).feature_level(), NEXT);
+    body.added.draft = Some(1);
+    assert_eq!(Command::RaiseFeatureLevel(body).feature_level(), OPEN_LEVEL);
 }

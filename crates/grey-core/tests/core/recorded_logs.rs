@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use grey_core::{
-    Applied, Effect, Entry, HistoryRecord, ListedOptions, NEWEST_FEATURE_LEVEL, State, apply, level_of_entry,
+    Applied, Effect, Entry, HistoryRecord, ListedOptions, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL,
+    OPEN_LEVEL, RELEASED_LEVEL, State, apply, draft_of, level_of_entry,
 };
 use grey_proof::DigestBuilder;
 use serde::{Deserialize, Serialize};
@@ -55,50 +56,96 @@ fn record(state: &mut State, entry: &[u8]) -> Recorded {
     Recorded { entry: entry.to_vec(), state_hash, written_hash }
 }
 
-fn recorded_logs(release: &str) -> Vec<(PathBuf, Vec<Recorded>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded").join(release);
-    let paths = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    paths.map(|path| (path.clone(), postcard::from_bytes(&std::fs::read(path).unwrap()).unwrap())).collect()
+fn recorded() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recorded")
+}
+
+fn children(folder: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect()
+}
+
+fn read(path: &Path) -> Vec<Recorded> {
+    postcard::from_bytes(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Applies a recorded log. The error names the first entry that has other results.
+fn replay(path: &Path) -> Result<(), String> {
+    let mut state = State::new();
+    for (index, expected) in (1..).zip(read(path)) {
+        let place = format!("{}: entry {index}, at level {}", path.display(), state.feature_level());
+        let entry = Entry::decode(&expected.entry).map_err(|error| format!("{place}: {error}"))?;
+        if record(&mut state, &expected.entry) != expected || entry.encode().unwrap() != expected.entry {
+            return Err(format!("{place}, differs: {entry:?}"));
+        }
+    }
+    state.check()
+}
+
+/// The logs of all releases.
+fn released_logs() -> Vec<PathBuf> {
+    children(&recorded()).iter().filter(|path| path.is_dir()).flat_map(|release| children(release)).collect()
+}
+
+/// Writes a log, if `GREY_RECORD_LOGS` is set. A recorded log never changes.
+fn write_on_request(path: &Path, log: &[Vec<u8>]) {
+    if std::env::var_os("GREY_RECORD_LOGS").is_some() && !path.exists() {
+        let mut state = State::new();
+        let log: Vec<Recorded> = log.iter().map(|entry| record(&mut state, entry)).collect();
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, encoded(&log)).unwrap();
+    }
 }
 
 #[test]
-fn logs_of_release_0_2_0_replay_to_the_same_hashes_rows_and_records() {
-    let mut newest = 0;
-    for (path, log) in recorded_logs("0.2.0") {
-        let mut state = State::new();
-        for (index, expected) in (1..).zip(&log) {
-            let level = state.feature_level();
-            let found = record(&mut state, &expected.entry);
-            let entry = Entry::decode(&expected.entry).unwrap();
-            assert!(
-                found == *expected,
-                "{}: entry {index} differs at level {level}: {entry:?}",
-                path.display()
-            );
-            assert_eq!(entry.encode().unwrap(), expected.entry, "{entry:?}");
-        }
-        state.check().unwrap();
-        newest = newest.max(state.feature_level());
-    }
-    assert_eq!(newest, 34);
+fn logs_of_releases_replay_to_the_same_hashes_rows_and_records() {
+    let logs = released_logs();
+    assert!(logs.len() > 30, "{logs:?}");
+    logs.iter().for_each(|path| replay(path).unwrap());
 }
 
-/// With `GREY_RECORD_LOGS=DIRECTORY`, it also writes these logs, to record a release.
+#[test]
+fn at_most_1_level_is_unreleased() {
+    let entries = released_logs().into_iter().flat_map(|path| read(&path));
+    let released = entries.filter_map(|recorded| level_of_entry(&recorded.entry)).max().unwrap();
+    assert_eq!(RELEASED_LEVEL, released, "a release records its logs; see tests/recorded/README.md");
+    let declared = include_str!("../../src/model/level.rs").lines().filter_map(|line| {
+        let (_, level) = line.split_once(": u16 = ")?;
+        level.trim_end_matches(';').parse::<u16>().ok()
+    });
+    let newest = declared.fold(NEWEST_FEATURE_LEVEL, u16::max);
+    assert!(newest <= released + 1, "level {newest} is a second unreleased one; use OPEN_LEVEL");
+}
+
+#[test]
+fn log_of_the_open_level_replays_until_its_draft_changes() {
+    let path = recorded().join(format!("draft-{OPEN_LEVEL}-{}.log", draft_of(OPEN_LEVEL).unwrap()));
+    write_on_request(&path, &log_across_levels(0, OPEN_LEVEL..=OPEN_LEVEL, 400));
+    let remedy = "see tests/recorded/README.md";
+    assert!(path.exists(), "record {}; {remedy}", path.display());
+    replay(&path).unwrap_or_else(|difference| {
+        panic!("{difference}\nIf that is intended, count up the draft; {remedy}")
+    });
+}
+
 #[test]
 fn work_at_every_level_keeps_the_invariants_and_reads_back_from_rows() {
     for seed in 0..2 {
-        let (mut state, mut log) = (State::new(), Vec::new());
-        for entry in log_across_levels(seed, NEWEST_FEATURE_LEVEL, 30) {
-            if level_of_entry(&entry) > Some(state.feature_level()) && !log.is_empty() {
+        let mut state = State::new();
+        let log = log_across_levels(seed, OLDEST_FEATURE_LEVEL..=NEWEST_FEATURE_LEVEL, 30);
+        for (index, entry) in (1..).zip(&log) {
+            if level_of_entry(entry) > Some(state.feature_level()) && index > 1 {
                 let rows = state.all_rows();
                 let loaded = State::load(rows.iter().map(|(key, value)| (&key[..], &value[..]))).unwrap();
                 assert!(loaded == state, "seed {seed}, level {}", state.feature_level());
             }
-            log.push(record(&mut state, &entry));
+            apply(&mut state, 1, index, entry).unwrap();
         }
         assert_eq!((state.feature_level(), state.meta().internal_bugs), (NEWEST_FEATURE_LEVEL, 0));
-        if let Some(directory) = std::env::var_os("GREY_RECORD_LOGS") {
-            std::fs::write(Path::new(&directory).join(format!("random-{seed}.log")), encoded(&log)).unwrap();
+        if RELEASED_LEVEL == NEWEST_FEATURE_LEVEL {
+            write_on_request(
+                &recorded().join(format!("{}/random-{seed}.log", env!("CARGO_PKG_VERSION"))),
+                &log,
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    Answer, AttemptId, Command, Devices, Entry, Epoch, Limited, OLDEST_FEATURE_LEVEL, Outcome,
+    Answer, AttemptId, Command, Devices, Entry, Epoch, OLDEST_FEATURE_LEVEL, Outcome, QuotaResource,
     RESOURCE_QUOTA_LEVEL, RateRefusal, Rejection, Resources, SetResourceQuota, State, Submit, TaskId,
     TaskRange, TaskSpec, TenantId, WorkerId, limits, plan,
 };
@@ -15,12 +15,12 @@ use crate::support::{
 const OTHER: TenantId = TenantId(1);
 const MIB: u64 = 1 << 20;
 
-fn quota(tenant: Option<TenantId>, limits: &[(Limited, Option<u64>)]) -> Command {
+fn quota(tenant: Option<TenantId>, limits: &[(QuotaResource, Option<u64>)]) -> Command {
     let limits = limits.iter().cloned().collect();
     Command::SetResourceQuota(SetResourceQuota { tenant, limits })
 }
 
-fn set(state: &mut State, tenant: Option<TenantId>, limited: Limited, amount: Option<u64>) {
+fn set(state: &mut State, tenant: Option<TenantId>, limited: QuotaResource, amount: Option<u64>) {
     applied(state, quota(tenant, &[(limited, amount)])).answer.unwrap();
 }
 
@@ -65,7 +65,8 @@ fn end(state: &mut State, task: u64) {
 #[test]
 fn tenant_holds_no_more_than_its_quota_and_others_go_on() {
     let bytes = |amount| spec("large").resources.memory_bytes * amount;
-    for (limited, amount) in [(Limited::ConcurrentTasks, 3), (Limited::Memory, bytes(3)), (Limited::Cpu, 399)]
+    for (limited, amount) in
+        [(QuotaResource::ConcurrentTasks, 3), (QuotaResource::Memory, bytes(3)), (QuotaResource::Cpu, 399)]
     {
         let mut state = cluster();
         set(&mut state, Some(TENANT), limited.clone(), Some(amount));
@@ -86,12 +87,12 @@ fn tenant_holds_no_more_than_its_quota_and_others_go_on() {
 #[test]
 fn stale_plan_cannot_take_tenant_above_its_quota() {
     let mut state = cluster();
-    let gpu = Limited::Devices("gpu".to_owned());
+    let gpu = QuotaResource::Devices("gpu".to_owned());
     let mut with_gpu = spec("a");
     with_gpu.devices = vec![Devices { name: "gpu".to_owned(), count: 1 }];
     for (limited, before, after, task) in [
-        (Limited::ConcurrentTasks, None, 1, spec("a")),
-        (Limited::Memory, Some(100 * MIB), MIB, spec("a")),
+        (QuotaResource::ConcurrentTasks, None, 1, spec("a")),
+        (QuotaResource::Memory, Some(100 * MIB), MIB, spec("a")),
         (gpu, None, 0, with_gpu),
     ] {
         if let Some(before) = before {
@@ -122,7 +123,7 @@ fn one_plan_does_not_exceed_quota_of_devices() {
     submitted(&mut state, TENANT, vec![(with_gpu, 4)]).unwrap();
     let planned = plan(&state, 100);
     assert_eq!(planned.placements.iter().map(|placement| placement.tasks.count).sum::<u32>(), 4);
-    set(&mut state, Some(TENANT), Limited::Devices("gpu".to_owned()), Some(3));
+    set(&mut state, Some(TENANT), QuotaResource::Devices("gpu".to_owned()), Some(3));
     let within = plan(&state, 100);
     assert_eq!(within.placements.iter().map(|placement| placement.tasks.count).sum::<u32>(), 3);
     // The plan without the quota is applied as far as the quota allows.
@@ -140,7 +141,7 @@ fn lower_quota_ends_nothing_and_starts_nothing_new() {
     place(&mut state);
     let before = held(&state, TENANT);
     assert!(before > 5);
-    set(&mut state, Some(TENANT), Limited::ConcurrentTasks, Some(2));
+    set(&mut state, Some(TENANT), QuotaResource::ConcurrentTasks, Some(2));
     assert_eq!((place(&mut state), held(&state, TENANT)), ((0, 0), before));
     (1..before).for_each(|task| end(&mut state, task));
     assert_eq!((held(&state, TENANT), place(&mut state)), (1, (1, 0)));
@@ -149,7 +150,7 @@ fn lower_quota_ends_nothing_and_starts_nothing_new() {
 #[test]
 fn large_task_is_not_overtaken_for_ever_within_its_tenants_quota() {
     let mut state = cluster();
-    set(&mut state, Some(TENANT), Limited::Memory, Some(4 * MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Memory, Some(4 * MIB));
     let memory = |name: &str, mib: u64, priority| TaskSpec {
         resources: Resources { cpu_millicores: 100, memory_bytes: mib * MIB, disk_bytes: 0 },
         priority,
@@ -168,7 +169,7 @@ fn large_task_is_not_overtaken_for_ever_within_its_tenants_quota() {
     place(&mut state);
     assert!(state.live().contains_key(&TaskId(4)), "the large task is placed");
     // A task that exceeds a lowered quota by itself holds nothing back.
-    set(&mut state, Some(TENANT), Limited::Memory, Some(3 * MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Memory, Some(3 * MIB));
     end(&mut state, 4);
     assert_eq!(place(&mut state).0, 3);
 }
@@ -176,7 +177,7 @@ fn large_task_is_not_overtaken_for_ever_within_its_tenants_quota() {
 #[test]
 fn task_for_no_worker_holds_nothing_back() {
     let mut state = cluster();
-    set(&mut state, Some(TENANT), Limited::Memory, Some(2 * MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Memory, Some(2 * MIB));
     submitted(&mut state, TENANT, vec![(spec("first"), 1)]).unwrap();
     assert_eq!(place(&mut state).0, 1);
     let mut nowhere = spec("nowhere");
@@ -190,7 +191,7 @@ fn task_for_no_worker_holds_nothing_back() {
 #[test]
 fn job_at_its_parallel_limit_holds_nothing_back() {
     let mut state = cluster();
-    set(&mut state, Some(TENANT), Limited::Memory, Some(3 * MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Memory, Some(3 * MIB));
     let mut large = spec("large");
     large.resources.memory_bytes = 2 * MIB;
     let mut limited = submit(vec![(large, 5)]);
@@ -206,7 +207,7 @@ fn task_above_a_lowered_storage_quota_does_not_block_one_with_a_lower_output_lim
     let mut state = cluster();
     let writing = |output_limit_bytes| (TaskSpec { output_limit_bytes, ..spec("a") }, 1);
     submitted(&mut state, TENANT, vec![writing(64 * MIB), writing(MIB)]).unwrap();
-    set(&mut state, Some(TENANT), Limited::Storage, Some(8 * MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Storage, Some(8 * MIB));
     assert_eq!(place(&mut state).0, 1);
 }
 
@@ -255,8 +256,8 @@ fn task_that_waits_for_the_devices_of_one_attempt_reserves_no_processor() {
 #[test]
 fn rate_counts_a_quiet_period_in_full() {
     let mut state = cluster();
-    set(&mut state, None, Limited::TasksPerSecond, Some(1));
-    set(&mut state, None, Limited::BurstTasks, Some(60));
+    set(&mut state, None, QuotaResource::TasksPerSecond, Some(1));
+    set(&mut state, None, QuotaResource::BurstTasks, Some(60));
     for time_ms in [0, 60_000] {
         let entry = Entry { time_ms, command: Command::Submit(submit(vec![(spec("a"), 60)])) };
         let index = state.applied_index() + 1;
@@ -269,13 +270,13 @@ fn rate_counts_a_quiet_period_in_full() {
 #[test]
 fn task_above_quota_is_refused_with_field_and_limit() {
     let mut state = cluster();
-    set(&mut state, Some(TENANT), Limited::Memory, Some(MIB));
+    set(&mut state, Some(TENANT), QuotaResource::Memory, Some(MIB));
     let mut large = spec("large");
     large.resources.memory_bytes = 2 * MIB;
     let refused = submitted(&mut state, TENANT, vec![(spec("a"), 1), (large, 1)]).unwrap_err();
     let expected = "`tasks[1].memory_bytes` is 2097152; the tenant's quota `max_memory_bytes` is 1048576";
     assert_eq!(refused.to_string(), expected);
-    set(&mut state, Some(TENANT), Limited::ConcurrentTasks, Some(0));
+    set(&mut state, Some(TENANT), QuotaResource::ConcurrentTasks, Some(0));
     assert!(matches!(
         submitted(&mut state, TENANT, vec![(spec("a"), 1)]),
         Err(Rejection::AboveQuota { limit: 0, .. })
@@ -286,7 +287,7 @@ fn task_above_quota_is_refused_with_field_and_limit() {
 #[test]
 fn submission_within_quota_is_refused_instead_of_waiting() {
     let mut state = cluster();
-    set(&mut state, Some(TENANT), Limited::ConcurrentTasks, Some(5));
+    set(&mut state, Some(TENANT), QuotaResource::ConcurrentTasks, Some(5));
     let within = |state: &mut State, tasks| {
         let body = Submit { within_quota: true, ..submit(vec![(spec("a"), tasks)]) };
         applied(state, Command::Submit(body)).answer
@@ -306,7 +307,7 @@ fn submission_within_quota_is_refused_instead_of_waiting() {
 fn submission_within_quota_needs_room_only_for_its_parallel_tasks() {
     for (parallel, is_accepted) in [(2, true), (3, false)] {
         let mut state = cluster();
-        set(&mut state, Some(TENANT), Limited::ConcurrentTasks, Some(2));
+        set(&mut state, Some(TENANT), QuotaResource::ConcurrentTasks, Some(2));
         let mut body = Submit { within_quota: true, ..submit(vec![(spec("a"), 5)]) };
         body.flow.parallel = Some(parallel);
         let answer = applied(&mut state, Command::Submit(body)).answer;
@@ -317,26 +318,26 @@ fn submission_within_quota_needs_room_only_for_its_parallel_tasks() {
 #[test]
 fn cluster_default_applies_to_tenants_without_their_own_limit() {
     let mut state = cluster();
-    set(&mut state, None, Limited::ConcurrentTasks, Some(2));
-    set(&mut state, Some(OTHER), Limited::ConcurrentTasks, Some(4));
-    set(&mut state, Some(OTHER), Limited::Memory, Some(100 * MIB));
+    set(&mut state, None, QuotaResource::ConcurrentTasks, Some(2));
+    set(&mut state, Some(OTHER), QuotaResource::ConcurrentTasks, Some(4));
+    set(&mut state, Some(OTHER), QuotaResource::Memory, Some(100 * MIB));
     for tenant in [TENANT, OTHER] {
         submitted(&mut state, tenant, vec![(spec("a"), 9)]).unwrap();
     }
     place(&mut state);
     assert_eq!((held(&state, TENANT), held(&state, OTHER)), (2, 4));
-    assert_eq!(state.limit_of(TENANT, &Limited::ConcurrentTasks), Some(2));
-    assert_eq!(state.limit_of(TENANT, &Limited::Memory), None);
+    assert_eq!(state.limit_of(TENANT, &QuotaResource::ConcurrentTasks), Some(2));
+    assert_eq!(state.limit_of(TENANT, &QuotaResource::Memory), None);
     assert_eq!(state.limits_of(OTHER).len(), 2);
 }
 
 #[test]
 fn cluster_default_limits_queue_and_rate() {
     let mut state = cluster();
-    set(&mut state, None, Limited::QueuedTasks, Some(5));
+    set(&mut state, None, QuotaResource::QueuedTasks, Some(5));
     let full = submitted(&mut state, TENANT, vec![(spec("a"), 6)]).unwrap_err();
     assert_eq!(full, Rejection::QueueFull { what: "queued tasks".to_owned(), limit: 5 });
-    set(&mut state, None, Limited::TasksPerSecond, Some(2));
+    set(&mut state, None, QuotaResource::TasksPerSecond, Some(2));
     submitted(&mut state, TENANT, vec![(spec("a"), 2)]).unwrap();
     let early = submitted(&mut state, TENANT, vec![(spec("a"), 1)]).unwrap_err();
     let Rejection::RateExceeded { refusal: RateRefusal::TooSoon { retry_after_ms: 500 }, .. } = early else {
@@ -344,10 +345,10 @@ fn cluster_default_limits_queue_and_rate() {
     };
     pass(&mut state, 500);
     submitted(&mut state, TENANT, vec![(spec("a"), 1)]).unwrap();
-    set(&mut state, None, Limited::BurstTasks, Some(3));
+    set(&mut state, None, QuotaResource::BurstTasks, Some(3));
     pass(&mut state, 10_000);
     assert!(submitted(&mut state, TENANT, vec![(spec("a"), 3)]).is_err(), "3 of 5 tasks wait already");
-    set(&mut state, None, Limited::QueuedTasks, None);
+    set(&mut state, None, QuotaResource::QueuedTasks, None);
     submitted(&mut state, TENANT, vec![(spec("a"), 3)]).unwrap();
     let rows = state.all_rows();
     let read = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
@@ -358,13 +359,13 @@ fn cluster_default_limits_queue_and_rate() {
 fn wrong_quota_is_refused() {
     let mut state = cluster();
     let many = (0..limits::QUOTA_LIMITS as u64 + 1)
-        .map(|number| (Limited::Devices(format!("d{number}")), Some(number)))
+        .map(|number| (QuotaResource::Devices(format!("d{number}")), Some(number)))
         .collect::<Vec<_>>();
     for wrong in [
-        quota(Some(TENANT), &[(Limited::Memory, Some(limits::QUOTA_AMOUNT + 1))]),
-        quota(Some(TENANT), &[(Limited::QueuedTasks, Some(1))]),
-        quota(None, &[(Limited::TasksPerSecond, Some(0))]),
-        quota(Some(TENANT), &[(Limited::Devices("GPU 1".to_owned()), Some(1))]),
+        quota(Some(TENANT), &[(QuotaResource::Memory, Some(limits::QUOTA_AMOUNT + 1))]),
+        quota(Some(TENANT), &[(QuotaResource::QueuedTasks, Some(1))]),
+        quota(None, &[(QuotaResource::TasksPerSecond, Some(0))]),
+        quota(Some(TENANT), &[(QuotaResource::Devices("GPU 1".to_owned()), Some(1))]),
         quota(Some(TENANT), &many),
     ] {
         let refused = applied(&mut state, wrong).answer;
@@ -385,7 +386,7 @@ fn held_devices_are_counted_after_a_restart() {
     applied(&mut state, register(2, 1, 64, Vec::new())).answer.unwrap();
     let mut with_gpu = spec("a");
     with_gpu.devices = vec![Devices { name: "gpu".to_owned(), count: 2 }];
-    set(&mut state, Some(TENANT), Limited::Devices("gpu".to_owned()), Some(8));
+    set(&mut state, Some(TENANT), QuotaResource::Devices("gpu".to_owned()), Some(8));
     submitted(&mut state, TENANT, vec![(with_gpu, 1)]).unwrap();
     place(&mut state);
     let rows = state.all_rows();
@@ -405,13 +406,13 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn encodings_of_resource_quotas_are_stable() {
     let limits = [
-        (Limited::Memory, Some(7)),
-        (Limited::Cpu, Some(1_000)),
-        (Limited::ConcurrentTasks, None),
-        (Limited::Devices("gpu".to_owned()), Some(1)),
-        (Limited::QueuedTasks, Some(5)),
-        (Limited::TasksPerSecond, Some(6)),
-        (Limited::BurstTasks, Some(8)),
+        (QuotaResource::Memory, Some(7)),
+        (QuotaResource::Cpu, Some(1_000)),
+        (QuotaResource::ConcurrentTasks, None),
+        (QuotaResource::Devices("gpu".to_owned()), Some(1)),
+        (QuotaResource::QueuedTasks, Some(5)),
+        (QuotaResource::TasksPerSecond, Some(6)),
+        (QuotaResource::BurstTasks, Some(8)),
     ];
     let within = Submit { within_quota: true, ..submit(Vec::new()) };
     let found = [quota(None, &limits), quota(Some(TENANT), &[]), Command::Submit(within)].map(|command| {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, BlobReference, Command, DueRun, Effect, Entry, Epoch, Fire, InputFile, JobId,
+    AUTOMATION_LEVEL, Answer, BlobReference, Command, DueRun, Effect, Entry, Epoch, InputFile, JobId,
     JobWebhook, MissedRuns, Outcome, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome,
-    SCHEDULE_LABEL, ScheduleDefinition, ScheduleProgress, SetSchedule, SetTenantSuspended, SkipRuns, State,
-    Submit, TaskId, TaskRange, WorkerId, apply, limits, plan,
+    SCHEDULE_LABEL, ScheduleDefinition, ScheduleProgress, SetSchedule, SetTenantSuspended, SkipRuns,
+    StartScheduledRun, State, Submit, TaskId, TaskRange, WorkerId, apply, limits, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
@@ -63,7 +63,13 @@ fn fire(expected: u64, waits: bool) -> Command {
 
 fn demanded(due: Option<DueRun>) -> Command {
     let (name, submitter) = ("a".to_owned(), String::new());
-    Command::Fire(Fire { tenant: TENANT, name, due, submitter, wall_ms: DUE_MS + 5 })
+    Command::StartScheduledRun(StartScheduledRun {
+        tenant: TENANT,
+        name,
+        due,
+        submitter,
+        wall_ms: DUE_MS + 5,
+    })
 }
 
 fn progress(state: &State) -> ScheduleProgress {
@@ -288,7 +294,7 @@ proptest! {
         }));
         let mut submitted = Vec::new();
         for command in commands {
-            let due = if let Command::Fire(fire) = &command { fire.due } else { None };
+            let due = if let Command::StartScheduledRun(fire) = &command { fire.due } else { None };
             let bytes = Entry { time_ms: 0, command }.encode().unwrap();
             let index = state.applied_index() + 1;
             let answer = apply(&mut state, 1, index, &bytes).unwrap().answer;

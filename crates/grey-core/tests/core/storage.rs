@@ -1,7 +1,7 @@
 //! Stored content: charges, quotas, retention and deletion.
 
 use grey_core::{
-    Answer, Command, Content, DeleteContent, Entry, Epoch, FlowSubmission, JobId, Limited, OutputFile,
+    Answer, Command, Content, DeleteContent, Entry, Epoch, FlowSubmission, JobId, OutputFile, QuotaResource,
     RaiseFeatureLevel, Rejection, ReleaseStorage, Retained, STORAGE_LEVEL, SetResourceQuota, SetRetention,
     Source, StageInput, StageSubmission, State, StoredBytes, Submit, TaskId, TaskRange, TaskSpec, TenantId,
     WorkerId, apply, plan,
@@ -31,7 +31,7 @@ fn release(retained: &[Retained], until_ms: u64) -> Command {
 }
 
 fn limit(state: &mut State, bytes: Option<u64>) {
-    let limits = [(Limited::Storage, bytes)].into();
+    let limits = [(QuotaResource::Storage, bytes)].into();
     let command = Command::SetResourceQuota(SetResourceQuota { tenant: Some(TENANT), limits });
     applied(state, command).answer.unwrap();
 }
@@ -284,7 +284,7 @@ fn retention_times_are_complete_and_in_bounds() {
 fn content_is_charged_from_its_feature_level_on() {
     let (mut state, _) = founded();
     for level in state.feature_level() + 1..STORAGE_LEVEL {
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
     submitted(&mut state, vec![(with_input("a", 7, 500), 2)]).unwrap();
@@ -295,9 +295,7 @@ fn content_is_charged_from_its_feature_level_on() {
     place(&mut state);
     end(&mut state, 1, 9_000, 800);
     assert_eq!(state.stored_by(TENANT).total(), 0);
-    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level: STORAGE_LEVEL }))
-        .answer
-        .unwrap();
+    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(STORAGE_LEVEL))).answer.unwrap();
     end(&mut state, 2, 9_000, 800);
     assert_eq!(state.stored_by(TENANT), StoredBytes { logs: 9_000, results: 800, inputs: 0 });
 }

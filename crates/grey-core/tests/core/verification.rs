@@ -304,7 +304,7 @@ fn verification_survives_checkpoint() {
 fn verification_is_refused_below_its_feature_level() {
     let (mut state, _) = founded();
     for level in state.feature_level() + 1..VERIFICATION_LEVEL {
-        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).answer.unwrap();
+        applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     for command in [Command::VerifyTask(request(1)), Command::Submit(submit(vec![(verified("a"), 1)]))] {
         let answer = applied(&mut state, command).answer;

@@ -9,8 +9,8 @@ use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{ErrorCode, PriorityWeight, Problem, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
 use grey_core::{
-    Command, LimitUsage, Limited, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, ResourceQuota, STORAGE_LEVEL,
-    SetResourceQuota, SetTenantQuota, State as Replicated, TaskId, Tenant, TenantId, limits,
+    Command, LimitUsage, QuotaResource, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, ResourceQuota,
+    STORAGE_LEVEL, SetResourceQuota, SetTenantQuota, State as Replicated, TaskId, Tenant, TenantId, limits,
 };
 use grey_request::rejected;
 
@@ -43,12 +43,12 @@ pub(super) fn shown(
     }
 }
 
-fn held_limits(limit: impl Fn(&Limited) -> Option<u64>) -> QuotaLimits {
+fn held_limits(limit: impl Fn(&QuotaResource) -> Option<u64>) -> QuotaLimits {
     QuotaLimits {
-        max_memory_bytes: limit(&Limited::Memory),
-        max_cpu_units: limit(&Limited::Cpu),
-        max_concurrent_tasks: limit(&Limited::ConcurrentTasks),
-        max_storage_bytes: limit(&Limited::Storage),
+        max_memory_bytes: limit(&QuotaResource::Memory),
+        max_cpu_units: limit(&QuotaResource::Cpu),
+        max_concurrent_tasks: limit(&QuotaResource::ConcurrentTasks),
+        max_storage_bytes: limit(&QuotaResource::Storage),
         ..QuotaLimits::default()
     }
 }
@@ -56,7 +56,7 @@ fn held_limits(limit: impl Fn(&Limited) -> Option<u64>) -> QuotaLimits {
 /// The limits of devices. Those of later quotas replace those of earlier ones.
 fn devices<'a>(quotas: impl Iterator<Item = &'a ResourceQuota>) -> BTreeMap<String, u64> {
     let limits = quotas.flat_map(ResourceQuota::iter).filter_map(|(limited, limit)| match limited {
-        Limited::Devices(name) => Some((name.clone(), limit)),
+        QuotaResource::Devices(name) => Some((name.clone(), limit)),
         _ => None,
     });
     limits.collect()
@@ -64,10 +64,10 @@ fn devices<'a>(quotas: impl Iterator<Item = &'a ResourceQuota>) -> BTreeMap<Stri
 
 fn shown_default(state: &Replicated) -> QuotaLimits {
     let usual = state.resource_quota(None);
-    let limit = |limited: &Limited| usual.and_then(|quota| quota.get(limited));
+    let limit = |limited: &QuotaResource| usual.and_then(|quota| quota.get(limited));
     QuotaLimits {
         max_queued_tasks: Some(state.default_queued_tasks()),
-        max_tasks_per_second: limit(&Limited::TasksPerSecond),
+        max_tasks_per_second: limit(&QuotaResource::TasksPerSecond),
         max_burst_tasks: state.default_rate().map(|rate| rate.burst),
         max_devices: devices(usual.into_iter()),
         ..held_limits(limit)
@@ -80,7 +80,7 @@ pub(super) struct Change {
     weight_milli: Option<u32>,
     queued_tasks: Option<Option<u64>>,
     rate: Option<Option<RateLimit>>,
-    held: BTreeMap<Limited, Option<u64>>,
+    held: BTreeMap<QuotaResource, Option<u64>>,
 }
 
 /// The value of a field with two names.
@@ -107,10 +107,10 @@ impl Change {
             given.map(|tasks_per_second| RateLimit { tasks_per_second, burst: tasks_per_second })
         });
         let held = [
-            (Limited::Memory, request.max_memory_bytes),
-            (Limited::Cpu, request.max_cpu_units),
-            (Limited::ConcurrentTasks, request.max_concurrent_tasks),
-            (Limited::Storage, request.max_storage_bytes),
+            (QuotaResource::Memory, request.max_memory_bytes),
+            (QuotaResource::Cpu, request.max_cpu_units),
+            (QuotaResource::ConcurrentTasks, request.max_concurrent_tasks),
+            (QuotaResource::Storage, request.max_storage_bytes),
         ];
         let held = held.into_iter().filter_map(|(limited, given)| Some((limited, given?)));
         let devices = request.max_devices.into_iter();
@@ -124,7 +124,7 @@ impl Change {
                 ("max_queued_tasks", request.max_queued_tasks),
             )?,
             rate: either(("rate", rate), ("max_tasks_per_second", plain_rate))?,
-            held: held.chain(devices.map(|(name, count)| (Limited::Devices(name), count))).collect(),
+            held: held.chain(devices.map(|(name, count)| (QuotaResource::Devices(name), count))).collect(),
         })
     }
 
@@ -155,7 +155,7 @@ impl Change {
         let others = SetTenantQuota { tenant, weight_milli, queued_tasks, rate }.check();
         let held = SetResourceQuota { tenant: Some(tenant), limits: self.held.clone() }.check();
         others.and(held).map_err(|wrong| Refusal(rejected(&wrong)))?;
-        let limits_storage = self.held.contains_key(&Limited::Storage);
+        let limits_storage = self.held.contains_key(&QuotaResource::Storage);
         let needed = if limits_storage { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
         if !self.held.is_empty() && feature_level < needed {
             let in_force = feature_level;
@@ -198,30 +198,30 @@ pub(crate) async fn change_default(
         return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("weight_milli")));
     }
     let mut limits = change.held;
-    limits.extend(change.queued_tasks.map(|queued| (Limited::QueuedTasks, queued)));
+    limits.extend(change.queued_tasks.map(|queued| (QuotaResource::QueuedTasks, queued)));
     if let Some(rate) = change.rate {
-        limits.insert(Limited::TasksPerSecond, rate.map(|rate| rate.tasks_per_second));
-        limits.insert(Limited::BurstTasks, rate.map(|rate| rate.burst));
+        limits.insert(QuotaResource::TasksPerSecond, rate.map(|rate| rate.tasks_per_second));
+        limits.insert(QuotaResource::BurstTasks, rate.map(|rate| rate.burst));
     }
     node.control.propose(Command::SetResourceQuota(SetResourceQuota { tenant: None, limits })).await?;
     show_default(State(node)).await
 }
 
 /// An amount with its unit.
-fn amount(limited: &Limited, amount: u64) -> String {
+fn amount(limited: &QuotaResource, amount: u64) -> String {
     match limited {
-        Limited::Memory | Limited::Storage => grey_core::amount::size(amount),
-        Limited::Cpu => format!("{}.{:03} cores", amount / 1_000, amount % 1_000),
+        QuotaResource::Memory | QuotaResource::Storage => grey_core::amount::size(amount),
+        QuotaResource::Cpu => format!("{}.{:03} cores", amount / 1_000, amount % 1_000),
         _ => amount.to_string(),
     }
 }
 
-fn resource(limited: &Limited) -> String {
+fn resource(limited: &QuotaResource) -> String {
     match limited {
-        Limited::Memory => " of memory".to_owned(),
-        Limited::Storage => " of storage".to_owned(),
-        Limited::Cpu => String::new(),
-        Limited::Devices(name) => format!(" {name} device(s)"),
+        QuotaResource::Memory => " of memory".to_owned(),
+        QuotaResource::Storage => " of storage".to_owned(),
+        QuotaResource::Cpu => String::new(),
+        QuotaResource::Devices(name) => format!(" {name} device(s)"),
         _ => " tasks".to_owned(),
     }
 }
@@ -244,15 +244,15 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
         return Some(format!("the task needs {needed}{resource}, and tenant {tenant} may use {most}"));
     }
     // A task counts from its assignment on, also while it waits on its worker.
-    let verb = if *limited == Limited::ConcurrentTasks { "has" } else { "uses" };
+    let verb = if *limited == QuotaResource::ConcurrentTasks { "has" } else { "uses" };
     let remedy = match limited {
-        Limited::Storage => {
+        QuotaResource::Storage => {
             let lacking = used.saturating_add(needed).saturating_sub(limit);
             let reserved = amount(limited, needed);
             let remedy = storage_remedy(state, id, tenant, used, lacking);
             format!(", and the task reserves its output limit of {reserved}{remedy}")
         }
-        Limited::ConcurrentTasks => " on workers".to_owned(),
+        QuotaResource::ConcurrentTasks => " on workers".to_owned(),
         _ => String::new(),
     };
     Some(format!("tenant {tenant} {verb} {} of at most {most}{resource}{remedy}", amount(limited, used)))
@@ -262,7 +262,7 @@ pub(super) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
 pub(super) fn waits_for_removal(state: &Replicated, task: TaskId) -> bool {
     let job = state.group_of(task).and_then(|(_, group)| state.jobs().get(&group.job));
     job.zip(state.lacking_quota(task)).is_some_and(|(job, (usage, needed))| {
-        *usage.limited == Limited::Storage
+        *usage.limited == QuotaResource::Storage
             && state.stored_by(job.info.tenant).total().saturating_add(needed) > usage.limit
     })
 }
@@ -296,7 +296,7 @@ mod tests {
         let rate = RateLimit { tasks_per_second: 7, burst: 7 };
         assert_eq!(of(r#"{"max_tasks_per_second": 7}"#).unwrap().rate, Some(Some(rate)));
         let removed = of(r#"{"max_memory_bytes": null, "max_devices": {"gpu": 2}}"#).unwrap().held;
-        let expected = [(Limited::Memory, None), (Limited::Devices("gpu".to_owned()), Some(2))];
+        let expected = [(QuotaResource::Memory, None), (QuotaResource::Devices("gpu".to_owned()), Some(2))];
         assert_eq!(removed, expected.into_iter().collect());
         for wrong in
             [r#"{"queued_tasks": 5, "max_queued_tasks": 6}"#, r#"{"rate": null, "max_tasks_per_second": 1}"#]

@@ -11,8 +11,9 @@ use grey_api::{
     DueTime, ErrorCode, JobCreated, Problem, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun,
 };
 use grey_core::{
-    Answer, Command, Entry, Fire, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome,
-    Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, TenantId, check_schedule_name, limits,
+    Answer, Command, Entry, MissedRuns, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome,
+    Schedule, ScheduleDefinition, ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
+    check_schedule_name, limits,
 };
 use grey_replica::Replica;
 use grey_request::{Calendar, listed, named, refuse, rejected};
@@ -246,8 +247,8 @@ pub(crate) async fn submit(
     let tenant = tenant_of(&node, &principal, &query)?;
     node.must_have_room()?;
     let submitter = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
-    let fire = Fire { tenant, name, due: None, submitter, wall_ms: wall_ms() };
-    match node.control.propose(Command::Fire(fire)).await? {
+    let fire = StartScheduledRun { tenant, name, due: None, submitter, wall_ms: wall_ms() };
+    match node.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
             let created = JobCreated { job, first_task, tasks, duplicate };

@@ -17,7 +17,7 @@ pub(crate) async fn raise(State(node): State<Arc<Node>>) -> Result<Response, Ref
     };
     let (before, understood) = node.control.read_linearizable(known).await?;
     for level in before.saturating_add(1)..=understood {
-        node.control.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level })).await?;
+        node.control.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).await?;
     }
     let (feature_level, _) = node.control.read_linearizable(known).await?;
     json(&FeatureLevelRaised { feature_level, before })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grey_core::{LimitUsage, Limited, State, StoredBytes, TenantId};
+use grey_core::{LimitUsage, QuotaResource, State, StoredBytes, TenantId};
 
 use super::exposition::{Exposition, Labels, label};
 
@@ -25,7 +25,7 @@ impl TenantMetrics {
         let named = |usage: &LimitUsage<'_>| (usage.limited.name(), usage.limit, usage.used);
         let mut limits: Vec<(String, u64, u64)> = state.limits_of(id).iter().map(named).collect();
         if let Some(limit) = state.quota(id).and_then(|row| row.quota.queued_tasks) {
-            limits.push((Limited::QueuedTasks.name(), limit, tenant.queued_tasks));
+            limits.push((QuotaResource::QueuedTasks.name(), limit, tenant.queued_tasks));
         }
         Some(TenantMetrics {
             name: tenant.name.clone(),

@@ -6,7 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Answer, Command, DueRun, Fire, Schedule, ScheduleProgress, SkipRuns, TenantId, limits};
+use grey_core::{
+    Answer, Command, DueRun, Schedule, ScheduleProgress, SkipRuns, StartScheduledRun, TenantId, limits,
+};
 use grey_replica::Replica;
 use grey_request::Calendar;
 use tokio::task::JoinSet;
@@ -91,7 +93,7 @@ async fn advance(node: &Node, due: DueSchedule) -> Option<Duration> {
         Step::Skip { next_ms, reason } => skip(node, &due, next_ms, reason).await,
         Step::Run(run) => {
             let submitted = match node.must_have_room() {
-                Ok(()) => node.control.propose(Command::Fire(fire(&due.key, run))).await,
+                Ok(()) => node.control.propose(Command::StartScheduledRun(fire(&due.key, run))).await,
                 Err(problem) => Err(problem),
             };
             match submitted {
@@ -109,8 +111,14 @@ async fn advance(node: &Node, due: DueSchedule) -> Option<Duration> {
     }
 }
 
-fn fire(key: &Key, run: DueRun) -> Fire {
-    Fire { tenant: key.0, name: key.1.clone(), due: Some(run), submitter: String::new(), wall_ms: wall_ms() }
+fn fire(key: &Key, run: DueRun) -> StartScheduledRun {
+    StartScheduledRun {
+        tenant: key.0,
+        name: key.1.clone(),
+        due: Some(run),
+        submitter: String::new(),
+        wall_ms: wall_ms(),
+    }
 }
 
 /// Gives up a refused run, or tries it again later with the reason in the state.

@@ -17,7 +17,7 @@ pub(crate) async fn raise(
 ) -> Result<(), NodeError> {
     for level in in_force.saturating_add(1)..=understood {
         let (reply, answer) = oneshot::channel();
-        let command = Command::RaiseFeatureLevel(RaiseFeatureLevel { level });
+        let command = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level));
         let gone = || NodeError::ThreadEnded("control");
         control.send(Message::Propose(command, Instant::now(), reply)).map_err(|_| gone())?;
         match answer.await {

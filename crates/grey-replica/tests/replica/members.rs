@@ -151,7 +151,7 @@ impl TestCluster {
         cluster.greet();
         cluster.elapse(1_000);
         for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         }
         for number in 4..4 + spares {
             cluster.admit(number);
@@ -390,7 +390,7 @@ fn state_keeps_reported_version_of_every_server() {
 
 #[test]
 fn command_unknown_to_earlier_version_is_refused_until_upgrade() {
-    let raise = Command::RaiseFeatureLevel(RaiseFeatureLevel { level: OLDEST_FEATURE_LEVEL + 1 });
+    let raise = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_FEATURE_LEVEL + 1));
     let quota = Command::SetTenantQuota(SetTenantQuota {
         tenant: TenantId(1),
         weight_milli: None,
@@ -432,7 +432,7 @@ fn server_halts_on_feature_level_that_it_does_not_understand() {
     let mut cluster = TestCluster::founded();
     cluster.greet();
     cluster.elapse(500);
-    cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level: OLDEST_FEATURE_LEVEL + 1 }));
+    cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_FEATURE_LEVEL + 1)));
     // The entry is in its log when it restarts with the earlier version. As the only voter, it applies the entry at
     // once.
     cluster.earlier.insert(1, OLDEST_FEATURE_LEVEL);

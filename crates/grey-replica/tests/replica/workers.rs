@@ -699,7 +699,7 @@ fn worker_reports_task_options_once_feature_level_allows() {
     let session = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].session;
     let before = session(&cluster);
     for level in cluster.server.state().feature_level() + 1..=OPTIONS_LEVEL {
-        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
     }
     cluster.elapse(500);
     assert_eq!(options(&cluster), [TaskOptions::KNOWN_TAGS, &[SIGNS_V2_TAG]].concat());
@@ -714,7 +714,7 @@ fn worker_signs_version_2_once_feature_level_allows_without_new_session() {
     let mut cluster = TestCluster::new();
     let raise = |cluster: &mut TestCluster, to: u16| {
         for level in cluster.server.state().feature_level() + 1..=to {
-            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         }
         cluster.elapse(1_500);
     };

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_core::{ExecutorKind, Limited, ResourceQuota, State, TaskSpec, TenantId};
+use grey_core::{ExecutorKind, QuotaResource, ResourceQuota, State, TaskSpec, TenantId};
 
 use super::Checker;
 use crate::fact::Fact;
@@ -14,7 +14,7 @@ pub fn is_limited(state: &State, tenant: TenantId) -> bool {
 }
 
 /// The last observed limit and usage of a resource.
-type Seen = BTreeMap<(TenantId, Limited), (u64, u64)>;
+type Seen = BTreeMap<(TenantId, QuotaResource), (u64, u64)>;
 
 #[derive(Default)]
 pub struct HeldQuotas {
@@ -23,13 +23,13 @@ pub struct HeldQuotas {
 }
 
 /// The amount that a tenant's attempts hold. The tenant's row has it, and the invariants of the state check that row.
-fn used(state: &State, tenant: TenantId, limited: &Limited) -> u64 {
+fn used(state: &State, tenant: TenantId, limited: &QuotaResource) -> u64 {
     let Some(row) = state.tenants().get(&tenant) else { return 0 };
     match limited {
-        Limited::Memory => row.usage.memory_bytes,
-        Limited::Cpu => row.usage.cpu_millicores,
-        Limited::Devices(name) => devices(state, tenant, name),
-        Limited::Storage => state.stored_by(tenant).total() + output_limits(state, tenant),
+        QuotaResource::Memory => row.usage.memory_bytes,
+        QuotaResource::Cpu => row.usage.cpu_millicores,
+        QuotaResource::Devices(name) => devices(state, tenant, name),
+        QuotaResource::Storage => state.stored_by(tenant).total() + output_limits(state, tenant),
         _ => row.held_tasks,
     }
 }
@@ -60,7 +60,7 @@ impl HeldQuotas {
         &mut self,
         index: u64,
         tenant: TenantId,
-        limited: &Limited,
+        limited: &QuotaResource,
         now: (u64, u64),
     ) -> Result<(), String> {
         let (limit, used) = now;
@@ -109,7 +109,8 @@ mod tests {
     #[test]
     fn usage_above_quota_may_only_fall() {
         let mut quotas = HeldQuotas::default();
-        let mut judge = |limit, used| quotas.judge(1, TenantId(1), &Limited::Cpu, (limit, used)).is_ok();
+        let mut judge =
+            |limit, used| quotas.judge(1, TenantId(1), &QuotaResource::Cpu, (limit, used)).is_ok();
         assert!(judge(5, 5) && judge(3, 5) && judge(3, 4) && judge(3, 4));
         assert!(!judge(3, 5), "a new attempt above a lowered quota");
         assert!(judge(9, 9) && !judge(9, 10));

@@ -1,7 +1,7 @@
 //! Tenants that wait for a part of the cluster: its devices, or its workers with a label.
 
 use grey_core::{
-    FlowSubmission, Limited, NEWEST_FEATURE_LEVEL, RaiseFeatureLevel, SetTenantQuota, StageSubmission,
+    FlowSubmission, NEWEST_FEATURE_LEVEL, QuotaResource, RaiseFeatureLevel, SetTenantQuota, StageSubmission,
 };
 
 use super::starvation::{HOUR_MS, gpus, long, urgent};
@@ -217,7 +217,7 @@ fn short_tasks_keep_their_device_busy_beside_long_ones_without_devices() {
 fn tenant_at_its_quota_keeps_no_credit_on_large_workers() {
     let mut cluster = Cluster::new(&[2, 2, 2, 2, 2, 2, 2, 4, 4]);
     let [plain, heavy, capped] = [1, 3, 1].map(|weight| cluster.add_tenant(weight, 2_000));
-    cluster.limit(capped, Limited::ConcurrentTasks, Some(1));
+    cluster.limit(capped, QuotaResource::ConcurrentTasks, Some(1));
     cluster.submit(plain, task(1), BACKLOG);
     let [first, second] = [heavy, capped].map(|tenant| cluster.submit(tenant, task(4), BACKLOG));
     cluster.run(100_000);
@@ -364,7 +364,7 @@ fn quota_of_devices_earns_no_credit_and_idles_none() {
     let mut cluster = Cluster { devices: gpus(4), ..Cluster::new(&[]) };
     cluster.add_worker(32);
     let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 700));
-    let limited = Limited::Devices("gpu".to_owned());
+    let limited = QuotaResource::Devices("gpu".to_owned());
     cluster.limit(capped, limited.clone(), Some(1));
     let [first, second] = [steady, capped].map(|tenant| cluster.submit(tenant, on_gpu(1_000), BACKLOG));
     cluster.assert_next_seconds([(first, 300), (second, 100)]);
@@ -407,7 +407,7 @@ fn lead_in_a_pool_fades_with_a_half_life() {
 #[test]
 fn pools_count_from_their_feature_level_on_and_their_rows_are_stable() {
     let (mut state, _) = founded();
-    let raise = |level| Command::RaiseFeatureLevel(RaiseFeatureLevel { level });
+    let raise = |level| Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level));
     for level in state.feature_level() + 1..=30 {
         applied(&mut state, raise(level)).answer.unwrap();
     }
@@ -519,11 +519,11 @@ fn free_processors_earn_no_credit_beside_a_queue_for_devices() {
     let [with_gpu, heavy, modest] = [(); 3].map(|()| cluster.add_tenant(1, 1_000));
     cluster.submit(with_gpu, on_gpu(250), BACKLOG);
     for (tenant, most) in [(heavy, 10), (modest, 1)] {
-        cluster.limit(tenant, Limited::ConcurrentTasks, Some(most));
+        cluster.limit(tenant, QuotaResource::ConcurrentTasks, Some(most));
         cluster.submit(tenant, task(1), BACKLOG);
     }
     cluster.run(300_000);
-    cluster.limit(modest, Limited::ConcurrentTasks, None);
+    cluster.limit(modest, QuotaResource::ConcurrentTasks, None);
     assert_near(cluster.next_share(modest, heavy), 500, 50);
 }
 

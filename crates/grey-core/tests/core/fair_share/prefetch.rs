@@ -1,6 +1,6 @@
 //! Prefetched tasks must not cost another tenant its turns, or leave processors idle.
 
-use grey_core::{FlowSubmission, Limited};
+use grey_core::{FlowSubmission, QuotaResource};
 
 use super::pools::{in_zone, zone};
 use super::starvation::{HOUR_MS, long, urgent};
@@ -39,7 +39,7 @@ fn task_is_not_prefetched_behind_a_long_attempt_that_runs_beside_short_ones() {
 
 #[test]
 fn tenant_at_its_limit_keeps_its_processors_beside_long_tasks() {
-    for limited in [Some((Limited::Cpu, 2_000)), Some((Limited::ConcurrentTasks, 4)), None] {
+    for limited in [Some((QuotaResource::Cpu, 2_000)), Some((QuotaResource::ConcurrentTasks, 4)), None] {
         let mut cluster = Cluster::new(&[2, 2]);
         let (capped, slow) = (cluster.add_tenant(1, 1_010), cluster.add_tenant(1, 19_900));
         let flow = FlowSubmission { parallel: limited.is_none().then_some(4), ..FlowSubmission::default() };
@@ -176,7 +176,7 @@ fn short_task_does_not_block_a_worker_while_it_waits_for_the_memory_of_long_ones
     for (duration_ms, cpu_millicores, percent, limit) in tenants {
         let tenant = cluster.add_tenant(1, duration_ms);
         if limit.is_some() {
-            cluster.limit(tenant, Limited::ConcurrentTasks, limit);
+            cluster.limit(tenant, QuotaResource::ConcurrentTasks, limit);
         }
         cluster.submit(tenant, long(with_memory(cpu_millicores, percent)), BACKLOG);
     }

@@ -1,6 +1,6 @@
 //! Random pasts that end with a cluster on which nobody waits. No past may decide the shares that follow.
 
-use grey_core::Limited;
+use grey_core::QuotaResource;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -67,7 +67,7 @@ fn share_after(case: &Case) -> (u64, u64) {
     let limit = |cluster: &mut Cluster, most| {
         case.limited
             .iter()
-            .for_each(|limited| cluster.limit(tenants[*limited], Limited::ConcurrentTasks, most));
+            .for_each(|limited| cluster.limit(tenants[*limited], QuotaResource::ConcurrentTasks, most));
     };
     limit(&mut cluster, Some(2));
     for burst in &case.bursts {

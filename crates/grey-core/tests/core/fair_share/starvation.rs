@@ -1,6 +1,6 @@
 //! Tasks and tenants that must not wait for hours while others run.
 
-use grey_core::{Limited, SetResourceQuota, SetTenantQuota};
+use grey_core::{QuotaResource, SetResourceQuota, SetTenantQuota};
 
 use super::*;
 
@@ -30,7 +30,7 @@ impl Cluster {
         self.group_duration_ms.insert(first, duration_ms);
     }
 
-    pub(super) fn limit(&mut self, tenant: TenantId, limited: Limited, most: Option<u64>) {
+    pub(super) fn limit(&mut self, tenant: TenantId, limited: QuotaResource, most: Option<u64>) {
         let limits = BTreeMap::from([(limited, most)]);
         self.apply(Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits }));
     }
@@ -118,7 +118,7 @@ fn task_for_a_worker_that_takes_none_holds_no_quota_back() {
     let mut cluster = Cluster::new(&[2]);
     cluster.add_worker_with_slots(4, 0);
     let tenant = cluster.add_tenant(1, HOUR_MS);
-    cluster.limit(tenant, Limited::Cpu, Some(4_000));
+    cluster.limit(tenant, QuotaResource::Cpu, Some(4_000));
     cluster.submit(tenant, long(task(1)), 1);
     cluster.run(1_000);
     cluster.submit(tenant, task(4), 1);
@@ -130,7 +130,7 @@ fn task_for_a_worker_that_takes_none_holds_no_quota_back() {
 fn large_task_keeps_its_quota_while_it_has_a_reservation() {
     let mut cluster = Cluster::new(&[4, 4]);
     let (other, tenant) = (cluster.add_tenant(1, 1_700), cluster.add_tenant(1, 1_100));
-    cluster.limit(tenant, Limited::Cpu, Some(4_000));
+    cluster.limit(tenant, QuotaResource::Cpu, Some(4_000));
     cluster.submit(other, task(1), 20_000);
     cluster.submit(tenant, task(1), 20_000);
     cluster.run(10_000);
@@ -145,10 +145,10 @@ fn pause_by_a_quota_earns_no_credit() {
         let (steady, paused) = (cluster.add_tenant(1, 300), cluster.add_tenant(1, 300));
         cluster.submit(steady, task(1), 20_000);
         cluster.submit(paused, task(1), 20_000);
-        cluster.limit(steady, Limited::ConcurrentTasks, Some(100));
+        cluster.limit(steady, QuotaResource::ConcurrentTasks, Some(100));
         let limit = |cluster: &mut Cluster, most| {
             let (tenant, limits) =
-                ((!is_default).then_some(paused), [(Limited::ConcurrentTasks, most)].into());
+                ((!is_default).then_some(paused), [(QuotaResource::ConcurrentTasks, most)].into());
             cluster.apply(Command::SetResourceQuota(SetResourceQuota { tenant, limits }));
         };
         limit(&mut cluster, Some(0));
@@ -179,7 +179,7 @@ fn higher_weight_also_counts_for_the_lead_of_a_tenant() {
 
 #[test]
 fn tenant_at_its_quota_earns_no_credit() {
-    for (limited, most) in [(Limited::ConcurrentTasks, 1), (Limited::Cpu, 1_000)] {
+    for (limited, most) in [(QuotaResource::ConcurrentTasks, 1), (QuotaResource::Cpu, 1_000)] {
         let mut cluster = Cluster::new(&[8]);
         let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 700));
         cluster.limit(capped, limited.clone(), Some(most));
@@ -238,7 +238,7 @@ fn after_5_min_at_quotas(workers: &[u64]) -> (Cluster, [TenantId; 2]) {
     let mut cluster = Cluster::new(workers);
     let tenants = [1, 5].map(|most| {
         let tenant = cluster.add_tenant(1, 700);
-        cluster.limit(tenant, Limited::ConcurrentTasks, Some(most));
+        cluster.limit(tenant, QuotaResource::ConcurrentTasks, Some(most));
         cluster.submit(tenant, task(1), 20_000);
         tenant
     });
@@ -251,7 +251,7 @@ fn tenants_that_are_all_at_their_quotas_earn_no_credit() {
     for lifted in [&[0][..], &[0, 1], &[1, 0]] {
         let (mut cluster, tenants) = after_5_min_at_quotas(&[8]);
         assert_near(cluster.share(tenants[0]), 167, 5);
-        lifted.iter().for_each(|at| cluster.limit(tenants[*at], Limited::ConcurrentTasks, None));
+        lifted.iter().for_each(|at| cluster.limit(tenants[*at], QuotaResource::ConcurrentTasks, None));
         assert_near(cluster.next_share(tenants[0], tenants[1]), 500, 30);
     }
 }
@@ -268,7 +268,7 @@ fn newcomer_gets_no_credit_from_the_tenant_with_the_lowest_quota() {
 fn quota_that_no_longer_binds_after_the_loss_of_a_worker_has_earned_no_credit() {
     let mut cluster = Cluster::new(&[2, 14]);
     let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 700));
-    cluster.limit(capped, Limited::ConcurrentTasks, Some(2));
+    cluster.limit(capped, QuotaResource::ConcurrentTasks, Some(2));
     cluster.submit(steady, task(1), 20_000);
     cluster.submit(capped, task(1), 20_000);
     cluster.run(300_000);
@@ -280,7 +280,7 @@ fn quota_that_no_longer_binds_after_the_loss_of_a_worker_has_earned_no_credit() 
 fn tenant_with_long_tasks_keeps_its_whole_quota_below_its_share() {
     let mut cluster = Cluster::new(&[16]);
     let (steady, capped) = (cluster.add_tenant(1, 700), cluster.add_tenant(1, 20_000));
-    cluster.limit(capped, Limited::ConcurrentTasks, Some(6));
+    cluster.limit(capped, QuotaResource::ConcurrentTasks, Some(6));
     cluster.submit(steady, task(1), 20_000);
     cluster.submit(capped, task(1), 20_000);
     cluster.run(300_000);

@@ -1,9 +1,9 @@
 //! Random schedules, jobs that wait for others, and results of webhooks.
 
 use grey_core::{
-    AfterJob, BlobReference, Command, DueRun, Entry, Fire, InputFile, JobId, MissedRuns, Overlap,
-    PauseSchedule, RecordWebhooks, RemoveSchedule, ScheduleDefinition, SetSchedule, SkipRuns, State, Submit,
-    TenantId, WebhookOutcome, WebhookResult,
+    AfterJob, BlobReference, Command, DueRun, Entry, InputFile, JobId, MissedRuns, Overlap, PauseSchedule,
+    RecordWebhooks, RemoveSchedule, ScheduleDefinition, SetSchedule, SkipRuns, StartScheduledRun, State,
+    Submit, TenantId, WebhookOutcome, WebhookResult,
 };
 use grey_proof::Digest;
 
@@ -54,7 +54,13 @@ pub fn random_schedule(state: &State, kind: u8, name: u8, number: u8) -> Command
             let due_ms = expected_ms + u64::from(number % 2);
             let due = DueRun { expected_ms, due_ms, next_ms: due_ms + 1, waits: number.is_multiple_of(5) };
             let due = (!number.is_multiple_of(7)).then_some(due);
-            Command::Fire(Fire { tenant, name, due, submitter: String::new(), wall_ms: WALL_MS })
+            Command::StartScheduledRun(StartScheduledRun {
+                tenant,
+                name,
+                due,
+                submitter: String::new(),
+                wall_ms: WALL_MS,
+            })
         }
     }
 }

@@ -9,12 +9,12 @@ use grey_core::{
     AttemptResult, BlobReference, Bootstrap, Cancel, Command, ComparedResult, Content, CordonNode,
     CreateJoinToken, CreateTenant, CreateToken, DeleteContent, EnrolFounder, Entry, Epoch, FinishSecretsKey,
     Finished, FlowSubmission, ForgetNode, GroupSubmission, IdempotencyKey, JobId, JobWebhook, JoinTokenRow,
-    Limited, LockSecrets, LoseWorker, MOUNTS_LEVEL, NEWEST_FEATURE_LEVEL, NewNode, NodeAppraisal, NodeRole,
-    NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, Phase, RESOURCE_QUOTA_LEVEL, RaiseFeatureLevel,
-    RateLimit, Recover, RecoverySource, RegisterWorker, ReleaseStorage, RemoveSecret, RenewNode,
-    ReplaceSecretsKey, Report, Resources, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked,
-    SECRETS_LEVEL, STORAGE_LEVEL, SandboxLevel, SealedSecret, SetIsolation, SetIssuingAuthority, SetNetwork,
-    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
+    LockSecrets, LoseWorker, MOUNTS_LEVEL, NEWEST_FEATURE_LEVEL, NewNode, NodeAppraisal, NodeRole,
+    NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, Phase, QuotaResource, RESOURCE_QUOTA_LEVEL,
+    RaiseFeatureLevel, RateLimit, Recover, RecoverySource, RegisterWorker, ReleaseStorage, RemoveSecret,
+    RenewNode, ReplaceSecretsKey, Report, Resources, Retained, Retries, RevokeJoinToken, RevokeToken,
+    Revoked, SECRETS_LEVEL, STORAGE_LEVEL, SandboxLevel, SealedSecret, SetIsolation, SetIssuingAuthority,
+    SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
     SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, SignedRoot,
     StageSubmission, StartVerification, State, StatementVersion, StoredBytes, Submit, SuspectWorker, Target,
     TaskDefaults, TaskId, TaskLimits, TaskMount, TaskMounts, TaskNetwork, TaskOptions, TaskRange,
@@ -54,7 +54,7 @@ pub fn founded() -> (State, Vec<Vec<u8>>) {
 pub fn founded_at_newest() -> (State, Vec<Vec<u8>>) {
     let (mut state, mut log) = founded();
     for level in state.feature_level() + 1..=NEWEST_FEATURE_LEVEL {
-        let command = Command::RaiseFeatureLevel(RaiseFeatureLevel { level });
+        let command = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level));
         log.push(Entry { time_ms: state.meta().time_ms, command: command.clone() }.encode().unwrap());
         applied(&mut state, command).answer.unwrap();
     }
@@ -476,13 +476,13 @@ fn with_options(mut command: Command, level: u16) -> Command {
 /// A quota of a tenant, or the cluster's default for tenant 0.
 fn random_quota(tenant: u32, limited: u8, amount: Option<u8>) -> Command {
     let (limited, unit) = match limited % 7 {
-        0 => (Limited::Memory, 1 << 20),
-        1 => (Limited::Cpu, 100),
-        2 => (Limited::Devices("gpu".to_owned()), 1),
-        3 if tenant == 0 => (Limited::QueuedTasks, 10),
-        4 if tenant == 0 => (Limited::TasksPerSecond, 10),
-        6 => (Limited::Storage, 1 << 20),
-        _ => (Limited::ConcurrentTasks, 1),
+        0 => (QuotaResource::Memory, 1 << 20),
+        1 => (QuotaResource::Cpu, 100),
+        2 => (QuotaResource::Devices("gpu".to_owned()), 1),
+        3 if tenant == 0 => (QuotaResource::QueuedTasks, 10),
+        4 if tenant == 0 => (QuotaResource::TasksPerSecond, 10),
+        6 => (QuotaResource::Storage, 1 << 20),
+        _ => (QuotaResource::ConcurrentTasks, 1),
     };
     let tenant = (tenant > 0).then_some(TenantId(tenant));
     let limits = [(limited, amount.map(|amount| u64::from(amount) * unit))].into_iter().collect();
@@ -704,7 +704,7 @@ fn random_upgrade(seed: u8, other: u8) -> Command {
             node: Digest::of(&[seed; 32]),
             version: NodeVersion { understands: 3 + u16::from(other % 4), name: format!("0.{other}.0") },
         }),
-        1 => Command::RaiseFeatureLevel(RaiseFeatureLevel { level: 3 + u16::from(other % 4) }),
+        1 => Command::RaiseFeatureLevel(RaiseFeatureLevel::to(3 + u16::from(other % 4))),
         _ => {
             Command::SetTenantQuota(SetTenantQuota {
                 tenant: TenantId(u32::from(seed % 4)),

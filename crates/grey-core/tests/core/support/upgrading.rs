@@ -1,5 +1,7 @@
 //! A cluster that rises through the feature levels one by one, with random work at each.
 
+use std::ops::RangeInclusive;
+
 use grey_core::{
     ARRAY_PART_LEVEL, AUDIT_LEVEL, AUTOMATION_LEVEL, AdmitNode, ArrayPart, AttemptId, Cancel, Command,
     CreateJoinToken, CreateLoginToken, CreateTenant, EXEC_LEVEL, EnrolFounder, Entry, Epoch, ExecEvent,
@@ -27,22 +29,23 @@ struct Cluster {
     has_nodes: bool,
 }
 
-/// The log of a cluster that rises up to `last_level`, with `steps` random entries at each level.
-pub fn log_across_levels(seed: u8, last_level: u16, steps: usize) -> Vec<Vec<u8>> {
+/// The log of a cluster that rises through `levels`, with tasks and `steps` random entries at each.
+pub fn log_across_levels(seed: u8, levels: RangeInclusive<u16>, steps: usize) -> Vec<Vec<u8>> {
     let random = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
     let random = TestRunner::new_with_rng(ProptestConfig::default(), random);
     let has_nodes = seed.is_multiple_of(2);
     let mut cluster = Cluster { state: State::new(), log: Vec::new(), random, has_nodes };
     cluster.found();
-    loop {
-        cluster.run_jobs();
-        (0..steps).for_each(|_| cluster.random_step());
-        let level = cluster.state.feature_level() + 1;
-        if level > last_level {
-            return cluster.log;
+    for level in levels {
+        (cluster.state.feature_level() + 1..=level).for_each(|next| cluster.raise(next));
+        for step in 0..steps {
+            if step % 40 == 0 {
+                cluster.run_jobs();
+            }
+            cluster.random_step();
         }
-        cluster.raise(level);
     }
+    cluster.log
 }
 
 fn token(id: u8) -> TokenRow {
@@ -107,7 +110,7 @@ impl Cluster {
             let version = NodeVersion { understands: level, name: String::new() };
             self.propose(Command::SetNodeVersion(SetNodeVersion { node, version }));
         }
-        self.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel { level }));
+        self.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         assert_eq!(self.state.feature_level(), level);
         if self.has_nodes {
             self.admit_workers();
