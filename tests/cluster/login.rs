@@ -131,6 +131,57 @@ fn people_and_ci_jobs_log_in_and_get_the_rights_of_their_rules() {
     assert!(ran.status == 2 && ran.errors.contains("no context `missing`"), "{}", ran.errors);
 }
 
+/// The claims of a job of GitLab that a member of the group `platform` has started.
+fn gitlab_job(site: &Site, project: &str) -> Value {
+    json!({
+        "iss": site.provider.issuer(), "aud": CLIENT, "exp": now_s() + 300,
+        "sub": format!("project_path:{project}:ref_type:branch:ref:main"), "project_path": project,
+        "pipeline_id": "455", "job_id": "1123", "user_login": "ada", "groups_direct": ["platform"],
+    })
+}
+
+#[test]
+fn ci_job_does_not_get_the_rights_of_the_person_who_started_it() {
+    let rules = "[[oidc.corp.rule]]\nclaims = { groups_direct = \"platform\" }\nrole = \"operator\"\n\
+                 [[oidc.corp.rule]]\nclaims = { project_path = \"acme/*\" }\nrole = \"viewer\"\ntenant = \"blue\"\n";
+    let site = Site::with(vec![("k1", Key::ed25519())], "", rules);
+    let log_in = |claims: &Value| site.exchange(site.provider.token("k1", claims), None);
+    let mut of_github = site.claims();
+    (of_github["repository"], of_github["run_id"]) = ("other/app".into(), "7".into());
+    for job in [gitlab_job(&site, "other/app"), of_github] {
+        let reason = refusal(log_in(&job));
+        assert!(reason.contains("the rules that match it are for people"), "{reason}");
+    }
+    let of_project = log_in(&gitlab_job(&site, "acme/app")).unwrap().status;
+    assert_eq!(
+        (of_project.role.to_string().as_str(), of_project.tenant.as_deref()),
+        ("viewer", Some("blue"))
+    );
+    let mut person = site.claims();
+    (person["groups"], person["groups_direct"]) = (Value::Null, json!(["platform"]));
+    assert_eq!(log_in(&person).unwrap().status.role.to_string(), "operator");
+}
+
+#[test]
+fn key_for_gives_people_and_programs_of_one_group_different_roles() {
+    let rules = [("programs", "viewer"), ("people", "submitter")].map(|(holders, role)| {
+        format!(
+            "[[oidc.corp.rule]]\nfor = \"{holders}\"\nclaims = {{ groups_direct = \"platform\" }}\n\
+             role = \"{role}\"\ntenant = \"blue\"\n"
+        )
+    });
+    let site = Site::with(vec![("k1", Key::ed25519())], "audience = \"programs\"\n", &rules.concat());
+    let role = |claims: &Value| {
+        site.exchange(site.provider.token("k1", claims), None).unwrap().status.role.to_string()
+    };
+    assert_eq!(role(&gitlab_job(&site, "other/app")), "viewer");
+    let mut member = site.claims();
+    (member["groups"], member["groups_direct"]) = (Value::Null, json!(["platform"]));
+    assert_eq!(role(&member), "submitter");
+    member["aud"] = "programs".into();
+    assert_eq!(role(&member), "viewer");
+}
+
 #[test]
 fn command_line_uses_its_own_client_and_remembers_its_provider() {
     let settings = format!(

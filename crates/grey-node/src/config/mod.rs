@@ -41,7 +41,7 @@ use log::log;
 pub use log::{LogConfig, LogFormat};
 pub use mounts::MountConfig;
 pub(crate) use mounts::all_labels;
-pub use oidc::{OidcProvider, OidcRule, RuleTenant};
+pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
 pub use prices::Prices;
 use reader::{Problems, Section};
 pub use retention::Retention;

@@ -28,6 +28,14 @@ pub enum RuleTenant {
     OfClaim(String),
 }
 
+/// The holders of ID tokens to which a rule applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RuleHolders {
+    People,
+    /// CI jobs and service accounts.
+    Programs,
+}
+
 /// A rule: identities with these claims get a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OidcRule {
@@ -35,6 +43,8 @@ pub struct OidcRule {
     pub claims: BTreeMap<String, String>,
     pub role: Role,
     pub tenant: RuleTenant,
+    /// The key `for`. Without it, the rule's claims decide whether it applies to CI jobs.
+    pub holders: Option<RuleHolders>,
 }
 
 /// An identity provider.
@@ -62,6 +72,13 @@ pub struct OidcProvider {
     pub token_ms: u64,
     /// The rules in their order. The first that matches counts.
     pub rules: Vec<OidcRule>,
+}
+
+impl OidcProvider {
+    /// The clients with which people log in.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = &str> {
+        self.client_id.iter().chain(&self.cli_client_id).map(String::as_str)
+    }
 }
 
 /// Checks a URL of a provider or of Grey.
@@ -97,7 +114,16 @@ fn token_ms(text: &str) -> Result<u64, String> {
     is_right.then_some(time_ms).ok_or_else(|| "it must be from 1m to 7d".to_owned())
 }
 
-fn rule(mut section: Section<'_>) -> Option<OidcRule> {
+fn holders(text: &str, has_client: bool) -> Result<RuleHolders, String> {
+    match text {
+        "people" if has_client => Ok(RuleHolders::People),
+        "people" => Err("people log in with a client; give the provider a `client_id`".to_owned()),
+        "programs" => Ok(RuleHolders::Programs),
+        _ => Err("it must be \"people\" or \"programs\"".to_owned()),
+    }
+}
+
+fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
     let claims = section.entries("claims", "a text", |value| value.as_str().map(str::to_owned));
     // Some issuers authenticate everybody in the world.
     if claims.is_empty() {
@@ -131,8 +157,9 @@ fn rule(mut section: Section<'_>) -> Option<OidcRule> {
         };
         section.wrong("tenant", problem);
     }
+    let holders = section.parsed("for", |text| holders(text, has_client));
     section.end();
-    Some(OidcRule { claims, role: role?, tenant })
+    Some(OidcRule { claims, role: role?, tenant, holders })
 }
 
 fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
@@ -155,11 +182,12 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
     let client_secret_file = section.parsed("client_secret_file", directory);
     let web_url = section.parsed("web_url", url).map(|url| url.trim_end_matches('/').to_owned());
     let token_ms = section.parsed("token_valid", token_ms).unwrap_or(TOKEN_MS);
+    let has_client = section.has("client_id") || section.has("cli_client_id");
     let rules = section.list_of_tables("rule");
     if rules.is_empty() || rules.len() > MAX_RULES {
         section.wrong("rule", format!("it has {} rules; 1 to {MAX_RULES} are expected", rules.len()));
     }
-    let rules = rules.into_iter().filter_map(rule).collect();
+    let rules = rules.into_iter().filter_map(|section| rule(section, has_client)).collect();
     section.end();
     let (issuer, audience) = (issuer?, audience?);
     Some(OidcProvider {
@@ -250,6 +278,8 @@ mod tests {
                 "belongs to no tenant",
             ),
             ("[[oidc.a.rule]]\nclaims = { a = \"b\" }\nrole = \"root\"\n", "oidc.a.rule[0].role"),
+            ("[[oidc.a.rule]]\nfor = \"jobs\"\n", "\"people\" or \"programs\""),
+            ("[[oidc.a.rule]]\nfor = \"people\"\n", "give the provider a `client_id`"),
         ] {
             let errors = read(&format!("{provider}{rule}")).unwrap_err();
             assert!(errors.contains(told), "{errors}");

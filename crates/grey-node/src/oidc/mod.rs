@@ -1,5 +1,6 @@
 //! Logins by OpenID Connect: ID tokens of the operator's providers, checked and mapped to a tenant and a role.
 
+mod holder;
 mod keys;
 mod rules;
 mod token;
@@ -132,7 +133,7 @@ impl Providers {
         check_claims(&claims, config, wall_ms() / 1_000)?;
         check_party(&claims, config)?;
         let nonce = login_nonce(&claims, nonce, config)?;
-        let (role, tenant) = rules::mapped(&config.rules, &claims).inspect_err(|reason| {
+        let (role, tenant) = rules::mapped(config, &claims).inspect_err(|reason| {
             tracing::info!(provider = config.name, name = name(&claims), reason, "a login was refused");
         })?;
         let mut subject: String = text(&claims, "sub").unwrap_or_default().to_owned();
@@ -182,14 +183,8 @@ fn login_nonce(
 
 /// Checks the audience and the times of a token whose issuer and signature are right.
 fn check_claims(claims: &Map<String, Value>, config: &OidcProvider, now_s: u64) -> Result<(), String> {
-    let clients = [config.client_id.as_deref(), config.cli_client_id.as_deref()];
-    let is_own = |audience: &str| audience == config.audience || clients.contains(&Some(audience));
-    let is_for_grey = match claims.get("aud") {
-        Some(Value::String(audience)) => is_own(audience),
-        Some(Value::Array(audiences)) => audiences.iter().filter_map(Value::as_str).any(is_own),
-        _ => false,
-    };
-    if !is_for_grey {
+    let mut audiences = config.clients().chain([config.audience.as_str()]);
+    if !audiences.any(|audience| holder::has_audience(claims, audience)) {
         return Err(format!("the ID token has another audience than `{}`", config.audience));
     }
     // Times can have fractions of seconds.
@@ -208,13 +203,12 @@ fn check_claims(claims: &Map<String, Value>, config: &OidcProvider, now_s: u64) 
 /// A token for several audiences names the client that asked for it (OpenID Connect Core, section 3.1.3.7).
 fn check_party(claims: &Map<String, Value>, config: &OidcProvider) -> Result<(), String> {
     let has_others = claims.get("aud").and_then(Value::as_array).is_some_and(|all| all.len() > 1);
-    let clients = [config.client_id.as_deref(), config.cli_client_id.as_deref()];
-    if !has_others || clients == [None, None] {
+    if !has_others || config.clients().next().is_none() {
         return Ok(());
     }
     match text(claims, "azp") {
         None => Err("the ID token has several audiences, and does not name its client in `azp`".to_owned()),
-        party if clients.contains(&party) => Ok(()),
+        Some(party) if config.clients().any(|client| client == party) => Ok(()),
         Some(_) => Err("the ID token was made for another client".to_owned()),
     }
 }
