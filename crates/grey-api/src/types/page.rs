@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::types::RetriesRequest;
-use crate::words::{SandboxName, StageState};
+use super::jobs::RetriesRequest;
+use super::words::{SandboxName, StageState};
 
 /// The identity of the sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -9,9 +9,9 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::address::Address;
+use super::address::Address;
+use super::trust::Trust;
 use crate::system::connect_socket;
-use crate::trust::Trust;
 
 /// TCP keepalive: the idle time before the first probe, the interval of probes, and their number.
 const ASK_AFTER: Duration = Duration::from_secs(10);

@@ -12,10 +12,10 @@ use hyper::body::Frame;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
-use crate::client::{ANSWER_TIMEOUT, Body, Client, ClientError};
+use super::retry::{Attempts, Repeat};
+use super::{ANSWER_TIMEOUT, Body, Client, ClientError};
 use crate::problem::ErrorCode;
-use crate::retry::{Attempts, Repeat};
-use crate::types::{StreamEnd, StreamedJob};
+use crate::types::jobs::{StreamEnd, StreamedJob};
 
 /// The most bytes in flight without an answer. A node holds up to 2 batches of 1 MiB and a read buffer before it
 /// answers. This limit is higher, so that client and node never wait for each other.
@@ -375,7 +375,7 @@ impl<'c> TaskStream<'c> {
 mod tests {
     #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
     use super::*;
-    use crate::address::Address;
+    use crate::client::address::Address;
     use std::path::Path;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{UnixListener, UnixStream};

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::endpoints::Endpoint;
-use crate::parameters;
+use super::endpoints::Endpoint;
+use super::parameters;
 use crate::rights::{Right, Role};
 
 /// Media type of one JSON document per line.

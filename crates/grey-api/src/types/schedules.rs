@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::types::JobRequest;
-use crate::words::{MissedRunsRule, OverlapRule};
+use super::jobs::JobRequest;
+use super::words::{MissedRunsRule, OverlapRule};
 
 /// A schedule to create or replace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]

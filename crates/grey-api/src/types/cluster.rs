@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::types_authority::IssuingKeyStatus;
-use crate::types_backup::BackupStatus;
-use crate::types_page::CommitTimes;
-use crate::types_retention::RetentionStatus;
-use crate::types_secrets::SecretsKeyStatus;
-use crate::types_servers::ServerStatus;
-use crate::words::{
+use super::authority::IssuingKeyStatus;
+use super::backup::BackupStatus;
+use super::page::CommitTimes;
+use super::retention::RetentionStatus;
+use super::secrets::SecretsKeyStatus;
+use super::servers::ServerStatus;
+use super::words::{
     ClosureName, NetworkName, PresenceName, PressureLevel, RootClassName, SandboxName, TierName,
 };
 

@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, TrustAnchor};
 use rustls::{ClientConfig, RootCertStore, SignatureScheme};
 
-use crate::expired::AcceptsExpired;
+use super::expired_certificate::AcceptsExpired;
 
 /// The most bytes that a file of root certificates may have.
 pub const MAX_TRUST_BYTES: usize = 256 * 1024;

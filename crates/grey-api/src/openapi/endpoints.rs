@@ -3,43 +3,43 @@
 use serde_json::Value;
 use utoipa::OpenApi;
 
-use crate::description;
+use super::description;
 use crate::problem::{ErrorCode, Problem};
 use crate::rights::{Right, Role};
-use crate::types::{
-    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
-    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
-    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
-    TimeoutRequest,
-};
-use crate::types_access::{
+use crate::types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
     LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
     TenantRequest, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest,
     WidestNetwork,
 };
-use crate::types_audit::{AuditEntry, AuditList};
-use crate::types_authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
-use crate::types_backup::BackupStatus;
-use crate::types_blobs::{BlobCreated, BlobQuery, BlobsMissing};
-use crate::types_cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
-use crate::types_ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
-use crate::types_login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
-use crate::types_page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
-use crate::types_proof::ExecutionKey;
-use crate::types_quota::{QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
-use crate::types_retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
-use crate::types_schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
-use crate::types_secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-use crate::types_servers::{ReplicationStatus, ServerStatus};
-use crate::types_surroundings::{MountRequest, TreeRequest};
-use crate::types_trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
-use crate::types_usage::{
+use crate::types::audit::{AuditEntry, AuditList};
+use crate::types::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
+use crate::types::backup::BackupStatus;
+use crate::types::blobs::{BlobCreated, BlobQuery, BlobsMissing};
+use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
+use crate::types::jobs::{
+    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
+    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
+    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
+};
+use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
+use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+use crate::types::proof::ExecutionKey;
+use crate::types::quota::{QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
+use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
+use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
+use crate::types::servers::{ReplicationStatus, ServerStatus};
+use crate::types::surroundings::{MountRequest, TreeRequest};
+use crate::types::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
+use crate::types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };
-use crate::types_verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
-use crate::types_webhooks::WebhookStatus;
-use crate::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
+use crate::types::verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
+use crate::types::webhooks::WebhookStatus;
+use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
 
 /// The most bytes of a request's body: a submission's JSON is several times its encoded size.
 pub const MAX_REQUEST_BYTES: usize = 16 * 1024 * 1024;
@@ -684,7 +684,7 @@ mod tests {
             assert_eq!(operation["summary"].as_str(), Some(endpoint.summary));
             assert_eq!(operation["security"].is_null(), endpoint.needs == Right::None);
             for (name, _) in endpoint.query {
-                let schema = crate::parameters::in_query(endpoint.path, name);
+                let schema = crate::openapi::parameters::in_query(endpoint.path, name);
                 assert!(schema.is_some(), "{}: give `{name}` a schema in parameters.rs", endpoint.path);
             }
         }

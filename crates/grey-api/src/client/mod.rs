@@ -1,5 +1,16 @@
 //! A client over few connections: HTTP/1.1 on a unix socket, on the loopback interface, or over TLS.
 
+pub(crate) mod address;
+pub(crate) mod connect;
+mod expired_certificate;
+mod failover;
+mod request_body;
+pub(crate) mod retry;
+pub(crate) mod slow_response;
+pub(crate) mod task_stream;
+mod token;
+pub(crate) mod trust;
+
 use std::fs::File;
 use std::io::Seek;
 use std::sync::Arc;
@@ -17,15 +28,15 @@ use tokio::sync::Mutex;
 use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinSet;
 
-use crate::address::Address;
-use crate::connect::{self, Backlog};
-use crate::failover::{Alternatives, Watched};
 use crate::problem::{ErrorCode, Problem};
-use crate::request_body::{FileBody, PiecesBody, SendableBody};
-use crate::retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
-use crate::slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
-use crate::token::Token;
-use crate::trust::Trust;
+use address::Address;
+use connect::Backlog;
+use failover::{Alternatives, Watched};
+use request_body::{FileBody, PiecesBody, SendableBody};
+use retry::{Attempts, Repeat, Retries, RetryOptions, may_have_effect, with_doubt};
+use slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
+use token::Token;
+use trust::Trust;
 
 /// The most bytes of a response that is read as a whole.
 const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;

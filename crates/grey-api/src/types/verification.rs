@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::words::{AttemptOutcome, VerdictName};
+use super::words::{AttemptOutcome, VerdictName};
 
 fn one() -> u32 {
     1

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::rights::Role;
-use crate::types_quota::{QuotaRequest, TenantQuota};
-use crate::types_retention::StoredContent;
-use crate::types_servers::ReplicationStatus;
-use crate::types_trust::NodeAppraisalStatus;
-use crate::words::{
+use super::quota::{QuotaRequest, TenantQuota};
+use super::retention::StoredContent;
+use super::servers::ReplicationStatus;
+use super::trust::NodeAppraisalStatus;
+use super::words::{
     ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
 };
+use crate::rights::Role;
 
 /// A tenant's defaults for omitted fields of its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::types::TaskResult;
-use crate::words::{TaskState, TasksText};
+use super::jobs::TaskResult;
+use super::words::{TaskState, TasksText};
 
 /// Tasks of which a client wants to know the end.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]

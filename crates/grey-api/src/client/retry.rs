@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::client::ClientError;
+use super::ClientError;
 use crate::problem::ErrorCode;
 
 /// The cost of a retry and the return of a success, in thousandths of a token.

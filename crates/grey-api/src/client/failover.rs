@@ -10,9 +10,9 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::address::Address;
-use crate::connect::{Backlog, Wire, connect};
-use crate::trust::Trust;
+use super::address::Address;
+use super::connect::{Backlog, Wire, connect};
+use super::trust::Trust;
 
 /// The silence of a connection before each probe, and the timeout of a probe.
 const PROBE_AFTER: Duration = Duration::from_secs(4);

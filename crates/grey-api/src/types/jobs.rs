@@ -1,20 +1,19 @@
-//! Requests and responses. Identifiers are texts such as `j17` and `t42`, digests 64 hexadecimal digits, times
-//! milliseconds since 1970.
+//! Requests and responses about jobs and tasks.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::problem::Problem;
-use crate::types_page::TaskResources;
-use crate::types_surroundings::{MountRequest, TreeRequest};
-use crate::types_verification::{TaskVerification, VerdictCounts};
-use crate::types_webhooks::WebhookStatus;
-use crate::words::{
+use super::page::TaskResources;
+use super::surroundings::{MountRequest, TreeRequest};
+use super::verification::{TaskVerification, VerdictCounts};
+use super::webhooks::WebhookStatus;
+use super::words::{
     AttemptOutcome, EstimateSource, EventName, ExecutorName, JobState, NetworkName, RequiredTier,
     SandboxName, TaskState, VerdictName, VerifyPolicy,
 };
+use crate::problem::Problem;
 
 /// Number of retries of a task, by cause of the failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -4,7 +4,7 @@ use grey_proof::AuditRecord;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::words::AuditOutcomeName;
+use super::words::AuditOutcomeName;
 
 /// A change of tenants, tokens, nodes or the cluster, or refused requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

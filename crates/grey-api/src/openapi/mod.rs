@@ -1,0 +1,5 @@
+//! The table of endpoints, and the OpenAPI description that is made from it.
+
+mod description;
+pub(crate) mod endpoints;
+mod parameters;

@@ -1,0 +1,25 @@
+//! Requests and responses. Identifiers are texts such as `j17` and `t42`, digests 64 hexadecimal digits, times
+//! milliseconds since 1970.
+
+pub(crate) mod access;
+pub(crate) mod audit;
+pub(crate) mod authority;
+pub(crate) mod backup;
+pub(crate) mod blobs;
+pub(crate) mod cluster;
+pub(crate) mod ended;
+pub(crate) mod jobs;
+pub(crate) mod login;
+pub(crate) mod page;
+pub(crate) mod proof;
+pub(crate) mod quota;
+pub(crate) mod retention;
+pub(crate) mod schedules;
+pub(crate) mod secrets;
+pub(crate) mod servers;
+pub(crate) mod surroundings;
+pub(crate) mod trust;
+pub(crate) mod usage;
+pub(crate) mod verification;
+pub(crate) mod webhooks;
+pub(crate) mod words;
