@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
-use crate::message::{self, FromShim, ToShim};
-use crate::pattern::Pattern;
-use crate::plan::{Consumed, Fence, NotStarted, Plan, PlannedInput, REPORT_BYTES as LENGTH, Report, Stage};
+use crate::os::fence::Fence;
+use crate::os::system::Consumed;
+use crate::output::pattern::Pattern;
+use crate::protocol::message::{self, FromShim, ToShim};
+use crate::protocol::plan::{NotStarted, Plan, PlannedInput, REPORT_BYTES as LENGTH, Report, Stage};
 
 /// The length of a report.
 pub const REPORT_BYTES: usize = LENGTH;

@@ -6,10 +6,10 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use rustix::process::{Resource, Rlimit};
 
-use crate::call_filter::{self, Sockets};
-use crate::plan::LAUNCH_ARGUMENT;
+use crate::os::system::{self, SingleThread};
+use crate::protocol::plan::LAUNCH_ARGUMENT;
+use crate::sandbox::seccomp::{self, Sockets};
 use crate::shim;
-use crate::system::{self, SingleThread};
 
 /// The exit status of a shim that was started by hand or could not do its work.
 const FAILED: i32 = 125;
@@ -32,7 +32,7 @@ fn run() -> ! {
         system::exit_now(FAILED)
     });
     // Built here, the filter of most tasks exists in every guard.
-    let _ = call_filter::with_sockets(Sockets::Local);
+    let _ = seccomp::with_sockets(Sockets::Local);
     shim::serve(&thread, socket)
 }
 

@@ -5,28 +5,26 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use grey_core::{AttemptId, Epoch, FullObstacle, NetworkObstacle, SandboxLevel, TaskId};
+use grey_core::{FullObstacle, NetworkObstacle, SandboxLevel};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::pipe::PipeFlags;
 
-use crate::call_filter::{self, Sockets};
-use crate::clock::{monotonic_ns, timespec};
-use crate::confine;
-use crate::confinement::Confinement;
-use crate::confiner::{Confiner, Sees, Unconfinable};
-use crate::connection::{Found, Outgoing};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
-use crate::mailbox::{Ending, Mailbox};
-use crate::message::{Clock, End, ToShim};
-use crate::network_namespace::open_devices;
-use crate::plan::{Enclosure, Fence, LAUNCH_ARGUMENT, Plan, Report};
-use crate::record;
+use crate::guard::enter_sandbox;
+use crate::os::clock::{monotonic_ns, timespec};
+use crate::os::fence::Fence;
+use crate::protocol::message::{Clock, End, PROBE, ToShim};
+use crate::protocol::plan::{Enclosure, LAUNCH_ARGUMENT, Plan, Report};
+use crate::protocol::record;
+use crate::sandbox::network::namespace::open_devices;
+use crate::sandbox::network::spec::{Gateway, Network};
+use crate::sandbox::prepare::{Confiner, Sees, Unconfinable};
+use crate::sandbox::seccomp::{self, Sockets};
+use crate::sandbox::spec::Confinement;
+use crate::shim_client::connection::{Found, Outgoing};
+use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
-use crate::task_network::{Gateway, Network};
-
-/// The attempt id of a probe, which belongs to no task.
-pub(crate) const PROBE: AttemptId = AttemptId { task: TaskId(0), epoch: Epoch(0) };
 
 /// The memory cap of a probe, which writes a few small files.
 const PROBE_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
@@ -106,7 +104,7 @@ pub(crate) fn probe_full<'a>(
     if !has_limits {
         return Err(refused(FullObstacle::NoLimits, "see above".to_owned()));
     }
-    if call_filter::with_sockets(Sockets::Local).is_none() {
+    if seccomp::with_sockets(Sockets::Local).is_none() {
         return Err(refused(FullObstacle::UnknownProcessor, std::env::consts::ARCH.to_owned()));
     }
     if fence == Fence::UserNamespaces && rustix::process::geteuid().is_root() {
@@ -132,8 +130,8 @@ pub(crate) fn probe_full<'a>(
         }
         Ok(Answer::Refused(error, step)) => {
             let obstacle = match step {
-                confine::USER_REFUSED => FullObstacle::NoOwnUser,
-                confine::FILTER_REFUSED => FullObstacle::NoFilter,
+                enter_sandbox::USER_REFUSED => FullObstacle::NoOwnUser,
+                enter_sandbox::FILTER_REFUSED => FullObstacle::NoFilter,
                 _ => FullObstacle::NoPrivateRoot,
             };
             Err(refused(obstacle, error.to_string()))

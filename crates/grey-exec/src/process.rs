@@ -13,22 +13,23 @@ use grey_agent::{
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{AttemptId, LimitsObstacle, Outcome, Resources, SandboxLevel, TaskLimits, TaskOptions};
 
+use crate::attempt::limits::Limits;
+use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
 use crate::attempt::{self, Ground, Ran, never_ran, stopped};
-use crate::capture::Brought;
 use crate::cgroup::{Groups, Mounted, Unenforceable};
-use crate::confiner::{Confiner, Unconfinable};
-use crate::connection::Found;
 use crate::directory::WorkDirectory;
-use crate::enclosure::Limits;
 use crate::error::ExecError;
-use crate::exec::{self, ExecOrder, ExecStreams};
-use crate::image_root;
-use crate::pending_control::PendingControl;
-use crate::plan::Fence;
+use crate::exec::{self, ExecStreams};
+use crate::os::fence::Fence;
+use crate::output::capture::Brought;
 use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
+use crate::protocol::exec_order::ExecOrder;
+use crate::sandbox::image_root;
+use crate::sandbox::network::spec::NetworkOptions;
+use crate::sandbox::prepare::{Confiner, Unconfinable};
+use crate::shim_client::connection::Found;
+use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
-use crate::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
-use crate::task_network::NetworkOptions;
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
 const ACCEPTED: usize = WORKER_SLOTS as usize;

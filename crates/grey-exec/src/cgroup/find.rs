@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use grey_core::LimitsObstacle;
 
 use super::Unenforceable;
-use crate::mount_table::{MOUNT_TABLE, Mount};
+use crate::os::mount_table::{MOUNT_TABLE, Mount};
 
 /// The group in which `grey-worker.service` starts the worker. The worker creates it where systemd does not, because
 /// version 2 allows processes only in groups without divided controllers.

@@ -2,6 +2,7 @@
 //! process.
 
 mod find;
+pub(crate) mod handles;
 mod hierarchy;
 
 use std::collections::BTreeSet;

@@ -1,0 +1,801 @@
+//! One attempt, from its directory to its outcome, on a thread of its own.
+//!
+//! The shim ends the attempt: at its timeout, at the end of the lease, or on request. This thread stores its output and
+//! collects its files. Another worker can take over at any moment.
+
+pub(crate) mod limits;
+mod prepare;
+pub(crate) mod shortage;
+mod start_fault;
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::time::Duration;
+
+use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
+use grey_core::limits::MESSAGE_BYTES;
+use grey_core::{AttemptId, Outcome, SandboxLevel, Usage, UsageSource, amount};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
+use rustix::pipe::PipeFlags;
+use rustix::process::Signal;
+
+use crate::directory::{AttemptDirectory, STDERR, STDOUT, WORK, WorkDirectory};
+use crate::guard::enter_sandbox::NETWORK_REFUSED;
+use crate::guard::secret_files::SECRETS_REFUSED;
+use crate::noop::wall_clock_ms;
+use crate::os::clock::{in_ns, monotonic_ns, timespec};
+use crate::os::fence::Fence;
+use crate::output::capture::{Brought, Capture, Taken};
+use crate::output::collect::{Collected, Refusal, collect};
+use crate::output::watch::OutputWatch;
+use crate::protocol::message::{Clock, End, Halted, ToShim};
+use crate::protocol::plan::{NotStarted, Report, Stage};
+use crate::protocol::record::{self, Kept};
+use crate::sandbox::network::spec::{Network, NetworkOptions};
+use crate::sandbox::prepare::{Confined, Confiner, Sees};
+use crate::sandbox::surroundings;
+use crate::shim_client::connection::{Found, Outgoing};
+use crate::shim_client::mailbox::{Ending, Mailbox};
+use crate::shim_client::pending_control::{NotAsked, PendingControl};
+use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
+use limits::{Enclosed, Limits};
+use shortage::{Shortages, is_shortage};
+use start_fault::is_fault_of_task;
+
+/// Bytes moved from a stream at once: a pipe's usual capacity.
+const READ_BYTES: usize = 64 * 1024;
+/// The retry interval for output that does not fit on the disk.
+const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Outcome and message of a stopped attempt.
+pub(crate) fn stopped(reason: StopReason) -> (Outcome, &'static str) {
+    match reason {
+        StopReason::Cancelled => (Outcome::Cancelled, "the task was cancelled"),
+        StopReason::Infrastructure | StopReason::Drained => {
+            (Outcome::Infrastructure, "the worker stopped the attempt")
+        }
+    }
+}
+
+/// The result of an attempt that never ran.
+pub(crate) fn never_ran(
+    attempt: AttemptId,
+    sandbox: SandboxLevel,
+    outcome: Outcome,
+    message: &str,
+) -> Executed {
+    Executed {
+        attempt,
+        outcome,
+        sandbox,
+        usage_source: UsageSource::None,
+        usage: Usage { started_at_ms: wall_clock_ms(), ..Usage::default() },
+        stdout: Captured::Inline(Vec::new()),
+        stderr: Captured::Inline(Vec::new()),
+        files: Vec::new(),
+        message: bounded(message),
+    }
+}
+
+fn bounded(message: &str) -> String {
+    let end = message.floor_char_boundary(MESSAGE_BYTES);
+    message.get(..end).unwrap_or_default().to_owned()
+}
+
+/// Parts that all attempts of an executor share.
+pub(crate) struct Ground<'a> {
+    pub(crate) work: &'a WorkDirectory,
+    pub(crate) shim_client: &'a ShimClient,
+    pub(crate) fence: Fence,
+    pub(crate) shortages: &'a Shortages,
+    /// The limits of the level `limits`, or why they cannot be enforced.
+    pub(crate) limits: Result<&'a Limits, &'a str>,
+    /// The surroundings of the level `full`; `None` if they cannot be made.
+    pub(crate) confiner: Option<&'a Confiner>,
+    pub(crate) network: &'a NetworkOptions,
+}
+
+/// The result of [`run`] and [`resume`].
+pub(crate) enum Ran {
+    Ended(Box<Executed>),
+    /// The attempt goes on, and the next worker adopts it.
+    Left,
+    /// The machine lacks a resource for the start. Nothing has run. The caller removes what was prepared.
+    Lacked(io::Error),
+}
+
+/// Runs an attempt to its end and returns when every process of it is gone. Calls `started` when the program runs.
+pub(crate) fn run(
+    ground: &Ground<'_>,
+    execution: &Execution,
+    pending_control: &PendingControl,
+    brought: &[Arc<Brought>; 2],
+    started: &dyn Fn(),
+) -> Ran {
+    let (started_at_ms, started_ns) = (wall_clock_ms(), monotonic_ns());
+    let (attempt, level) = (execution.attempt, ground.fence.level());
+    let never = |outcome, message: &str| Ran::Ended(Box::new(never_ran(attempt, level, outcome, message)));
+    let failed = |what: &str, error: io::Error| {
+        if is_shortage(&error) {
+            Ran::Lacked(error)
+        } else {
+            never(Outcome::Infrastructure, &format!("{what}: {error}"))
+        }
+    };
+    let directory = match ground.work.create(attempt, &execution.tenant) {
+        Ok(directory) => directory,
+        Err(error) => return failed("the attempt's directory cannot be created", error),
+    };
+    let mut plan = match prepare::plan(ground.fence, execution, &directory) {
+        Ok(plan) => plan,
+        Err(message) => return never(Outcome::Infrastructure, &message),
+    };
+    let enclosed = match (&execution.spec.options.limits, ground.limits) {
+        (None, _) => None,
+        (Some(named), Ok(limits)) => match limits.enclose(&execution.spec, named) {
+            Ok(enclosure) => {
+                plan.enclosure = Some(enclosure.clone());
+                Some(Enclosed::new(limits, enclosure))
+            }
+            Err(error) => return failed("the attempt's control group cannot be prepared", error),
+        },
+        (Some(_), Err(why)) => {
+            return never(Outcome::Infrastructure, &format!("this worker cannot limit tasks: {why}"));
+        }
+    };
+    let confined = match (execution.spec.options.full_isolation, ground.confiner, &enclosed) {
+        (None, _, _) => None,
+        (Some(()), Some(confiner), Some(enclosed)) => {
+            plan.network = Network::of(&execution.spec, ground.network);
+            let common = surroundings::common(&execution.surroundings, &directory.path);
+            let common = common.filter(|_| ground.shim_client.takes_prepared());
+            let sees = common.map_or(Sees::Own, Sees::Common);
+            let memory_cap_bytes = enclosed.memory_cap_bytes();
+            match confiner.confine(&plan.work(), memory_cap_bytes, plan.network.as_ref(), sees) {
+                Ok((mut confinement, confined)) => {
+                    let mut shown = execution.surroundings.clone();
+                    if !ground.shim_client.takes_devices() {
+                        shown.devices.clear();
+                    }
+                    if confinement.prepared().is_none()
+                        && let Err(message) = surroundings::add(&shown, &directory.path, &mut confinement)
+                    {
+                        return never(Outcome::InputRefused, &message);
+                    }
+                    plan.confinement = Some(confinement);
+                    Some(confined)
+                }
+                Err(error) => return failed("the attempt's user and network cannot be prepared", error),
+            }
+        }
+        (Some(()), ..) => {
+            let message = "this worker cannot run tasks at the level `full`: see `grey doctor`";
+            return never(Outcome::Infrastructure, message);
+        }
+    };
+    let level = level_of(enclosed.as_ref(), confined.as_ref(), level);
+    let made = record::write(&plan, &execution.record).and_then(|file| {
+        let (stdout, stderr, mailbox) = (pipe()?, pipe()?, Arc::new(Mailbox::new()?));
+        let pipes = [stdout[0].try_clone()?, stderr[0].try_clone()?];
+        Ok((file, stdout, stderr, mailbox, pipes))
+    });
+    let (file, [stdout, their_stdout], [stderr, their_stderr], mailbox, pipes) = match made {
+        Ok(made) => made,
+        Err(error) => return failed("the attempt cannot be watched", error),
+    };
+    let asked = pending_control.begin(|timeout_ms| {
+        let clock = Clock { started_ns, started_at_ms, timeout_ms };
+        let message = ToShim::Start(attempt, ground.fence, clock);
+        let descriptors = vec![file, their_stdout, their_stderr, stdout, stderr];
+        ground.shim_client.start(attempt, Outgoing { message, descriptors }, &mailbox)?;
+        if let Some(grace_ms) = execution.spec.options.stop_grace_ms {
+            ground.shim_client.say(ToShim::Grace(attempt, grace_ms));
+        }
+        Ok(())
+    });
+    match asked {
+        Ok(()) => {}
+        Err(NotAsked::Stopped(reason)) => {
+            let (outcome, message) = stopped(reason);
+            return never(outcome, message);
+        }
+        Err(NotAsked::Failed(error)) => return failed("the shim cannot be started", error),
+    }
+    let [out, err] = brought.clone();
+    let captures = [Capture::new(STDOUT, out), Capture::new(STDERR, err)];
+    let ran = (started_ns, started_at_ms);
+    let pipes = pipes.map(Some);
+    let watched = Watched { level, mailbox, captures, pipes, enclosed, confined, may_begin_again: true };
+    Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
+}
+
+/// Resumes an attempt that a shim holds, and ends as [`run`] does. Its inputs are not available, so an attempt whose
+/// start lacked a resource fails instead of starting again.
+pub(crate) fn resume(
+    ground: &Ground<'_>,
+    execution: &Execution,
+    found: Found,
+    pending_control: &PendingControl,
+    brought: &[Arc<Brought>; 2],
+    started: &dyn Fn(),
+) -> Ran {
+    let resumed = ground.work.reopen(found.attempt).and_then(|directory| {
+        let [out, err] = brought.clone();
+        let captures = [Capture::resume(STDOUT, out, &directory)?, Capture::resume(STDERR, err, &directory)?];
+        Ok((directory, captures))
+    });
+    let (directory, captures) = match resumed {
+        Ok(resumed) => resumed,
+        Err(error) => {
+            // Without the directory, its output cannot be stored.
+            ground.shim_client.release(found.attempt);
+            found.mailbox.wait_for_guard(SHIM_TIMEOUT);
+            let message = format!("the attempt cannot continue in its directory: {error}");
+            let level = ground.fence.level();
+            return Ran::Ended(Box::new(never_ran(found.attempt, level, Outcome::Infrastructure, &message)));
+        }
+    };
+    let pipes = found.pipes.map_or([None, None], |pipes| pipes.map(Some));
+    let ran = (found.clock.started_ns, found.clock.started_at_ms);
+    // The attempt keeps the fence with which it was started.
+    let Kept { enclosure, confinement, .. } = found.kept;
+    let enclosed =
+        enclosure.zip(ground.limits.ok()).map(|(enclosure, limits)| Enclosed::new(limits, enclosure));
+    let confined =
+        confinement.zip(ground.confiner).map(|(confinement, confiner)| confiner.resume(&confinement));
+    let level = level_of(enclosed.as_ref(), confined.as_ref(), found.fence.level());
+    let mailbox = found.mailbox;
+    let watched = Watched { level, mailbox, captures, pipes, enclosed, confined, may_begin_again: false };
+    Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
+}
+
+/// The level of an attempt with these limits and surroundings behind a fence of the level `fence`.
+fn level_of(
+    enclosed: Option<&Enclosed<'_>>,
+    confined: Option<&Confined<'_>>,
+    fence: SandboxLevel,
+) -> SandboxLevel {
+    match (enclosed, confined) {
+        (Some(_), Some(_)) => SandboxLevel::Full,
+        (Some(_), None) => SandboxLevel::Limits,
+        (None, _) => fence,
+    }
+}
+
+fn pipe() -> io::Result<[OwnedFd; 2]> {
+    let (reading, writing) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
+    Ok([reading, writing])
+}
+
+/// One of the two output streams.
+struct Stream {
+    pipe: Option<OwnedFd>,
+    capture: Capture,
+}
+
+/// Handles and state of a running attempt.
+struct Watched<'a> {
+    level: SandboxLevel,
+    enclosed: Option<Enclosed<'a>>,
+    confined: Option<Confined<'a>>,
+    mailbox: Arc<Mailbox>,
+    captures: [Capture; 2],
+    pipes: [Option<OwnedFd>; 2],
+    may_begin_again: bool,
+}
+
+struct Running<'a> {
+    ground: &'a Ground<'a>,
+    level: SandboxLevel,
+    execution: &'a Execution,
+    pending_control: &'a PendingControl,
+    directory: &'a AttemptDirectory,
+    mailbox: Arc<Mailbox>,
+    enclosed: Option<Enclosed<'a>>,
+    /// Kept until the last process is gone.
+    confined: Option<Confined<'a>>,
+    streams: [Stream; 2],
+    may_begin_again: bool,
+    is_started: bool,
+    is_over: bool,
+    /// Whether the disk is full, so that output stays in the pipes.
+    lacks_room: bool,
+    output_watch: OutputWatch,
+    usage_source: UsageSource,
+    /// Outcome and message of the first problem with its output.
+    trouble: Option<(Outcome, String)>,
+}
+
+impl<'a> Running<'a> {
+    fn new(
+        ground: &'a Ground<'a>,
+        execution: &'a Execution,
+        pending_control: &'a PendingControl,
+        directory: &'a AttemptDirectory,
+        watched: Watched<'a>,
+    ) -> Running<'a> {
+        let Watched { level, enclosed, confined, mailbox, captures, pipes, may_begin_again } = watched;
+        let ([out, err], [stdout, stderr]) = (captures, pipes);
+        let streams = [Stream { pipe: stdout, capture: out }, Stream { pipe: stderr, capture: err }];
+        let (is_started, is_over, lacks_room, trouble) = (false, false, false, None);
+        Running {
+            ground,
+            level,
+            execution,
+            pending_control,
+            directory,
+            mailbox,
+            enclosed,
+            confined,
+            streams,
+            may_begin_again,
+            is_started,
+            is_over,
+            lacks_room,
+            output_watch: OutputWatch::new(&execution.spec.outputs),
+            usage_source: UsageSource::ResourceUsage,
+            trouble,
+        }
+    }
+
+    fn run(mut self, (started_ns, started_at_ms): (u64, u64), started: &dyn Fn()) -> Ran {
+        let ending = self.watch(started);
+        self.is_over = true;
+        match ending {
+            Ending::Left => {
+                self.enclosed.take().into_iter().for_each(Enclosed::leave);
+                self.confined.take().into_iter().for_each(Confined::leave);
+                return Ran::Left;
+            }
+            Ending::Ended(End { halted: None, last, .. }) if self.may_begin_again => {
+                if let Some(error) = last.and_then(lacked) {
+                    return Ran::Lacked(error);
+                }
+            }
+            _ => {}
+        }
+        // Every process of the attempt is gone, so the pipes hold all the output that is left. Do not wait for a
+        // process outside the attempt that still has a descriptor.
+        for number in 0..self.streams.len() {
+            while self.take(number) || self.lacks_room {
+                if std::mem::take(&mut self.lacks_room) {
+                    std::thread::sleep(ROOM_RETRY_INTERVAL);
+                }
+            }
+        }
+        let Ending::Ended(end) = ending else {
+            // The guard ends after its shim. Until then, processes of the attempt may run.
+            self.mailbox.wait_for_guard(SHIM_TIMEOUT);
+            let waited = self.ground.work.wait_for_guard(self.execution.attempt);
+            let message = match waited {
+                Ok(()) => "the shim that held the attempt was lost".to_owned(),
+                Err(error) => format!("the shim that held the attempt was lost: {error}"),
+            };
+            let duration_us = monotonic_ns().saturating_sub(started_ns) / 1_000;
+            let usage = Usage { started_at_ms, duration_us, ..Usage::default() };
+            return Ran::Ended(Box::new(self.finish((Outcome::Infrastructure, message), Vec::new(), usage)));
+        };
+        let measured = self.enclosed.as_mut().and_then(|enclosed| match enclosed.usage() {
+            Ok(usage) => Some(usage),
+            Err(error) => {
+                tracing::warn!(%error, "the usage of an attempt cannot be read from its control group");
+                None
+            }
+        });
+        let (mut outcome, mut files) = (self.outcome(end), Vec::new());
+        let killed =
+            self.enclosed.as_ref().zip(measured).and_then(|(enclosed, used)| enclosed.out_of_memory(&used));
+        if let Some(killed) = killed.filter(|_| is_own_end(outcome.0)) {
+            outcome = killed;
+        }
+        if let Outcome::Exited(status) = outcome.0 {
+            let (collected, instead) = self.collect(status);
+            files = collected;
+            outcome = instead.unwrap_or(outcome);
+        } else if was_stopped(outcome.0) {
+            files = self.collect_rest(&mut outcome.1);
+        }
+        let usage = Usage {
+            started_at_ms,
+            duration_us: end.ended_ns.saturating_sub(started_ns) / 1_000,
+            cpu_time_us: measured.map_or(end.consumed.cpu_time_us, |used| used.cpu_time_us),
+            peak_memory_bytes: measured
+                .and_then(|used| used.peak_memory_bytes)
+                .unwrap_or(end.consumed.peak_memory_bytes),
+        };
+        if measured.is_some() {
+            self.usage_source = UsageSource::ControlGroup;
+        }
+        Ran::Ended(Box::new(self.finish(outcome, files, usage)))
+    }
+
+    /// Stores the output until the attempt is over.
+    fn watch(&mut self, started: &dyn Fn()) -> Ending {
+        loop {
+            let news = self.mailbox.look();
+            if news.is_started && !self.is_started {
+                self.is_started = true;
+                started();
+            }
+            if let Some(ending) = news.ending {
+                return ending;
+            }
+            self.check_files();
+            self.check_disk();
+            for (number, is_readable) in self.wait().into_iter().enumerate() {
+                if is_readable {
+                    self.take(number);
+                }
+            }
+        }
+    }
+
+    /// Waits for news or output, and returns which streams are readable. After a lack of disk space, it first waits up
+    /// to `ROOM_RETRY_INTERVAL` for news only. A task that fills its pipe blocks meanwhile.
+    fn wait(&mut self) -> [bool; 2] {
+        if std::mem::take(&mut self.lacks_room) {
+            let again = timespec(in_ns(ROOM_RETRY_INTERVAL));
+            let _ =
+                poll(&mut [PollFd::from_borrowed_fd(self.mailbox.descriptor(), PollFlags::IN)], Some(&again));
+        }
+        let mut descriptors = vec![PollFd::from_borrowed_fd(self.mailbox.descriptor(), PollFlags::IN)];
+        let mut places = [None; 2];
+        for (place, stream) in places.iter_mut().zip(&self.streams) {
+            if let Some(pipe) = &stream.pipe {
+                *place = Some(descriptors.len());
+                descriptors.push(PollFd::new(pipe, PollFlags::IN));
+            }
+        }
+        let measure_in = self.enclosed.as_ref().filter(|_| self.trouble.is_none()).map(Enclosed::measure_in);
+        // Round up, so that the measurement is due afterwards.
+        let timeout = measure_in.map(|left| timespec(in_ns(left).saturating_add(1)));
+        // After an error (a signal, or a lack of memory) the caller polls again.
+        let watch = self.output_watch.timeout();
+        let timeout = [timeout, watch].into_iter().flatten().min_by_key(|left| (left.tv_sec, left.tv_nsec));
+        let _ = poll(&mut descriptors, timeout.as_ref());
+        let is_ready =
+            |place: usize| descriptors.get(place).is_some_and(|descriptor| !descriptor.revents().is_empty());
+        places.map(|place| place.is_some_and(is_ready))
+    }
+
+    /// Stops the attempt if its output files are larger than the rest of its output limit.
+    fn check_files(&mut self) {
+        let left_bytes = self.left_bytes();
+        if self.output_watch.is_over(self.directory, &self.execution.spec.outputs, left_bytes) {
+            self.output_watch.end();
+            self.halt(Halted::OutputLimit, Outcome::OutputLimit, over_limit(self.execution));
+        }
+    }
+
+    /// Stops an attempt whose files are over its disk cap.
+    fn check_disk(&mut self) {
+        if self.trouble.is_none()
+            && let Some(enclosed) = &mut self.enclosed
+            && let Some(message) = enclosed.check_disk(self.directory.descriptor())
+        {
+            self.halt(Halted::OutputLimit, Outcome::OutputLimit, message);
+        }
+    }
+
+    /// The rest of the output limit.
+    fn left_bytes(&self) -> u64 {
+        let taken =
+            self.streams.iter().fold(0u64, |sum, stream| sum.saturating_add(stream.capture.size_bytes()));
+        self.execution.spec.output_limit_bytes.saturating_sub(taken)
+    }
+
+    /// Stores output of a stream. Returns false if there is none, or if it cannot be stored yet.
+    fn take(&mut self, number: usize) -> bool {
+        let most = usize::try_from(self.left_bytes()).unwrap_or(usize::MAX).min(READ_BYTES);
+        let Some(stream) = self.streams.get_mut(number) else { return false };
+        let Some(pipe) = &stream.pipe else { return false };
+        let taken = if most == 0 || self.trouble.is_some() {
+            crate::output::capture::look(pipe)
+        } else {
+            stream.capture.take(pipe, most, self.directory)
+        };
+        match taken {
+            Ok(Taken::Bytes(0)) => {
+                let message = over_limit(self.execution);
+                self.halt(Halted::OutputLimit, Outcome::OutputLimit, message);
+                self.pass_over(number)
+            }
+            Ok(Taken::Bytes(_)) => true,
+            Ok(Taken::Nothing) => false,
+            Ok(Taken::End) => {
+                stream.pipe = None;
+                false
+            }
+            // The end of a cancelled attempt frees disk space, so it waits for none.
+            Err(error) if is_shortage(&error) && self.is_over && self.pending_control.is_cancelled() => {
+                self.trouble = Some((Outcome::Cancelled, format!("its last output is lost: {error}")));
+                self.pass_over(number)
+            }
+            Err(error) if is_shortage(&error) && !self.fills_the_disk() => {
+                self.ground.shortages.note(&error);
+                self.lacks_room = true;
+                false
+            }
+            Err(error) => {
+                use io::ErrorKind::{AlreadyExists, IsADirectory, NotFound, PermissionDenied};
+                // The worker has made the directory, so only the task causes these errors in it.
+                let (outcome, message) = match error.kind() {
+                    NotFound if !self.ground.work.path().exists() => {
+                        (Outcome::Infrastructure, "the worker's data directory was removed".to_owned())
+                    }
+                    AlreadyExists | IsADirectory | NotFound | PermissionDenied => (
+                        Outcome::OutputRefused,
+                        format!(
+                            "the task changed the directory above its working directory, which stores its output: {error}"
+                        ),
+                    ),
+                    _ => (Outcome::Infrastructure, format!("the output cannot be stored: {error}")),
+                };
+                self.halt(Halted::OutputLost, outcome, message);
+                self.pass_over(number)
+            }
+        }
+    }
+
+    /// Whether the attempt's own output uses more than half of the disk. Waiting for space would then be in vain.
+    fn fills_the_disk(&self) -> bool {
+        let taken =
+            self.streams.iter().fold(0u64, |sum, stream| sum.saturating_add(stream.capture.size_bytes()));
+        let disk = rustix::fs::fstatvfs(self.directory.descriptor());
+        disk.is_ok_and(|disk| taken > disk.f_blocks.saturating_mul(disk.f_frsize) / 2)
+    }
+
+    /// Discards output that is not kept, so that no writer blocks on a full pipe. After the end of the attempt, it
+    /// closes the pipe instead.
+    fn pass_over(&mut self, number: usize) -> bool {
+        let Some(stream) = self.streams.get_mut(number) else { return false };
+        let has_some = |pipe: &OwnedFd| matches!(crate::output::capture::look(pipe), Ok(Taken::Bytes(_)));
+        let Some(pipe) = stream.pipe.as_ref().filter(|pipe| !self.is_over && has_some(pipe)) else {
+            stream.pipe = None;
+            return false;
+        };
+        let mut buffer = vec![0; READ_BYTES];
+        match rustix::io::read(pipe, &mut buffer) {
+            Ok(1..) | Err(Errno::INTR) => {}
+            _ => stream.pipe = None,
+        }
+        stream.pipe.is_some()
+    }
+
+    /// Stops the attempt because of its output. The first reason stays. The shim receives it before output is
+    /// discarded, so that another worker would report the same.
+    fn halt(&mut self, why: Halted, outcome: Outcome, message: String) {
+        if self.trouble.is_none() {
+            self.trouble = Some((outcome, message));
+            self.ground.shim_client.say(ToShim::Halt(self.execution.attempt, why, false));
+        }
+    }
+
+    /// Builds the result from outcome, output and files.
+    fn finish(
+        self,
+        (outcome, message): (Outcome, String),
+        files: Vec<CapturedFile>,
+        usage: Usage,
+    ) -> Executed {
+        let (sandbox, usage_source) = (self.level, self.usage_source);
+        let [stdout, stderr] = self.streams.map(|stream| stream.capture.finish(self.directory));
+        let executed = |stdout, stderr, files, outcome, message: &str| Executed {
+            attempt: self.execution.attempt,
+            outcome,
+            sandbox,
+            usage_source,
+            usage,
+            stdout,
+            stderr,
+            files,
+            message: bounded(message),
+        };
+        match (stdout, stderr) {
+            (Ok(stdout), Ok(stderr)) => executed(stdout, stderr, files, outcome, &message),
+            (Err(error), _) | (_, Err(error)) => {
+                let message = format!("the stored output was changed: {error}");
+                let nothing = || Captured::Inline(Vec::new());
+                executed(nothing(), nothing(), Vec::new(), Outcome::OutputRefused, &message)
+            }
+        }
+    }
+
+    fn outcome(&mut self, end: End) -> (Outcome, String) {
+        if let Some(why) = end.halted {
+            return self.explain_halt(why);
+        }
+        if let Some(trouble) = self.trouble.take() {
+            return trouble;
+        }
+        let status = match end.last {
+            Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
+            Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
+            Some(Report::Failed(stage, error, position)) => {
+                let has_trees = self.execution.spec.options.trees.is_some();
+                let is_refused = is_fault_of_task(stage, error, position, has_trees);
+                let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
+                return (outcome, self.explain_failure(stage, error, position));
+            }
+            Some(Report::Probed(_) | Report::Started | Report::LeaseEnded | Report::MainEnded) | None => {
+                let message = "the attempt's guard ended without reporting the program's exit";
+                return (Outcome::Infrastructure, message.to_owned());
+            }
+        };
+        // A shell may ignore a write that the cap has refused, and exit with 0.
+        let directory = self.directory.descriptor();
+        if let Some(message) =
+            self.enclosed.as_ref().and_then(|enclosed| enclosed.check_disk_at_end(directory))
+        {
+            return (Outcome::OutputLimit, message);
+        }
+        let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
+        match (status.code(), status.signal()) {
+            (Some(status), _) => (Outcome::Exited(number(status)), String::new()),
+            (None, Some(signal)) if signal == Signal::XFSZ.as_raw() && self.enclosed.is_some() => {
+                let message =
+                    self.enclosed.as_ref().map(|enclosed| enclosed.explain_disk("a file reached it"));
+                (Outcome::OutputLimit, message.unwrap_or_default())
+            }
+            (None, Some(signal)) => {
+                (Outcome::Signaled(number(signal)), format!("signal {signal} ended the program"))
+            }
+            (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
+        }
+    }
+
+    fn explain_halt(&mut self, why: Halted) -> (Outcome, String) {
+        let (outcome, message) = match why {
+            Halted::Cancelled => stopped(StopReason::Cancelled),
+            Halted::Infrastructure => stopped(StopReason::Infrastructure),
+            Halted::LeaseEnded => (Outcome::Infrastructure, "the worker's lease expired"),
+            Halted::TimedOut => {
+                let timeout_ms = self.pending_control.timeout_ms();
+                let message = format!("the task ran longer than its timeout of {}", amount::time(timeout_ms));
+                return (Outcome::TimedOut, message);
+            }
+            Halted::OutputLimit => {
+                let message = || (Outcome::OutputLimit, over_limit(self.execution));
+                return self.trouble.take().unwrap_or_else(message);
+            }
+            Halted::OutputLost => {
+                let message = || (Outcome::Infrastructure, "the output could not be stored".to_owned());
+                return self.trouble.take().unwrap_or_else(message);
+            }
+        };
+        (outcome, message.to_owned())
+    }
+
+    fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
+        let program = self.execution.spec.command.first().map_or("", String::as_str);
+        let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
+        let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
+        match why {
+            NotStarted::NotFound => (Outcome::CommandNotFound, message),
+            NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),
+        }
+    }
+
+    fn explain_failure(&self, stage: Stage, error: i32, position: u64) -> String {
+        let error = io::Error::from_raw_os_error(error);
+        let is_stale = Errno::from_io_error(&error) == Some(Errno::STALE);
+        let has_trees = self.execution.spec.options.trees.is_some();
+        let what = match stage {
+            Stage::Fence if is_stale && !self.execution.surroundings.is_empty() => {
+                return "a directory of the worker that the task names has vanished".to_owned();
+            }
+            Stage::Plan => "invalid attempt plan",
+            Stage::Fence if position == NETWORK_REFUSED => "the attempt's network cannot be created",
+            Stage::Fence
+                if is_fault_of_task(stage, error.raw_os_error().unwrap_or(0), position, has_trees) =>
+            {
+                "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
+            }
+            Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
+                "the image's working directory is closed to the task's user, or lies in its own /tmp, /dev or /proc"
+            }
+            Stage::Fence => "the attempt's sandbox cannot be created",
+            Stage::Stdin => "standard input cannot be opened",
+            Stage::WorkDirectory => "the working directory cannot be entered",
+            Stage::Process => "the first process cannot be prepared",
+            Stage::Descendants => "the attempt's processes cannot be found",
+            Stage::Input if position == SECRETS_REFUSED => "the secrets cannot be placed in memory",
+            Stage::Input => {
+                let input = usize::try_from(position)
+                    .ok()
+                    .and_then(|position| self.execution.spec.inputs.get(position));
+                let path = input.map_or("", |input| input.path.as_str());
+                let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
+                return format!("the input `{path}` cannot be placed in the working directory: {error}");
+            }
+        };
+        format!("{what}: {error}")
+    }
+
+    /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
+    fn collect_rest(&self, message: &mut String) -> Vec<CapturedFile> {
+        let why = match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
+            Ok(Collected { files, left_out, .. }) => {
+                message.extend((!left_out.is_empty()).then(|| format!("; {left_out}")));
+                return files;
+            }
+            Err(Refusal::Refused(why)) => why,
+            Err(Refusal::Failed(error)) => error.to_string(),
+        };
+        message.push_str("; its output files are lost: ");
+        message.push_str(&why);
+        Vec::new()
+    }
+
+    /// The output files of a program that exited, and the outcome and message to report instead of the program's.
+    fn collect(&self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
+        match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
+            Ok(Collected { files, left_out, is_over_limit: true, .. }) => {
+                (files, Some((Outcome::OutputLimit, format!("{}; {left_out}", over_limit(self.execution)))))
+            }
+            Ok(Collected { files, missing: Some(why), .. }) if status == 0 => {
+                (files, Some((Outcome::OutputRefused, why)))
+            }
+            Ok(Collected { files, left_out, .. }) => (files, Some((Outcome::Exited(status), left_out))),
+            Err(Refusal::Refused(message)) => (Vec::new(), Some((Outcome::OutputRefused, message))),
+            Err(Refusal::Failed(error)) => {
+                let message = format!("the outputs cannot be read: {error}");
+                (Vec::new(), Some((Outcome::Infrastructure, message)))
+            }
+        }
+    }
+}
+
+/// Whether an attempt ran and did not end by itself. It may have saved its progress before.
+fn was_stopped(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Signaled(_) | Outcome::TimedOut | Outcome::OutputLimit | Outcome::OutOfMemory)
+}
+
+/// Whether an attempt ended because of its own processes. A lack of memory then explains the end, also that of a task
+/// that waited for a killed process until its timeout.
+fn is_own_end(outcome: Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Exited(_)
+            | Outcome::Signaled(_)
+            | Outcome::TimedOut
+            | Outcome::CommandNotExecutable
+            | Outcome::OutputRefused
+    )
+}
+
+/// The lack of a resource that kept the program from starting, if the guard reported one.
+fn lacked(last: Report) -> Option<io::Error> {
+    match last {
+        Report::Failed(stage, error, _) => shortage::behind(stage, error),
+        // A lack of memory may be the program's own fault.
+        Report::NotStarted(_, error) => {
+            let error = io::Error::from_raw_os_error(error);
+            (is_shortage(&error) && error.kind() != io::ErrorKind::OutOfMemory).then_some(error)
+        }
+        _ => None,
+    }
+}
+
+fn over_limit(execution: &Execution) -> String {
+    let limit_bytes = execution.spec.output_limit_bytes;
+    let limit = amount::size(limit_bytes);
+    format!("the output is larger than its limit of {limit} ({limit_bytes} bytes); `output_limit` raises it")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_is_cut_between_characters() {
+        let long = "é".repeat(MESSAGE_BYTES);
+        let cut = bounded(&format!("a{long}"));
+        assert_eq!(cut.len(), MESSAGE_BYTES - 1);
+        assert_eq!(bounded("short"), "short");
+    }
+}

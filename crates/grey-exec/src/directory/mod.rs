@@ -1,0 +1,467 @@
+//! The directories of attempts: made, swept and removed without following a link.
+
+pub(crate) mod disk_use;
+mod spare;
+
+use std::collections::BTreeSet;
+use std::ffi::{CStr, CString};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use grey_core::{AttemptId, Epoch, TaskId};
+use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags, RenameFlags};
+use rustix::io::Errno;
+
+use crate::error::ExecError;
+use spare::{Spares, is_as_made, take_back};
+
+/// File in an attempt's directory: its standard output, if there was any.
+pub(crate) const STDOUT: &str = "stdout";
+/// File in an attempt's directory: its standard error, if there was any.
+pub(crate) const STDERR: &str = "stderr";
+/// Below an attempt's directory: the working directory of the program.
+pub(crate) const WORK: &str = "work";
+/// Below an attempt's directory: the task's output files.
+pub(crate) const OUT: &str = "out";
+/// Below an attempt's directory: for temporary files.
+pub(crate) const TEMPORARY: &str = "tmp";
+/// Below an attempt's directory: the files with its secrets. Only tasks with such files have it.
+pub(crate) const SECRETS: &str = "secrets";
+/// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
+pub(crate) const HANDED_OVER: u32 = 0o711;
+/// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
+const REMOVING: &str = ".removing-";
+/// Names read from a directory before they are processed.
+const NAMES: usize = 1_024;
+/// The timeout for the guards of a shim that has ended. They end with it.
+const SWEEP_WAIT: Duration = Duration::from_secs(5);
+/// The poll interval for their end.
+const SWEEP_LOOK: Duration = Duration::from_millis(5);
+
+pub(crate) const OPEN_DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// The parent of all attempts' directories. One executor locks it at a time.
+pub(crate) struct WorkDirectory {
+    path: PathBuf,
+    descriptor: OwnedFd,
+    /// Numbers the directories that are being removed.
+    removals: AtomicU64,
+    spares: Spares,
+}
+
+/// The name of an attempt's directory.
+fn name_of(attempt: AttemptId) -> String {
+    format!("{}-{}", attempt.task, attempt.epoch)
+}
+
+fn is_ours(name: &[u8]) -> bool {
+    let Ok(name) = std::str::from_utf8(name) else { return false };
+    if name.strip_prefix(REMOVING).is_some_and(|number| number.parse::<u64>().is_ok()) {
+        return true;
+    }
+    name.split_once('-')
+        .is_some_and(|(task, epoch)| task.parse::<TaskId>().is_ok() && epoch.parse::<Epoch>().is_ok())
+}
+
+impl WorkDirectory {
+    /// Creates the directory if it is missing, and locks it for this executor.
+    pub(crate) fn open(path: &Path) -> Result<WorkDirectory, ExecError> {
+        let unusable = |source: io::Error| ExecError::WorkDirectory { path: path.to_path_buf(), source };
+        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(unusable)?;
+        let path = path.canonicalize().map_err(unusable)?;
+        let descriptor = rustix::fs::open(&path, OPEN_DIRECTORY, Mode::empty())
+            .map_err(io::Error::from)
+            .map_err(unusable)?;
+        match rustix::fs::flock(&descriptor, FlockOperation::NonBlockingLockExclusive) {
+            Err(Errno::WOULDBLOCK) => return Err(ExecError::WorkDirectoryInUse { path }),
+            result => result.map_err(io::Error::from).map_err(unusable)?,
+        }
+        Ok(WorkDirectory { path, descriptor, removals: AtomicU64::new(0), spares: Spares::default() })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Removes what earlier workers left, except for attempts that go on. Entries whose names are not Grey's stay.
+    pub(crate) fn sweep(&self, going_on: &[AttemptId]) -> Result<(), ExecError> {
+        let kept: BTreeSet<Vec<u8>> = going_on.iter().map(|attempt| name_of(*attempt).into_bytes()).collect();
+        let unusable = |source: io::Error| ExecError::WorkDirectory { path: self.path.clone(), source };
+        self.remove_all_but(&kept).map_err(unusable)
+    }
+
+    /// Creates the directory of an attempt and its subdirectories, or reuses one that a task of the tenant left empty.
+    pub(crate) fn create(&self, attempt: AttemptId, tenant: &Arc<str>) -> io::Result<AttemptDirectory> {
+        let name = name_of(attempt);
+        let descriptor = match self.use_again(&name, tenant)? {
+            Some(descriptor) => descriptor,
+            None => self.make(&name)?,
+        };
+        self.spares.given(attempt, tenant);
+        Ok(AttemptDirectory { path: self.path.join(name), descriptor })
+    }
+
+    fn make(&self, name: &str) -> io::Result<OwnedFd> {
+        let mode = Mode::RWXU;
+        rustix::fs::mkdirat(&self.descriptor, name, mode)?;
+        let descriptor = rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?;
+        for below in [WORK, OUT, TEMPORARY] {
+            rustix::fs::mkdirat(&descriptor, below, mode)?;
+        }
+        Ok(descriptor)
+    }
+
+    fn use_again(&self, name: &str, tenant: &str) -> io::Result<Option<OwnedFd>> {
+        let Some(number) = self.spares.take(tenant) else { return Ok(None) };
+        let spare = format!("{REMOVING}{number}");
+        rustix::fs::renameat_with(&self.descriptor, &spare, &self.descriptor, name, RenameFlags::NOREPLACE)?;
+        Ok(Some(rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty())?))
+    }
+
+    /// Opens the directory of an attempt that goes on.
+    pub(crate) fn reopen(&self, attempt: AttemptId) -> io::Result<AttemptDirectory> {
+        let name = name_of(attempt);
+        let descriptor = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty())?;
+        Ok(AttemptDirectory { path: self.path.join(name), descriptor })
+    }
+
+    /// Waits for the end of an attempt's guard after its shim has ended. The guard locks the attempt's directory while
+    /// it lives.
+    pub(crate) fn wait_for_guard(&self, attempt: AttemptId) -> io::Result<()> {
+        self.wait_for_earlier_life(&CString::new(name_of(attempt))?)
+    }
+
+    /// Removes an attempt's directory, or keeps it for reuse. A missing one is no error.
+    pub(crate) fn remove(&self, attempt: AttemptId) -> io::Result<()> {
+        let (name, tenant) = (CString::new(name_of(attempt))?, self.spares.ended(attempt));
+        if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
+            for stream in [STDOUT, STDERR] {
+                let _ = rustix::fs::unlinkat(&directory, stream, AtFlags::empty());
+            }
+            // If the check fails, the directory is removed.
+            if let Some(tenant) = tenant
+                && take_back(&directory)
+                    .and_then(|()| is_as_made(&self.descriptor, &directory))
+                    .unwrap_or(false)
+            {
+                return self.keep(&name, tenant);
+            }
+        }
+        self.remove_whole(&name)
+    }
+
+    /// Removes an attempt's directory without keeping it for reuse.
+    pub(crate) fn discard(&self, attempt: AttemptId) -> io::Result<()> {
+        self.spares.ended(attempt);
+        self.remove(attempt)
+    }
+
+    /// Keeps a directory for another attempt of the same tenant.
+    fn keep(&self, name: &CStr, tenant: Arc<str>) -> io::Result<()> {
+        let number = self.move_up(&self.descriptor, name)?;
+        match self.spares.keep(tenant, number) {
+            Some(oldest) => self.remove_whole(&CString::new(format!("{REMOVING}{oldest}"))?),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the directory of an attempt, if there is one.
+    fn remove_whole(&self, name: &CStr) -> io::Result<()> {
+        // Most tasks leave no files. `remove_entry` removes everything else.
+        if let Ok(directory) = rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty()) {
+            for below in [WORK, OUT, TEMPORARY] {
+                let _ = rustix::fs::unlinkat(&directory, below, AtFlags::REMOVEDIR);
+            }
+        }
+        if rustix::fs::unlinkat(&self.descriptor, name, AtFlags::REMOVEDIR).is_ok() {
+            return Ok(());
+        }
+        match self.remove_entry(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
+    fn remove_all_but(&self, kept: &BTreeSet<Vec<u8>>) -> io::Result<()> {
+        loop {
+            let goes = |name: &CStr| is_ours(name.to_bytes()) && !kept.contains(name.to_bytes());
+            let names: Vec<CString> = names_in(&self.descriptor, goes)?;
+            if names.is_empty() {
+                return Ok(());
+            }
+            for name in names {
+                self.wait_for_earlier_life(&name)?;
+                self.remove_entry(&name)?;
+            }
+        }
+    }
+
+    /// Waits until no guard has this directory. A guard locks it while it lives, and ends with its shim.
+    fn wait_for_earlier_life(&self, name: &CStr) -> io::Result<()> {
+        let Ok(descriptor) = rustix::fs::openat(&self.descriptor, name, OPEN_DIRECTORY, Mode::empty()) else {
+            return Ok(());
+        };
+        let deadline = Instant::now().checked_add(SWEEP_WAIT);
+        loop {
+            match rustix::fs::flock(&descriptor, FlockOperation::NonBlockingLockExclusive) {
+                Err(Errno::WOULDBLOCK) if deadline.is_some_and(|deadline| Instant::now() < deadline) => {
+                    std::thread::sleep(SWEEP_LOOK);
+                }
+                Err(Errno::WOULDBLOCK) => {
+                    return Err(io::Error::other(format!("{name:?} still has processes of an earlier life")));
+                }
+                result => return result.map_err(io::Error::from),
+            }
+        }
+    }
+
+    /// Removes a file or a tree directly below the work directory.
+    ///
+    /// It does not descend into directories, since a task may nest them deeper than descriptors or paths reach. It
+    /// moves each one up next to its root under a new name and empties it there, so the depth is always 1.
+    fn remove_entry(&self, name: &CStr) -> io::Result<()> {
+        if self.remove_simple(&self.descriptor, name)? {
+            return Ok(());
+        }
+        let mut waiting = vec![self.move_up(&self.descriptor, name)?];
+        while let Some(number) = waiting.pop() {
+            let name = CString::new(format!("{REMOVING}{number}"))?;
+            self.empty(&name, &mut waiting)?;
+            rustix::fs::unlinkat(&self.descriptor, &name, AtFlags::REMOVEDIR)?;
+        }
+        Ok(())
+    }
+
+    /// Empties a directory below the work directory. Adds the directories within to `waiting`.
+    fn empty(&self, name: &CStr, waiting: &mut Vec<u64>) -> io::Result<()> {
+        let directory = open_writable(&self.descriptor, name)?;
+        loop {
+            let names = names_in(&directory, |_| true)?;
+            if names.is_empty() {
+                return Ok(());
+            }
+            for name in names {
+                if !self.remove_simple(&directory, &name)? {
+                    waiting.push(self.move_up(&directory, &name)?);
+                }
+            }
+        }
+    }
+
+    /// Removes a file or an empty directory. Returns false for a directory that is not empty.
+    fn remove_simple(&self, parent: &OwnedFd, name: &CStr) -> io::Result<bool> {
+        match rustix::fs::unlinkat(parent, name, AtFlags::empty()) {
+            // For a directory, POSIX specifies EPERM and Linux returns EISDIR.
+            Err(Errno::ISDIR | Errno::PERM) => {}
+            result => return result.map(|()| true).map_err(io::Error::from),
+        }
+        match rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
+            Err(Errno::NOTEMPTY | Errno::EXIST) => Ok(false),
+            result => result.map(|()| true).map_err(io::Error::from),
+        }
+    }
+
+    fn move_up(&self, parent: &OwnedFd, name: &CStr) -> io::Result<u64> {
+        // Moving a directory changes its `..`, so it must be writable.
+        drop(open_writable(parent, name)?);
+        loop {
+            let number = self.removals.fetch_add(1, Ordering::Relaxed);
+            let target = format!("{REMOVING}{number}");
+            match rustix::fs::renameat_with(parent, name, &self.descriptor, &target, RenameFlags::NOREPLACE) {
+                Err(Errno::EXIST) => {}
+                result => return result.map(|()| number).map_err(io::Error::from),
+            }
+        }
+    }
+}
+
+/// Opens a directory after giving its owner every right on it, as a task may have taken them away.
+fn open_writable(parent: &OwnedFd, name: &CStr) -> io::Result<OwnedFd> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let handle = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+    let mode = Mode::from_raw_mode(rustix::fs::fstat(&handle)?.st_mode);
+    if !mode.contains(Mode::RWXU) {
+        // Use the handle, since the name may have become a link.
+        rustix::fs::chmod(format!("/proc/self/fd/{}", handle.as_raw_fd()), mode | Mode::RWXU)?;
+    }
+    Ok(rustix::fs::openat(&handle, c".", OPEN_DIRECTORY, Mode::empty())?)
+}
+
+/// At most [`NAMES`] names in a directory that `wanted` accepts.
+fn names_in(directory: &OwnedFd, wanted: impl Fn(&CStr) -> bool) -> io::Result<Vec<CString>> {
+    let mut names = Vec::new();
+    for entry in Dir::read_from(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name != c"." && name != c".." && wanted(name) {
+            names.push(name.to_owned());
+            if names.len() >= NAMES {
+                break;
+            }
+        }
+    }
+    Ok(names)
+}
+
+/// The directory of one attempt. Its descriptor stays valid whatever the task does to the name.
+pub(crate) struct AttemptDirectory {
+    /// Absolute.
+    pub(crate) path: PathBuf,
+    descriptor: OwnedFd,
+}
+
+impl AttemptDirectory {
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        std::os::fd::AsFd::as_fd(&self.descriptor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    const ATTEMPT: AttemptId = AttemptId { task: TaskId(7), epoch: Epoch(2) };
+
+    #[test]
+    fn an_attempt_directory_is_private_and_whole() {
+        let root = tempfile::tempdir().unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let attempt = work.create(ATTEMPT, &"t".into()).unwrap();
+        assert!(attempt.path.ends_with("t7-e2"));
+        for below in ["", WORK, OUT, TEMPORARY] {
+            let mode = attempt.path.join(below).metadata().unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o700, "{below}");
+        }
+        assert!(work.create(ATTEMPT, &"t".into()).is_err(), "a directory in use was given out again");
+    }
+
+    #[test]
+    fn removal_takes_deep_and_read_only_trees_and_follows_no_link() {
+        let root = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
+        std::fs::write(outside.path().join("kept"), "x").unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let attempt = work.create(ATTEMPT, &"t".into()).unwrap();
+        let inside = attempt.path.join(WORK);
+        std::os::unix::fs::symlink(outside.path(), inside.join("link")).unwrap();
+        let mut deep = rustix::fs::open(&inside, OPEN_DIRECTORY, Mode::empty()).unwrap();
+        for _ in 0..3_000 {
+            rustix::fs::mkdirat(&deep, "d", Mode::RWXU).unwrap();
+            deep = rustix::fs::openat(&deep, "d", OPEN_DIRECTORY, Mode::empty()).unwrap();
+        }
+        std::fs::create_dir(inside.join("locked")).unwrap();
+        std::fs::write(inside.join("locked/file"), "x").unwrap();
+        std::fs::set_permissions(inside.join("locked"), PermissionsExt::from_mode(0o000)).unwrap();
+        work.remove(ATTEMPT).unwrap();
+        work.remove(ATTEMPT).unwrap();
+        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0);
+        assert!(outside.path().join("kept").exists());
+    }
+
+    fn attempt(number: u64) -> AttemptId {
+        AttemptId { task: TaskId(number), epoch: Epoch(1) }
+    }
+
+    #[test]
+    fn an_empty_directory_serves_the_next_attempt_of_its_tenant_only() {
+        let root = tempfile::tempdir().unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let (one, other): (Arc<str>, Arc<str>) = ("one".into(), "other".into());
+        let inode = |attempt: &AttemptDirectory| rustix::fs::fstat(attempt.descriptor()).unwrap().st_ino;
+        let first = work.create(attempt(1), &one).unwrap();
+        std::fs::write(first.path.join(STDOUT), "captured").unwrap();
+        work.remove(attempt(1)).unwrap();
+        assert!(!first.path.exists());
+        let of_another = work.create(attempt(2), &other).unwrap();
+        assert_ne!(inode(&of_another), inode(&first));
+        let second = work.create(attempt(3), &one).unwrap();
+        assert_eq!(inode(&second), inode(&first));
+        assert!(second.path.ends_with("t3-e1"));
+        let mut names: Vec<_> =
+            std::fs::read_dir(&second.path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        names.sort();
+        assert_eq!(names, [OUT, TEMPORARY, WORK]);
+        assert!(work.create(attempt(3), &one).is_err(), "a directory in use was given out again");
+    }
+
+    #[test]
+    fn a_directory_that_a_task_changed_is_not_used_again() {
+        let root = tempfile::tempdir().unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let changes: [fn(&Path); 7] = [
+            |path| std::fs::write(path.join(WORK).join("left"), "x").unwrap(),
+            |path| std::fs::write(path.join("beside"), "x").unwrap(),
+            |path| std::fs::remove_dir(path.join(TEMPORARY)).unwrap(),
+            |path| std::fs::set_permissions(path.join(OUT), PermissionsExt::from_mode(0o755)).unwrap(),
+            |path| std::fs::set_permissions(path, PermissionsExt::from_mode(0o500)).unwrap(),
+            |path| {
+                std::fs::remove_dir(path.join(OUT)).unwrap();
+                std::os::unix::fs::symlink("work", path.join(OUT)).unwrap();
+            },
+            |path| {
+                for number in 0..2_000 {
+                    let name = path.join(WORK).join(format!("{number:0200}"));
+                    std::fs::write(&name, "").unwrap();
+                    std::fs::remove_file(&name).unwrap();
+                }
+                // A file system whose directories do not grow leaves this one as it was.
+                std::fs::write(path.join(WORK).join("left"), "").unwrap();
+            },
+        ];
+        for (number, change) in changes.iter().enumerate() {
+            let attempt = attempt(number as u64);
+            let made = work.create(attempt, &"t".into()).unwrap();
+            change(&made.path);
+            work.remove(attempt).unwrap();
+            assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0, "change {number}");
+        }
+    }
+
+    #[test]
+    fn spare_directories_are_bounded_and_swept() {
+        let root = tempfile::tempdir().unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let count = || std::fs::read_dir(root.path()).unwrap().count();
+        for number in 0..300 {
+            work.create(attempt(number), &"t".into()).unwrap();
+        }
+        for number in 0..300 {
+            work.remove(attempt(number)).unwrap();
+        }
+        assert_eq!(count(), crate::directory::spare::SPARES);
+        work.sweep(&[]).unwrap();
+        assert_eq!(count(), 0);
+    }
+
+    #[test]
+    fn leftovers_are_swept_and_other_names_are_left_alone() {
+        let root = tempfile::tempdir().unwrap();
+        for name in ["t1-e1/work", "t7-e2/work", ".removing-0/a/b", "t1-x/work", "notes"] {
+            std::fs::create_dir_all(root.path().join(name)).unwrap();
+        }
+        let work = WorkDirectory::open(root.path()).unwrap();
+        work.sweep(&[ATTEMPT]).unwrap();
+        let mut left: Vec<_> =
+            std::fs::read_dir(root.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        left.sort();
+        assert_eq!(left, ["notes", "t1-x", "t7-e2"]);
+    }
+
+    #[test]
+    fn a_work_directory_has_one_owner_at_a_time() {
+        let root = tempfile::tempdir().unwrap();
+        let first = WorkDirectory::open(root.path()).unwrap();
+        assert!(matches!(WorkDirectory::open(root.path()), Err(ExecError::WorkDirectoryInUse { .. })));
+        drop(first);
+        WorkDirectory::open(root.path()).unwrap();
+    }
+}

@@ -1,0 +1,148 @@
+//! The steps of a guard that only an attempt at the isolation level `full` needs.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
+use rustix::process::{Gid, Uid};
+
+use super::Failure;
+use crate::cgroup::handles::Entrances;
+use crate::directory::{HANDED_OVER, OUT, TEMPORARY, WORK};
+use crate::os::system::SingleThread;
+use crate::protocol::plan::{Plan, Stage};
+use crate::sandbox::network::gateway::Started;
+use crate::sandbox::network::namespace;
+use crate::sandbox::network::spec::Network;
+use crate::sandbox::private_root::{self, SHARED_MEMORY, TEMPORARY_FILES};
+use crate::sandbox::privileges::{self, NotGivenUp};
+use crate::sandbox::seccomp::Sockets;
+use crate::sandbox::spec::Confinement;
+
+/// The positions that a failed probe reports, for [`grey_core::FullObstacle`].
+pub(crate) const ROOT_REFUSED: u64 = 1;
+pub(crate) const USER_REFUSED: u64 = 2;
+pub(crate) const FILTER_REFUSED: u64 = 3;
+/// An attempt reports this position, too.
+pub(crate) const NETWORK_REFUSED: u64 = 4;
+/// The name of standard input in the attempt's directory, until it is open.
+const STDIN: &str = "stdin";
+
+fn at(stage: Stage, position: u64) -> impl FnOnce(io::Error) -> Failure {
+    move |error| Failure { stage, error, position }
+}
+
+/// Tries everything on this process, which must end afterwards.
+pub(crate) fn try_out(
+    thread: &SingleThread,
+    directory: &Path,
+    confinement: &Confinement,
+    network: Option<&Network>,
+) -> Result<(), Failure> {
+    let entered = namespace::enter(thread, confinement, network, &Entrances::default());
+    entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
+    private_root::enter(thread, directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    let allowed = rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
+    allowed.map_err(at(Stage::Fence, USER_REFUSED))?;
+    restrict(directory, confinement, network).map_err(|refused| match refused {
+        NotGivenUp::Identity(error) => at(Stage::Fence, USER_REFUSED)(error),
+        NotGivenUp::Filter(error) => at(Stage::Fence, FILTER_REFUSED)(error),
+    })
+}
+
+/// Gives the attempt's files to its user, and enters its root file system. Returns standard input, and the gateway.
+///
+/// A task can open its standard input again, for reading and writing. So it gets a copy.
+pub(crate) fn enter(
+    thread: &SingleThread,
+    plan: &Plan,
+    confinement: &Confinement,
+    entrances: &Entrances,
+    streams: [&OwnedFd; 2],
+    copy: impl FnOnce(File, File) -> io::Result<()>,
+) -> Result<(File, Option<Started>), Failure> {
+    let stdin = plan.directory.join(STDIN);
+    if let Some(source) = &plan.stdin {
+        let copied = File::open(source).and_then(|source| {
+            copy(source, OpenOptions::new().write(true).create_new(true).mode(0o600).open(&stdin)?)
+        });
+        copied.map_err(Failure::at(Stage::Stdin))?;
+    }
+    if let Some(user) = confinement.user {
+        hand_over(plan, user, streams).map_err(Failure::at(Stage::Fence))?;
+    }
+    let entered = namespace::enter(thread, confinement, plan.network.as_ref(), entrances);
+    let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
+    enter_root(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    let opened = match &plan.stdin {
+        // Opened here, the file belongs to the new root file system, which Landlock can check.
+        Some(_) => File::open(STDIN).and_then(|file| std::fs::remove_file(STDIN).map(|()| file)),
+        None => File::open("/dev/null"),
+    };
+    Ok((opened.map_err(Failure::at(Stage::Stdin))?, gateway))
+}
+
+/// Enters the root file system, and makes the attempt's directory the working directory. Links of an image decide where
+/// its path leads, so the guard must not use that path again.
+fn enter_root(thread: &SingleThread, directory: &Path, confinement: &Confinement) -> io::Result<()> {
+    let identity = |facts: Stat| (facts.st_dev, facts.st_ino);
+    let own = identity(rustix::fs::stat(directory)?);
+    private_root::enter(thread, directory, confinement)?;
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let found = rustix::fs::openat2(CWD, directory, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
+    if identity(rustix::fs::fstat(&found)?) != own {
+        return Err(rustix::io::Errno::NOENT.into());
+    }
+    Ok(rustix::process::fchdir(found)?)
+}
+
+/// Gives a user the files of an attempt. The attempt's directory itself stays Grey's, with the captured output.
+fn hand_over(plan: &Plan, user: u32, streams: [&OwnedFd; 2]) -> io::Result<()> {
+    let (uid, gid) = (Some(Uid::from_raw(user)), Some(Gid::from_raw(user)));
+    let work = plan.work();
+    for input in &plan.inputs {
+        for place in input.path.ancestors().filter(|place| !place.as_os_str().is_empty()) {
+            match rustix::fs::chownat(CWD, work.join(place), uid, gid, rustix::fs::AtFlags::SYMLINK_NOFOLLOW)
+            {
+                // The mark of an empty directory is not copied.
+                Err(rustix::io::Errno::NOENT) => {}
+                given => given?,
+            }
+        }
+    }
+    for name in [WORK, OUT, TEMPORARY] {
+        rustix::fs::chown(plan.directory.join(name), uid, gid)?;
+    }
+    if plan.stdin.is_some() {
+        rustix::fs::chown(plan.directory.join(STDIN), uid, gid)?;
+    }
+    // A program may open its standard streams again, by `/dev/stdout` for example.
+    for stream in streams {
+        rustix::fs::fchown(stream, uid, gid)?;
+    }
+    Ok(rustix::fs::chmod(&plan.directory, Mode::from_raw_mode(HANDED_OVER))?)
+}
+
+/// Restricts the first process of an attempt.
+pub(crate) fn restrict(
+    directory: &Path,
+    confinement: &Confinement,
+    network: Option<&Network>,
+) -> Result<(), NotGivenUp> {
+    let own = [directory, Path::new(SHARED_MEMORY), Path::new(TEMPORARY_FILES)];
+    let shared = confinement
+        .entries
+        .iter()
+        .filter(|entry| entry.is_writable_mount())
+        .map(|entry| entry.path.as_path());
+    let writable: Vec<&Path> = own.into_iter().chain(shared).collect();
+    let sockets = match network {
+        None => Sockets::Local,
+        Some(Network::Internet(_)) => Sockets::Internet,
+        Some(Network::Host) => Sockets::All,
+    };
+    privileges::give_up(confinement.user, &writable, sockets)
+}

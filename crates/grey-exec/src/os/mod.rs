@@ -1,0 +1,9 @@
+//! Thin wrappers around the operating system. They know nothing of attempts.
+
+pub(crate) mod clock;
+pub(crate) mod datagram;
+pub(crate) mod fence;
+pub(crate) mod machine;
+pub(crate) mod mount_table;
+pub(crate) mod namespace_file;
+pub(crate) mod system;

@@ -1,0 +1,191 @@
+//! One output file of a task: what it is, and its content.
+//!
+//! Nothing is opened through a mount, or through a link that leads out of the output directory. A file with another name
+//! outside of it may belong to somebody else, and is not read either.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use grey_agent::{Captured, CapturedFile};
+use grey_core::limits::INLINE_OUTPUT_BYTES;
+use grey_proof::Digest;
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::io::Errno;
+use sha2::{Digest as _, Sha256};
+
+use super::collect::Refusal;
+
+/// Bytes read from a file at once.
+const READ_BYTES: usize = 256 * 1024;
+/// The most bytes of a path that Linux opens.
+pub(crate) const PATH_BYTES: usize = 4_095;
+
+/// The output directory.
+pub(crate) struct Base<'a> {
+    pub(crate) root: BorrowedFd<'a>,
+    /// Its absolute path, as the task has it in `GREY_OUT`.
+    pub(crate) path: PathBuf,
+    /// How many names each file has below it, by inode.
+    pub(crate) names: &'a BTreeMap<u64, u64>,
+}
+
+pub(crate) fn kind(directory: &OwnedFd, name: &std::ffi::CStr) -> rustix::io::Result<FileType> {
+    let stat = rustix::fs::statat(directory, name, rustix::fs::AtFlags::SYMLINK_NOFOLLOW)?;
+    Ok(FileType::from_raw_mode(stat.st_mode))
+}
+
+fn check_kind(path: &[u8], kind: FileType) -> Result<(), Refusal> {
+    if kind == FileType::RegularFile { Ok(()) } else { Err(kind_refusal(path, kind)) }
+}
+
+fn kind_refusal(path: &[u8], kind: FileType) -> Refusal {
+    let why = match kind {
+        FileType::Symlink => "is a symbolic link that does not lead to a file in $GREY_OUT",
+        FileType::Fifo => "is a named pipe",
+        FileType::Socket => "is a socket",
+        FileType::CharacterDevice | FileType::BlockDevice => "is a device",
+        _ => "is not a regular file",
+    };
+    refused(path, why)
+}
+
+/// A path for messages: its bytes escaped, and at most 256 of them.
+pub(crate) fn shown(path: &[u8]) -> String {
+    let (head, mark) = path.split_at_checked(256).map_or((path, ""), |(head, _)| (head, "…"));
+    format!("{}{mark}", head.escape_ascii())
+}
+
+fn refused(path: &[u8], why: &str) -> Refusal {
+    Refusal::Refused(format!("the output `{}` {why}", shown(path)))
+}
+
+pub(crate) fn too_long(path: &[u8], limit_bytes: usize) -> Refusal {
+    refused(path, &format!("has a path above {limit_bytes} bytes; a task can pack it into an archive"))
+}
+
+pub(crate) fn unreadable(path: &[u8], error: Errno) -> Refusal {
+    refused(path, &format!("cannot be read: {}", io::Error::from(error)))
+}
+
+/// Opens a path below `directory` through no link and no mount.
+pub(crate) fn open(directory: BorrowedFd<'_>, path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    open_with(directory, path, flags | OFlags::NOFOLLOW, ResolveFlags::NO_SYMLINKS)
+}
+
+fn open_with(
+    directory: BorrowedFd<'_>,
+    path: &[u8],
+    flags: OFlags,
+    resolve: ResolveFlags,
+) -> rustix::io::Result<OwnedFd> {
+    let flags = flags | OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY;
+    let resolve = resolve | ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS | ResolveFlags::NO_XDEV;
+    loop {
+        match rustix::fs::openat2(directory, path, flags, Mode::empty(), resolve) {
+            // The kernel returns AGAIN when a concurrent rename makes the path uncertain.
+            Err(Errno::AGAIN | Errno::INTR) => {}
+            result => return result,
+        }
+    }
+}
+
+/// Opens the file to which a link leads, if it lies in the output directory, and returns its path there.
+fn follow(base: &Base<'_>, path: &[u8]) -> Option<(OwnedFd, PathBuf)> {
+    let target = rustix::fs::readlinkat(base.root, path, Vec::new()).ok()?;
+    let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
+    // An absolute link can begin with the value of `GREY_OUT`.
+    let start = target.strip_prefix(&base.path).map_or(path, |below| below.as_os_str().as_bytes());
+    let opened = open_with(base.root, start, OFlags::empty(), ResolveFlags::empty()).ok()?;
+    // The worker reads a large file again by its path, and must not follow a link then.
+    let real = real_path(opened.as_fd())?;
+    let below = real.strip_prefix(real_path(base.root)?).ok()?;
+    Some((opened, base.path.join(below)))
+}
+
+fn real_path(descriptor: BorrowedFd<'_>) -> Option<PathBuf> {
+    let name = rustix::fs::readlink(format!("/proc/self/fd/{}", descriptor.as_raw_fd()), Vec::new()).ok()?;
+    Some(PathBuf::from(std::ffi::OsStr::from_bytes(name.as_bytes())))
+}
+
+/// Reads an output file. `None` if it is larger than `left_bytes`.
+pub(crate) fn take(
+    base: &Base<'_>,
+    path: &[u8],
+    listed: FileType,
+    left_bytes: &mut u64,
+) -> Result<Option<CapturedFile>, Refusal> {
+    let (descriptor, real) = match listed {
+        FileType::Symlink => follow(base, path).ok_or_else(|| kind_refusal(path, FileType::Symlink))?,
+        _ => {
+            // A pipe, socket or device is not opened.
+            check_kind(path, listed)?;
+            let opened = open(base.root, path, OFlags::empty()).map_err(|error| unreadable(path, error))?;
+            (opened, base.path.join(std::ffi::OsStr::from_bytes(path)))
+        }
+    };
+    let stat: Stat = rustix::fs::fstat(&descriptor).map_err(|error| unreadable(path, error))?;
+    check_kind(path, FileType::from_raw_mode(stat.st_mode))?;
+    let names = base.names.get(&stat.st_ino).copied().unwrap_or(0);
+    if stat.st_nlink != 1 && u128::from(stat.st_nlink) != u128::from(names) {
+        return Err(refused(
+            path,
+            "is a hard link, and has another name outside of $GREY_OUT (`cp` makes a copy)",
+        ));
+    }
+    if u64::try_from(stat.st_size).unwrap_or(u64::MAX) > *left_bytes {
+        return Ok(None);
+    }
+    let Some((size_bytes, digest, inline)) = read(File::from(descriptor), *left_bytes)? else {
+        return Ok(None);
+    };
+    let content = match inline {
+        Some(bytes) => Captured::Inline(bytes),
+        // The worker reads the file again by its absolute path.
+        None if real.as_os_str().len() > PATH_BYTES => {
+            return Err(too_long(
+                path,
+                PATH_BYTES.saturating_sub(base.path.as_os_str().len().saturating_add(1)),
+            ));
+        }
+        None => Captured::File { path: real, size_bytes, digest },
+    };
+    *left_bytes = left_bytes.saturating_sub(size_bytes);
+    let executable = Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR);
+    Ok(Some(CapturedFile { path: path.to_vec(), executable, content }))
+}
+
+/// Size and digest, and the bytes of a small file.
+type Content = (u64, Digest, Option<Vec<u8>>);
+
+/// `None` if the file is larger than `limit_bytes`.
+fn read(mut file: File, limit_bytes: u64) -> Result<Option<Content>, Refusal> {
+    let mut hasher = Sha256::new();
+    let mut size_bytes: u64 = 0;
+    let mut inline = Some(Vec::new());
+    let mut buffer = vec![0; READ_BYTES];
+    loop {
+        let count = match file.read(&mut buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            result => result?,
+        };
+        let bytes = buffer.get(..count).unwrap_or_default();
+        if bytes.is_empty() {
+            return Ok(Some((size_bytes, Digest(hasher.finalize().into()), inline)));
+        }
+        size_bytes = size_bytes.saturating_add(bytes.len() as u64);
+        if size_bytes > limit_bytes {
+            return Ok(None);
+        }
+        hasher.update(bytes);
+        inline = inline.filter(|kept| kept.len().saturating_add(bytes.len()) <= INLINE_OUTPUT_BYTES).map(
+            |mut kept: Vec<u8>| {
+                kept.extend_from_slice(bytes);
+                kept
+            },
+        );
+    }
+}

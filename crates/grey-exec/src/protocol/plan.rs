@@ -1,0 +1,464 @@
+//! The plan that the guard of an attempt receives, and the reports that it sends.
+//!
+//! Numbers are little-endian, and each byte string follows its length. A plan may have a later version than the guard
+//! that reads it, so both formats belong to the protocol between worker and shim. The guard trusts the worker, but
+//! limits what it reads.
+
+use core::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+use crate::cgroup::{Caps, Counters, Group};
+use crate::encoding::{path, put, put_length, take, take_byte, take_list, take_u64};
+use crate::os::fence::Fence;
+use crate::os::system::Consumed;
+use crate::sandbox::network::spec::Network;
+use crate::sandbox::spec::Confinement;
+
+/// The argument that turns the binary into a launcher.
+pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
+/// The environment variable with the soft descriptor limit of tasks, if the worker has raised its own.
+pub(crate) const DESCRIPTORS_VARIABLE: &str = "GREY_TASK_DESCRIPTORS";
+/// The most bytes of an encoded plan: command, environment and the paths of every input fit several times.
+pub(crate) const PLAN_BYTES: usize = 16 * 1024 * 1024;
+/// The length of a plan's length, in bytes.
+pub(crate) const LENGTH_BYTES: usize = 4;
+/// Asks a guard for SIGTERM to the process group of the task's main process.
+pub(crate) const CONTROL_TERMINATE: u8 = b'T';
+/// Asks a guard to kill every process of the attempt. A closed socket has the same effect.
+pub(crate) const CONTROL_KILL: u8 = b'K';
+/// Precedes the secrets of a plan. Limits, which can be in the same place, begin with a smaller number.
+const SECRETS_MARK: [u8; 4] = [0xff; 4];
+/// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
+/// lists [`crate::protocol::message::EXEC_TAG`].
+pub(crate) const CONTROL_EXEC: u8 = b'X';
+
+const _: () =
+    assert!(PLAN_BYTES > 4 * (grey_core::limits::COMMAND_BYTES * 2 + grey_core::limits::INPUT_FILES * 2_048));
+
+/// One file to copy into the working directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PlannedInput {
+    /// The path of the content; absolute.
+    pub(crate) source: PathBuf,
+    /// The target, below the working directory.
+    pub(crate) path: PathBuf,
+    /// Whether the owner may execute it.
+    pub(crate) executable: bool,
+}
+
+/// A secret that the task gets as a file.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct PlannedSecret {
+    pub(crate) name: String,
+    pub(crate) value: Vec<u8>,
+}
+
+impl fmt::Debug for PlannedSecret {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "PlannedSecret({})", self.name)
+    }
+}
+
+/// The limits of an attempt. They follow a plan, and shims that do not list [`crate::protocol::message::LIMITS_TAG`] refuse them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Enclosure {
+    /// The files to which the first process writes `0` to enter its control groups.
+    pub(crate) entrances: Vec<PathBuf>,
+    /// The most open files of a process; without it, the worker's limit for tasks.
+    pub(crate) open_files: Option<u64>,
+    /// The most bytes of the attempt's files, and so of each of them.
+    pub(crate) disk_bytes: u64,
+    /// The group, for the next worker.
+    pub(crate) group: Group,
+}
+
+impl Enclosure {
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        let Enclosure { entrances, open_files, disk_bytes, group } = self;
+        put_length(bytes, entrances.len());
+        entrances.iter().for_each(|entrance| put(bytes, entrance.as_os_str().as_bytes()));
+        let Group { number, caps, before } = group;
+        for amount in [
+            open_files.unwrap_or(0),
+            *disk_bytes,
+            *number,
+            caps.cpu_millicores.unwrap_or(0),
+            caps.memory_bytes,
+            caps.processes,
+            before.cpu_time_us,
+            before.memory_kills,
+        ] {
+            bytes.extend_from_slice(&amount.to_le_bytes());
+        }
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Enclosure> {
+        let entrances = take_list(rest, |rest| take(rest).map(path))?;
+        let mut next = || take_u64(rest);
+        let some = |amount: u64| Some(amount).filter(|amount| *amount > 0);
+        let (open_files, disk_bytes, number) = (some(next()?), next()?, next()?);
+        let caps = Caps { cpu_millicores: some(next()?), memory_bytes: next()?, processes: next()? };
+        let before = Counters { cpu_time_us: next()?, memory_kills: next()? };
+        Some(Enclosure { entrances, open_files, disk_bytes, group: Group { number, caps, before } })
+    }
+}
+
+/// The guard's instructions for one attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) fence: Fence,
+    /// Only try the fence and report; no program is started.
+    pub(crate) probe: bool,
+    /// The attempt's directory, which has `work`, `out` and `tmp`; absolute.
+    pub(crate) directory: PathBuf,
+    /// Standard input; the null device without it.
+    pub(crate) stdin: Option<PathBuf>,
+    pub(crate) inputs: Vec<PlannedInput>,
+    /// Program and arguments.
+    pub(crate) command: Vec<Vec<u8>>,
+    /// The whole environment, each `NAME=value`.
+    pub(crate) environment: Vec<Vec<u8>>,
+    /// The files with secrets. Shims that do not list [`crate::protocol::message::SECRETS_TAG`] refuse them.
+    pub(crate) secrets: Vec<PlannedSecret>,
+    /// The limits of the isolation level `limits`. A plan without them ends before.
+    pub(crate) enclosure: Option<Enclosure>,
+    /// The private surroundings of the isolation level `full`, only after limits. A plan without them ends before.
+    pub(crate) confinement: Option<Confinement>,
+    /// The network, only after private surroundings. A plan without one ends before.
+    pub(crate) network: Option<Network>,
+}
+
+impl Plan {
+    /// The encoded plan after its length, as at the start of the file that the guard reads.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![0; LENGTH_BYTES];
+        bytes.push(self.fence.number());
+        bytes.push(u8::from(self.probe));
+        put(&mut bytes, self.directory.as_os_str().as_bytes());
+        put(&mut bytes, self.stdin.as_deref().map_or(&[], |path| path.as_os_str().as_bytes()));
+        put_length(&mut bytes, self.inputs.len());
+        for input in &self.inputs {
+            put(&mut bytes, input.source.as_os_str().as_bytes());
+            put(&mut bytes, input.path.as_os_str().as_bytes());
+            bytes.push(u8::from(input.executable));
+        }
+        for list in [&self.command, &self.environment] {
+            put_length(&mut bytes, list.len());
+            list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if !self.secrets.is_empty() {
+            bytes.extend_from_slice(&SECRETS_MARK);
+            put_length(&mut bytes, self.secrets.len());
+            for secret in &self.secrets {
+                put(&mut bytes, secret.name.as_bytes());
+                put(&mut bytes, &secret.value);
+            }
+        }
+        if let Some(enclosure) = &self.enclosure {
+            enclosure.encode(&mut bytes);
+            if let Some(confinement) = &self.confinement {
+                confinement.encode(&mut bytes);
+                self.network.iter().for_each(|network| network.encode(&mut bytes));
+            }
+        }
+        let length = u32::try_from(bytes.len().saturating_sub(LENGTH_BYTES)).unwrap_or(u32::MAX);
+        if let Some(header) = bytes.first_chunk_mut::<LENGTH_BYTES>() {
+            *header = length.to_le_bytes();
+        }
+        bytes
+    }
+
+    /// Reads a plan without its length; `None` if it is invalid.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Plan> {
+        let mut rest = bytes;
+        let fence = Fence::of(take_byte(&mut rest)?)?;
+        let probe = take_byte(&mut rest)? != 0;
+        let directory = path(take(&mut rest)?);
+        let stdin = Some(take(&mut rest)?).filter(|bytes| !bytes.is_empty()).map(path);
+        let inputs = take_list(&mut rest, |rest| {
+            Some(PlannedInput {
+                source: path(take(rest)?),
+                path: path(take(rest)?),
+                executable: take_byte(rest)? != 0,
+            })
+        })?;
+        let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let secrets = match rest.strip_prefix(&SECRETS_MARK) {
+            None => Vec::new(),
+            Some(listed) => {
+                rest = listed;
+                let secrets = take_list(&mut rest, |rest| {
+                    let name = String::from_utf8(take(rest)?.to_vec()).ok()?;
+                    Some(PlannedSecret { name, value: take(rest)?.to_vec() })
+                })?;
+                Some(secrets).filter(|secrets| !secrets.is_empty())?
+            }
+        };
+        let enclosure = if rest.is_empty() { None } else { Some(Enclosure::decode(&mut rest)?) };
+        let confinement = if rest.is_empty() { None } else { Some(Confinement::decode(&mut rest)?) };
+        let network = if rest.is_empty() { None } else { Some(Network::decode(&mut rest)?) };
+        rest.is_empty().then_some(Plan {
+            fence,
+            probe,
+            directory,
+            stdin,
+            inputs,
+            command,
+            environment,
+            secrets,
+            enclosure,
+            confinement,
+            network,
+        })
+    }
+
+    /// The attempt's working directory, which has its input files.
+    pub(crate) fn work(&self) -> PathBuf {
+        self.directory.join(crate::directory::WORK)
+    }
+
+    /// The directory the program starts in.
+    pub(crate) fn start(&self) -> PathBuf {
+        let start = self.confinement.as_ref().and_then(Confinement::start);
+        start.map_or_else(|| self.work(), PathBuf::from)
+    }
+}
+
+/// The step of an attempt that failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// Reading and understanding the plan.
+    Plan,
+    /// Making the namespaces or becoming the reaper of orphans.
+    Fence,
+    /// Copying the input file whose position is reported.
+    Input,
+    /// Opening standard input.
+    Stdin,
+    /// Entering the working directory.
+    WorkDirectory,
+    /// Starting or restricting the first process.
+    Process,
+    /// Supervising the processes after the start of the program.
+    Descendants,
+}
+
+const STAGES: [Stage; 7] = [
+    Stage::Plan,
+    Stage::Fence,
+    Stage::Input,
+    Stage::Stdin,
+    Stage::WorkDirectory,
+    Stage::Process,
+    Stage::Descendants,
+];
+
+impl Stage {
+    /// The encoded stage.
+    pub(crate) fn number(self) -> u64 {
+        STAGES.iter().zip(0..).find_map(|(stage, number)| (*stage == self).then_some(number)).unwrap_or(0)
+    }
+
+    pub(crate) fn of(number: u64) -> Option<Stage> {
+        usize::try_from(number).ok().and_then(|number| STAGES.get(number).copied())
+    }
+}
+
+/// Why a program did not start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NotStarted {
+    /// There is no such file, by name or on the search path.
+    NotFound,
+    /// The file exists and the system would not execute it.
+    NotExecutable,
+    /// The file exists and the interpreter or loader that it names does not.
+    NoInterpreter,
+}
+
+/// A report of a guard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Report {
+    /// The answer to a probe, and the final report: the error number of mounting `/proc`, or 0.
+    Probed(i32),
+    /// The program is running.
+    Started,
+    /// The program could not be started. This report is final.
+    NotStarted(NotStarted, i32),
+    /// The main process ended with this wait status, and every other one was killed and reaped.
+    Ended(i32, Consumed),
+    /// The attempt could not be prepared: stage, error number, position. The shim itself may create this report for
+    /// [`Stage::Fence`].
+    Failed(Stage, i32, u64),
+    /// The lease ended, and every process was killed and reaped. This report is final. Shims do not forward it, but
+    /// send workers [`crate::protocol::message::Halted::LeaseEnded`].
+    LeaseEnded,
+    /// The main process has ended by itself, and the guard waits for others. Shims do not forward it.
+    MainEnded,
+}
+
+/// The length of an encoded report. A write of this length is never mixed with another one.
+pub(crate) const REPORT_BYTES: usize = 21;
+
+impl Report {
+    pub(crate) fn encode(self) -> [u8; REPORT_BYTES] {
+        let (tag, small, first, second) = match self {
+            Report::Probed(error) => (2, error, 0, 0),
+            Report::Started => (3, 0, 0, 0),
+            Report::NotStarted(why, error) => (
+                4,
+                error,
+                match why {
+                    NotStarted::NotFound => 0,
+                    NotStarted::NotExecutable => 1,
+                    NotStarted::NoInterpreter => 2,
+                },
+                0,
+            ),
+            Report::Ended(status, used) => (5, status, used.cpu_time_us, used.peak_memory_bytes),
+            Report::Failed(stage, error, position) => (6, error, stage.number(), position),
+            Report::LeaseEnded => (7, 0, 0, 0),
+            Report::MainEnded => (8, 0, 0, 0),
+        };
+        let mut bytes = [0; REPORT_BYTES];
+        let fields = std::iter::once(tag)
+            .chain(i32::to_le_bytes(small))
+            .chain(u64::to_le_bytes(first))
+            .chain(u64::to_le_bytes(second));
+        bytes.iter_mut().zip(fields).for_each(|(byte, field)| *byte = field);
+        bytes
+    }
+
+    /// Reads a report; `None` if it is invalid.
+    pub(crate) fn decode(bytes: &[u8; REPORT_BYTES]) -> Option<Report> {
+        let (tag, rest) = bytes.split_first()?;
+        let (small, rest) = rest.split_first_chunk::<4>()?;
+        let (first, rest) = rest.split_first_chunk::<8>()?;
+        let (second, _) = rest.split_first_chunk::<8>()?;
+        let (small, first, second) =
+            (i32::from_le_bytes(*small), u64::from_le_bytes(*first), u64::from_le_bytes(*second));
+        let used = Consumed { cpu_time_us: first, peak_memory_bytes: second };
+        Some(match tag {
+            2 => Report::Probed(small),
+            3 => Report::Started,
+            4 => Report::NotStarted(
+                match first {
+                    0 => NotStarted::NotFound,
+                    1 => NotStarted::NotExecutable,
+                    2 => NotStarted::NoInterpreter,
+                    _ => return None,
+                },
+                small,
+            ),
+            5 => Report::Ended(small, used),
+            6 => Report::Failed(Stage::of(first)?, small, second),
+            7 => Report::LeaseEnded,
+            8 => Report::MainEnded,
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan() -> Plan {
+        Plan {
+            fence: Fence::UserNamespaces,
+            probe: false,
+            directory: PathBuf::from("/w/t1-e2"),
+            stdin: Some(PathBuf::from("/blobs/a")),
+            inputs: vec![PlannedInput {
+                source: PathBuf::from("/blobs/b"),
+                path: PathBuf::from("in/ü"),
+                executable: true,
+            }],
+            command: vec![b"sh".to_vec(), b"\xff".to_vec()],
+            environment: vec![b"A=".to_vec()],
+            secrets: Vec::new(),
+            enclosure: None,
+            confinement: None,
+            network: None,
+        }
+    }
+
+    #[test]
+    fn plan_round_trips_and_decode_refuses_wrong_lengths() {
+        let bytes = plan().encode();
+        let body = &bytes[4..];
+        assert_eq!(u32::from_le_bytes(bytes[..4].try_into().unwrap()) as usize, body.len());
+        assert_eq!(Plan::decode(body), Some(plan()));
+        for end in 0..body.len() {
+            assert_eq!(Plan::decode(&body[..end]), None, "{end} bytes were taken");
+        }
+        assert_eq!(Plan::decode(&[body, b"x"].concat()), None);
+    }
+
+    #[test]
+    fn limits_follow_a_plan_and_keep_their_form() {
+        let plain = plan().encode();
+        let group = Group {
+            number: 3,
+            caps: Caps { cpu_millicores: Some(500), memory_bytes: 4, processes: 5 },
+            before: Counters { cpu_time_us: 6, memory_kills: 7 },
+        };
+        let enclosure = Enclosure {
+            entrances: vec![PathBuf::from("/g/cgroup.procs")],
+            open_files: Some(1),
+            disk_bytes: 2,
+            group,
+        };
+        let limited = Plan { enclosure: Some(enclosure), ..plan() };
+        let bytes = limited.encode();
+        assert_eq!(Plan::decode(&bytes[4..]).as_ref(), Some(&limited));
+        let mut expected = vec![1, 0, 0, 0, 15, 0, 0, 0];
+        expected.extend(b"/g/cgroup.procs");
+        [1u64, 2, 3, 500, 4, 5, 6, 7].iter().for_each(|amount| expected.extend(amount.to_le_bytes()));
+        assert_eq!(bytes[plain.len()..], expected);
+        for end in plain.len() + 1..bytes.len() {
+            assert_eq!(Plan::decode(&bytes[4..end]), None, "{end} bytes were taken");
+        }
+        let confined = Plan { confinement: Some(Confinement::default()), ..limited };
+        let confined_bytes = confined.encode();
+        assert!(confined_bytes.len() > bytes.len());
+        assert_eq!(Plan::decode(&confined_bytes[4..]).as_ref(), Some(&confined));
+        let connected = Plan { network: Some(Network::Host), ..confined };
+        let connected_bytes = connected.encode();
+        assert_eq!(connected_bytes[4..], [&confined_bytes[4..], &[0]].concat());
+        assert_eq!(Plan::decode(&connected_bytes[4..]), Some(connected));
+    }
+
+    #[test]
+    fn secrets_follow_the_environment_and_keep_their_form() {
+        let secret = PlannedSecret { name: "a".to_owned(), value: b"bc".to_vec() };
+        let with = Plan { secrets: vec![secret], ..plan() };
+        let (plain, bytes) = (plan().encode(), with.encode());
+        let expected = b"\xff\xff\xff\xff\x01\0\0\0\x01\0\0\0a\x02\0\0\0bc";
+        assert_eq!(&bytes[plain.len()..], expected);
+        assert_eq!(Plan::decode(&bytes[4..]).as_ref(), Some(&with));
+        for end in plain.len() + 1..bytes.len() {
+            assert_eq!(Plan::decode(&bytes[4..end]), None, "{end} bytes were taken");
+        }
+        let limited = Plan { enclosure: Some(Enclosure::default()), ..with };
+        assert_eq!(Plan::decode(&limited.encode()[4..]).as_ref(), Some(&limited));
+        assert!(!format!("{limited:?}").contains("98, 99"));
+    }
+
+    #[test]
+    fn every_report_reads_back_as_written() {
+        let used = Consumed { cpu_time_us: 7, peak_memory_bytes: u64::MAX };
+        for report in [
+            Report::Probed(13),
+            Report::Started,
+            Report::NotStarted(NotStarted::NoInterpreter, 2),
+            Report::Ended(0x0100, used),
+            Report::Failed(Stage::Descendants, 5, 1023),
+            Report::LeaseEnded,
+        ] {
+            assert_eq!(Report::decode(&report.encode()), Some(report));
+        }
+        assert_eq!(Report::decode(&[9; REPORT_BYTES]), None);
+    }
+}

@@ -1,0 +1,316 @@
+//! The worker's part of the isolation level `full`: users and network namespaces of attempts, and what of the machine a
+//! task sees.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use grey_core::FullObstacle;
+use grey_core::limits::WORKER_SLOTS;
+use grey_proof::Digest;
+
+use super::aliases::Aliases;
+use super::network::spec::Network;
+use super::prepared_root::{Prepared, PreparedRoots};
+use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
+use crate::os::fence::Fence;
+use crate::os::namespace_file::NamespaceFile;
+use crate::os::system;
+
+/// The users of attempts: numbers that no distribution and no container manager assigns.
+const FIRST_USER: u32 = 0x7000_0000;
+/// Each worker has as many users as it may hold attempts. Its work directory selects them.
+const USERS: u32 = WORKER_SLOTS;
+const RANGES: u32 = (0x8000_0000 - FIRST_USER) / USERS;
+
+/// Settings that programs need. None is secret.
+const SETTINGS: [&str; 10] = [
+    "/etc/alternatives",
+    "/etc/fonts",
+    "/etc/ld.so.cache",
+    "/etc/localtime",
+    "/etc/os-release",
+    "/etc/pki/ca-trust/extracted",
+    "/etc/pki/tls/certs",
+    "/etc/R",
+    "/etc/ssl/certs",
+    "/etc/ssl/openssl.cnf",
+];
+/// Java's settings are in directories with its version in their names.
+const JAVA_SETTINGS: &str = "java";
+/// The files with the accounts that a task sees.
+const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
+/// The topology of processors and memory, which numeric libraries read.
+const TOPOLOGY: &str = "/sys/devices/system";
+
+/// Why the level `full` cannot be enforced here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {detail}", .obstacle.explanation())]
+pub(crate) struct Unconfinable {
+    pub(crate) obstacle: FullObstacle,
+    /// The system's error.
+    pub(crate) detail: String,
+}
+
+/// Prepares attempts at the level `full`.
+pub(crate) struct Confiner {
+    /// The first user of this worker's attempts; `None` if they keep Grey's.
+    first_user: Option<u32>,
+    /// The part of the root file system that all attempts share.
+    shared: Vec<Entry>,
+    /// The same as mounts that guards copy. A guard without privileges outside of its user namespace cannot.
+    prepared: Option<PreparedRoots>,
+    pool: Mutex<Pool>,
+}
+
+/// The parts that an attempt sees beside those that all attempts share.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Sees {
+    /// These parts, which other attempts may have as well. Its guard can enter a prepared root.
+    Common(Vec<Entry>),
+    /// Parts of its own, or its guard has an earlier version.
+    Own,
+}
+
+#[derive(Default)]
+struct Pool {
+    /// Users of running attempts, as distances from the first one.
+    used: BTreeSet<u32>,
+    /// Network namespaces without processes. Creating and removing one takes longer than starting a process.
+    networks: Vec<OwnedFd>,
+}
+
+impl Confiner {
+    /// `work_dir` is the parent of all attempts' directories.
+    pub(crate) fn new(fence: Fence, work_dir: &Path) -> Confiner {
+        let digest = Digest::of(work_dir.as_os_str().as_encoded_bytes());
+        let number = digest.0.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+        let first_user = FIRST_USER.saturating_add((number % RANGES).saturating_mul(USERS));
+        let has_privileges = fence == Fence::Namespaces;
+        Confiner {
+            first_user: has_privileges.then_some(first_user),
+            shared: shared_entries(),
+            prepared: if has_privileges { PreparedRoots::new(work_dir, &ACCOUNTS) } else { None },
+            pool: Mutex::default(),
+        }
+    }
+
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        // No code panics between two changes that belong together.
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the surroundings of a new attempt, whose user no other attempt has. With a prepared root, they are complete.
+    /// Otherwise the caller adds the parts that not all attempts have. Without a `network`, it gets a
+    /// namespace that no other attempt has at the same time. Otherwise its guard sees to the network.
+    pub(crate) fn confine(
+        &self,
+        home: &Path,
+        memory_cap_bytes: u64,
+        network: Option<&Network>,
+        sees: Sees,
+    ) -> io::Result<(Confinement, Confined<'_>)> {
+        let mut confined =
+            Confined { confiner: self, user: None, network: None, prepared: None, is_left: false };
+        if let Some(first) = self.first_user {
+            let mut pool = self.pool();
+            let free = (0..USERS).find(|number| !pool.used.contains(number));
+            let number = free.ok_or_else(|| io::Error::other("all users of attempts are in use"))?;
+            pool.used.insert(number);
+            confined.user = Some(first.saturating_add(number));
+            if network.is_none() {
+                confined.network = pool.networks.pop();
+            }
+            drop(pool);
+            if network.is_none() && confined.network.is_none() {
+                confined.network = Some(system::new_network()?);
+            }
+        }
+        // Files about names differ between networks.
+        let common = match sees {
+            Sees::Common(common) if network.is_none() => Some(common),
+            _ => None,
+        };
+        confined.prepared = self
+            .prepared
+            .as_ref()
+            .zip(common.as_ref())
+            .and_then(|(root, common)| root.current(&self.shared, common));
+        let mut entries = match &confined.prepared {
+            Some(prepared) => {
+                let content = EntryContent::Prepared(NamespaceFile::of(&prepared.namespace)?);
+                let start = common.into_iter().flatten().filter(|entry| entry.content == EntryContent::Start);
+                start.chain([Entry { path: PathBuf::from("/"), content }]).collect()
+            }
+            None => self.shared.clone(),
+        };
+        entries.extend(accounts(confined.user, home));
+        let namespace = confined.network.as_ref().map(NamespaceFile::of).transpose()?;
+        let memory_bytes = memory_cap_bytes / 2;
+        let mut confinement = Confinement { user: confined.user, network: namespace, memory_bytes, entries };
+        network.into_iter().for_each(|network| network.describe_names(&mut confinement));
+        Ok((confinement, confined))
+    }
+
+    /// Takes over an attempt of an earlier worker.
+    pub(crate) fn resume(&self, confinement: &Confinement) -> Confined<'_> {
+        self.reserve(confinement);
+        let user = confinement.user;
+        Confined { confiner: self, user, network: None, prepared: None, is_left: false }
+    }
+
+    /// Keeps the user of an attempt from others.
+    pub(crate) fn reserve(&self, confinement: &Confinement) {
+        self.pool().used.extend(self.number(confinement.user));
+    }
+
+    fn number(&self, user: Option<u32>) -> Option<u32> {
+        user.zip(self.first_user).and_then(|(user, first)| user.checked_sub(first))
+    }
+
+    /// The directory of the machine by which all tasks would see the work directory, and so Grey's other data.
+    pub(crate) fn view_of(&self, work_dir: &Path) -> io::Result<Option<&Path>> {
+        let aliases = Aliases::of(work_dir)?;
+        let views = self.shared.iter().filter(|entry| matches!(entry.content, EntryContent::View(_)));
+        Ok(views.map(|entry| entry.path.as_path()).find(|path| aliases.are_shown_by(path)))
+    }
+
+    /// Frees what only later attempts would need.
+    pub(crate) fn rest(&self) {
+        self.prepared.iter().for_each(PreparedRoots::rest);
+    }
+
+    /// Lets each attempt build its whole root file system.
+    pub(crate) fn without_prepared_root(self) -> Confiner {
+        Confiner { prepared: None, ..self }
+    }
+
+    /// One sentence for `grey doctor`.
+    pub(crate) fn description(&self) -> String {
+        match self.first_user {
+            Some(first) => format!(
+                "The level `full` gives each attempt a private root file system, no network unless it asks for one, and a user of its own from {first} on."
+            ),
+            None => "The level `full` gives each attempt a private root file system, no network unless it asks for one, and a user namespace of its own; all attempts have Grey's user."
+                .to_owned(),
+        }
+    }
+}
+
+/// User and network of a running attempt. They are free again when it is dropped.
+pub(crate) struct Confined<'a> {
+    confiner: &'a Confiner,
+    user: Option<u32>,
+    network: Option<OwnedFd>,
+    /// Kept until its guard has entered it.
+    prepared: Option<Arc<Prepared>>,
+    is_left: bool,
+}
+
+impl Confined<'_> {
+    /// Leaves them to an attempt that goes on under the next worker.
+    pub(crate) fn leave(mut self) {
+        self.is_left = true;
+    }
+}
+
+impl Drop for Confined<'_> {
+    fn drop(&mut self) {
+        if self.is_left {
+            return;
+        }
+        let number = self.confiner.number(self.user);
+        let mut pool = self.confiner.pool();
+        number.map(|number| pool.used.remove(&number));
+        pool.networks.extend(self.network.take());
+    }
+}
+
+fn shared_entries() -> Vec<Entry> {
+    let named = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(JAVA_SETTINGS.as_bytes());
+    let settings = std::fs::read_dir("/etc").into_iter().flatten().flatten();
+    let java = settings.filter(|entry| named(&entry.file_name())).map(|entry| entry.path());
+    let paths = SYSTEM.iter().chain(&SETTINGS).chain([&TOPOLOGY]).map(PathBuf::from).chain(java);
+    let shown = paths.filter_map(|path| {
+        let kind = path.symlink_metadata().ok()?.file_type();
+        let content = match kind.is_symlink() {
+            true => EntryContent::Link(std::fs::read_link(&path).ok()?),
+            false => EntryContent::View(path.clone()),
+        };
+        Some(Entry { path, content })
+    });
+    // Programs look up the name of their own host, which is the worker's.
+    let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let hosts = format!("127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {own_name}\n");
+    let written = [
+        ("/etc/hosts", hosts.as_str()),
+        ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n"),
+    ];
+    let written = written.map(|(path, text)| Entry {
+        path: path.into(),
+        content: EntryContent::File(text.as_bytes().to_vec()),
+    });
+    shown.chain(written).collect()
+}
+
+/// The accounts that a task sees: its own, `root` and `nobody`.
+fn accounts(user: Option<u32>, home: &Path) -> Vec<Entry> {
+    let (uid, gid) = match user {
+        Some(user) => (user, user),
+        None => (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()),
+    };
+    let users = format!(
+        "task:x:{uid}:{gid}:task:{}:/bin/sh\nroot:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n",
+        home.display()
+    );
+    let groups = format!("task:x:{gid}:\nroot:x:0:\nnogroup:x:65534:\n");
+    let files = ACCOUNTS.into_iter().zip([users, groups]);
+    files
+        .map(|(path, text)| Entry { path: path.into(), content: EntryContent::File(text.into_bytes()) })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_attempts_never_share_a_user() {
+        let (shared, pool) = (Vec::new(), Mutex::default());
+        let confiner = Confiner { first_user: Some(FIRST_USER), shared, prepared: None, pool };
+        let held = Confinement { user: Some(FIRST_USER + 1), ..Confinement::default() };
+        confiner.reserve(&held);
+        // A network namespace needs privileges, so the test takes users only.
+        let take = || {
+            confiner.pool().networks.push(std::fs::File::open("/dev/null").unwrap().into());
+            confiner.confine(Path::new("/w"), 8, None, Sees::Own).unwrap()
+        };
+        let ((first, running), (second, _running)) = (take(), take());
+        assert_eq!((first.user, second.user), (Some(FIRST_USER), Some(FIRST_USER + 2)));
+        drop(running);
+        assert_eq!(take().0.user, Some(FIRST_USER));
+        // When: the held attempt ends, its user is free.
+        drop(confiner.resume(&held));
+        let (_, _running) = take();
+        assert_eq!(take().0.user, Some(FIRST_USER + 1));
+    }
+
+    #[test]
+    fn work_directory_among_the_programs_of_the_machine_is_found() {
+        let confiner = Confiner::new(Fence::UserNamespaces, Path::new("/w"));
+        let view = |work_dir: &str| confiner.view_of(Path::new(work_dir)).unwrap();
+        assert_eq!(
+            (view("/usr/local/var/grey/attempts"), view("/var/lib/grey/attempts")),
+            (Some(Path::new("/usr")), None)
+        );
+    }
+
+    #[test]
+    fn accounts_name_the_tasks_user_first() {
+        let [users, _] = &accounts(Some(5), Path::new("/w"))[..] else { panic!("not 2 files") };
+        let EntryContent::File(text) = &users.content else { panic!("no file") };
+        assert!(text.starts_with(b"task:x:5:5:task:/w:/bin/sh\n"));
+    }
+}

@@ -1,0 +1,65 @@
+//! How the first process of an attempt at the isolation level `full` gives up what Grey may do.
+
+use std::io;
+use std::path::Path;
+
+use rustix::io::Errno;
+use rustix::process::{DumpableBehavior, Gid, Signal, Uid};
+use rustix::thread::{CapabilitySet, CapabilitySets};
+
+use super::landlock;
+use super::seccomp::{self, Sockets};
+use crate::os::system;
+
+/// The step that failed, with its error.
+#[derive(Debug)]
+pub(crate) enum NotGivenUp {
+    /// Changing the user, or dropping capabilities.
+    Identity(io::Error),
+    /// Restricting files or system calls.
+    Filter(io::Error),
+}
+
+impl NotGivenUp {
+    pub(crate) fn into_error(self) -> io::Error {
+        let (NotGivenUp::Identity(error) | NotGivenUp::Filter(error)) = self;
+        error
+    }
+}
+
+/// Leaves this process without capabilities, as `user` if there is one, and able to write only to `writable` and to open
+/// only these sockets. It must have `no_new_privs`.
+pub(crate) fn give_up(user: Option<u32>, writable: &[&Path], sockets: Sockets) -> Result<(), NotGivenUp> {
+    change_identity(user).map_err(NotGivenUp::Identity)?;
+    landlock::restrict(writable, sockets != Sockets::Local).map_err(NotGivenUp::Filter)?;
+    filter(sockets).map_err(NotGivenUp::Filter)
+}
+
+fn filter(sockets: Sockets) -> io::Result<()> {
+    system::filter_calls(seccomp::with_sockets(sockets).ok_or(Errno::NOSYS)?)
+}
+
+/// Leaves this process, the gateway of a task, without capabilities and files.
+pub(crate) fn become_gateway(user: Option<u32>) -> io::Result<()> {
+    rustix::thread::set_no_new_privs(true)?;
+    change_identity(user)?;
+    // The task has the same user, and must not reach the files of the machine through this process.
+    rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    landlock::forbid_files()?;
+    filter(Sockets::Internet)
+}
+
+fn change_identity(user: Option<u32>) -> io::Result<()> {
+    if let Some(user) = user {
+        let (uid, gid) = (Uid::from_raw(user), Gid::from_raw(user));
+        rustix::thread::set_thread_groups(&[])?;
+        rustix::thread::set_thread_res_gid(gid, gid, gid)?;
+        rustix::thread::set_thread_res_uid(uid, uid, uid)?;
+    }
+    // With `no_new_privs`, no program gives them back.
+    let none = CapabilitySet::empty();
+    let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
+    rustix::thread::set_capabilities(None, sets)?;
+    // A change of the user has removed the signal.
+    Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
+}

@@ -1,0 +1,721 @@
+//! The shim: parent of every guard. It outlives its worker, and the next worker connects to it.
+//!
+//! It has one thread, waits for all events at once and uses no disk, so that nothing delays the end of attempts when
+//! the lease ends. It has an id, a clock and descriptors for each attempt. The plan of an attempt is in a file that the
+//! shim passes on and never reads. Output stays in the pipes until a worker reads it.
+
+mod held_attempt;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
+
+use grey_core::AttemptId;
+use grey_core::limits::WORKER_SLOTS;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::io::Errno;
+use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::process::{Pid, Signal};
+
+use crate::guard::lease::{Lease, boot_timer, set_timer};
+use crate::guard::{self, Owner, Request};
+use crate::os::clock::{in_ns, monotonic_ns, timespec};
+use crate::os::datagram::{self, Got, Sent};
+use crate::os::fence::Fence;
+use crate::os::system::{self, Consumed, Forked, SingleThread};
+use crate::protocol::message::{
+    ADDED_TAGS, Clock, EXEC_DESCRIPTORS, End, FromShim, Halted, MESSAGE_BYTES, PROBE, PROTOCOL,
+    START_DESCRIPTORS, ToShim,
+};
+use crate::protocol::plan::{
+    CONTROL_EXEC, CONTROL_KILL, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
+};
+use crate::protocol::record;
+use held_attempt::{Held, Told};
+
+/// The exit status of a shim that fails. Its attempts end with it.
+const FAILED: i32 = 125;
+/// The default time between SIGTERM and SIGKILL.
+const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(2);
+/// The time in which a guard kills and reaps the processes of its attempt. The shim kills a guard that takes longer.
+const REAP_TIME: Duration = Duration::from_secs(2);
+/// The shim listens to a guard after this time. It sends only the end of a shorter attempt.
+const REPORT_START_AFTER: Duration = Duration::from_millis(10);
+/// A shim without running attempts and without a connected worker exits after this time. Until then, a worker can fetch
+/// ended attempts.
+const IDLE_EXIT_AFTER: Duration = Duration::from_secs(10);
+/// The maximum of held attempts: as many as a worker may hold.
+const MAX_ATTEMPTS: usize = WORKER_SLOTS as usize;
+/// Messages read from the worker before other events are handled.
+const MESSAGES_PER_TURN: usize = 64;
+/// Events returned by one call of `epoll_wait`.
+const EVENTS: usize = 64;
+
+const SOCKET: u64 = 0;
+const WORKER: u64 = 1;
+const SIGNALS: u64 = 2;
+const LEASE: u64 = 3;
+/// The first epoll key of an attempt's channel.
+const FIRST_CHANNEL: u64 = 4;
+
+/// The connected worker.
+struct Worker {
+    socket: OwnedFd,
+    greeted: bool,
+    /// Attempts with updates to send, in order.
+    untold: VecDeque<AttemptId>,
+    /// Attempts that did not start, because the shim was out of descriptors.
+    refused: VecDeque<AttemptId>,
+    /// Whether the worker has received all attempts that the shim held when it connected.
+    ready: Readiness,
+    pongs: u32,
+    is_full: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Readiness {
+    /// This many held attempts are sent before `Ready`.
+    After(usize),
+    Said,
+}
+
+struct Shim<'a> {
+    thread: &'a SingleThread,
+    owner: Owner,
+    descriptors: Option<u64>,
+    /// The listening socket; `None` if the shim ends with its only worker.
+    shim_socket: Option<OwnedFd>,
+    worker: Option<Worker>,
+    events: OwnedFd,
+    signals: OwnedFd,
+    timer: OwnedFd,
+    /// The last lease that a worker sent.
+    lease: Lease,
+    held: BTreeMap<AttemptId, Held>,
+    by_guard: HashMap<Pid, AttemptId>,
+    by_number: BTreeMap<u64, AttemptId>,
+    due: BTreeSet<(u64, AttemptId)>,
+    /// When the shim begins to listen to the guards of new attempts.
+    to_listen: BTreeSet<(u64, AttemptId)>,
+    next_number: u64,
+    /// Since when no worker is connected, in nanoseconds of the monotonic clock.
+    alone_ns: Option<u64>,
+}
+
+/// Raises the shim's descriptor limit to its maximum. Returns the soft limit for tasks.
+fn task_descriptors() -> Option<u64> {
+    let before = system::raise_descriptors();
+    let told = std::env::var(DESCRIPTORS_VARIABLE).ok().and_then(|told| told.parse().ok());
+    told.or(before)
+}
+
+/// Serves one worker over a connected socket, or one worker after another over a listening socket.
+pub(crate) fn serve(thread: &SingleThread, socket: OwnedFd) -> ! {
+    let status = match Shim::new(thread, socket).and_then(Shim::run) {
+        Ok(()) => 0,
+        Err(_) => FAILED,
+    };
+    // The guards end with this process, by a signal at its death or by their closed channels.
+    system::exit_now(status)
+}
+
+impl<'a> Shim<'a> {
+    fn new(thread: &'a SingleThread, socket: OwnedFd) -> io::Result<Shim<'a>> {
+        let events = epoll::create(CreateFlags::CLOEXEC)?;
+        let signals = system::child_signals()?;
+        let timer = boot_timer()?;
+        let mut shim = Shim {
+            thread,
+            owner: Owner::of_this_process(),
+            descriptors: task_descriptors(),
+            shim_socket: None,
+            worker: None,
+            events,
+            signals,
+            timer,
+            lease: Lease::new(thread)?,
+            held: BTreeMap::new(),
+            by_guard: HashMap::new(),
+            by_number: BTreeMap::new(),
+            due: BTreeSet::new(),
+            to_listen: BTreeSet::new(),
+            next_number: FIRST_CHANNEL,
+            alone_ns: None,
+        };
+        shim.listen_to(&shim.signals, SIGNALS)?;
+        shim.listen_to(&shim.timer, LEASE)?;
+        rustix::io::ioctl_fionbio(&socket, true)?;
+        if socket_acceptconn(&socket)? {
+            // A connecting worker gets the credentials of the last process that called `listen`. They identify the
+            // shim.
+            rustix::net::listen(&socket, 8)?;
+            shim.listen_to(&socket, SOCKET)?;
+            shim.shim_socket = Some(socket);
+            shim.alone_ns = Some(monotonic_ns());
+        } else {
+            shim.meet(socket)?;
+        }
+        Ok(shim)
+    }
+
+    fn listen_to(&self, descriptor: &OwnedFd, number: u64) -> io::Result<()> {
+        Ok(epoll::add(&self.events, descriptor, EventData::new_u64(number), EventFlags::IN)?)
+    }
+
+    fn run(mut self) -> io::Result<()> {
+        let mut events = Vec::with_capacity(EVENTS);
+        loop {
+            events.clear();
+            let timeout = self.next_ns().map(|at_ns| {
+                // Round up, because epoll counts whole milliseconds.
+                let left_ms = at_ns.saturating_sub(monotonic_ns()).div_ceil(1_000_000);
+                timespec(left_ms.saturating_mul(1_000_000))
+            });
+            match epoll::wait(&self.events, rustix::buffer::spare_capacity(&mut events), timeout.as_ref()) {
+                Err(Errno::INTR) | Ok(_) => {}
+                Err(error) => return Err(error.into()),
+            }
+            self.end_with_lease();
+            for Event { data, .. } in events.iter().copied() {
+                match data.u64() {
+                    SOCKET => self.open()?,
+                    WORKER => {
+                        if !self.hear_worker()? {
+                            return Ok(());
+                        }
+                    }
+                    SIGNALS => self.reap()?,
+                    LEASE => {
+                        let mut times = [0; 8];
+                        // `end_with_lease` has already checked the lease.
+                        let _ = rustix::io::read(&self.timer, &mut times);
+                    }
+                    number => self.hear_guard(number),
+                }
+            }
+            self.listen_to_guards()?;
+            self.end_what_is_due();
+            self.tell()?;
+            if self.is_of_no_use() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// When the next timer is due, in nanoseconds of the monotonic clock.
+    fn next_ns(&self) -> Option<u64> {
+        let due = self.due.first().map(|(at_ns, _)| *at_ns);
+        let listen = self.to_listen.first().map(|(at_ns, _)| *at_ns);
+        let lingers = self.alone_ns.filter(|_| self.by_guard.is_empty());
+        let lingers = lingers.map(|since_ns| since_ns.saturating_add(in_ns(IDLE_EXIT_AFTER)));
+        due.into_iter().chain(listen).chain(lingers).min()
+    }
+
+    /// Whether the shim can exit: nothing runs, and no worker can connect or has connected within `IDLE_EXIT_AFTER`.
+    fn is_of_no_use(&self) -> bool {
+        self.by_guard.is_empty()
+            && self.alone_ns.is_some_and(|since_ns| {
+                self.shim_socket.is_none()
+                    || monotonic_ns() >= since_ns.saturating_add(in_ns(IDLE_EXIT_AFTER))
+            })
+    }
+
+    /// Ends all attempts when the lease ends, even while a worker is connected.
+    fn end_with_lease(&mut self) {
+        if self.lease.is_over() {
+            self.halt_all(Halted::LeaseEnded);
+        }
+    }
+
+    fn halt_all(&mut self, why: Halted) {
+        // A probe runs no task, and a worker probes the machine before it has a lease.
+        for attempt in self.by_guard.values().copied().filter(|attempt| *attempt != PROBE).collect::<Vec<_>>()
+        {
+            self.halt(attempt, why, false);
+        }
+    }
+
+    /// Accepts the next worker. The shim does not poll the listening socket while a worker is connected.
+    fn open(&mut self) -> io::Result<()> {
+        let Some(shim_socket) = self.shim_socket.as_ref().filter(|_| self.worker.is_none()) else {
+            return Ok(());
+        };
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let socket = match rustix::net::accept_with(shim_socket, flags) {
+            Ok(socket) => socket,
+            // The worker is gone, or the shim is out of descriptors. Neither is a reason to end attempts.
+            Err(_) => return Ok(()),
+        };
+        if !socket_peercred(&socket).is_ok_and(|peer| peer.uid == rustix::process::geteuid()) {
+            return Ok(());
+        }
+        epoll::delete(&self.events, shim_socket)?;
+        self.meet(socket)
+    }
+
+    fn meet(&mut self, socket: OwnedFd) -> io::Result<()> {
+        self.listen_to(&socket, WORKER)?;
+        let (untold, refused, ready) = (VecDeque::new(), VecDeque::new(), Readiness::Said);
+        self.worker =
+            Some(Worker { socket, greeted: false, untold, refused, ready, pongs: 0, is_full: false });
+        self.alone_ns = None;
+        Ok(())
+    }
+
+    /// Disconnects a worker that is gone or has sent an invalid message.
+    fn part(&mut self) -> io::Result<()> {
+        if let Some(worker) = self.worker.take() {
+            // A guard that was just forked may have a copy of the socket, which would keep it registered in epoll.
+            epoll::delete(&self.events, &worker.socket)?;
+        }
+        self.alone_ns = Some(monotonic_ns());
+        for held in self.held.values_mut() {
+            held.told = Told::Nothing;
+        }
+        if let Some(shim_socket) = &self.shim_socket {
+            self.listen_to(shim_socket, SOCKET)?;
+        }
+        if self.shim_socket.is_none() || self.lease.end_ns().is_none() {
+            self.halt_all(Halted::LeaseEnded);
+        }
+        Ok(())
+    }
+
+    /// Handles the worker's messages. Returns false when the shim must exit.
+    fn hear_worker(&mut self) -> io::Result<bool> {
+        for _ in 0..MESSAGES_PER_TURN {
+            let Some(worker) = &mut self.worker else { return Ok(true) };
+            let mut bytes = [0; MESSAGE_BYTES];
+            let (message, descriptors) = match datagram::receive(&worker.socket, &mut bytes) {
+                Got::Message(length, descriptors) => {
+                    (ToShim::decode(bytes.get(..length).unwrap_or_default()), descriptors)
+                }
+                Got::Nothing => return Ok(true),
+                Got::End => (None, Vec::new()),
+            };
+            let greeted = worker.greeted;
+            match (message, greeted) {
+                (Some(ToShim::Hello(protocol)), false) => {
+                    if !self.greet(protocol)? {
+                        return Ok(false);
+                    }
+                }
+                (Some(ToShim::End), true) if self.held.is_empty() => return Ok(false),
+                (Some(message), true) if self.take(message, descriptors)? => {}
+                _ => {
+                    self.part()?;
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Answers a worker's first message. Returns false for another protocol: that worker cannot adopt the held
+    /// attempts, and no other one will come before the lease ends.
+    fn greet(&mut self, protocol: u32) -> io::Result<bool> {
+        let Some(worker) = &mut self.worker else { return Ok(true) };
+        let held = u32::try_from(self.held.len()).unwrap_or(u32::MAX);
+        let hello = FromShim::Hello(PROTOCOL, held).encode();
+        // The first message always fits into the socket, and the next read notices a lost worker.
+        let added = record::of_bytes(ADDED_TAGS).ok();
+        let descriptors: Vec<_> = added.iter().map(AsFd::as_fd).collect();
+        let _ = datagram::send(&worker.socket, &hello, &descriptors);
+        worker.greeted = true;
+        worker.untold.extend(self.held.keys().copied());
+        worker.ready = Readiness::After(self.held.len());
+        Ok(protocol == PROTOCOL)
+    }
+
+    /// Executes a worker's request. Returns false if it is invalid.
+    fn take(&mut self, message: ToShim, descriptors: Vec<OwnedFd>) -> io::Result<bool> {
+        match message {
+            ToShim::Start(attempt, fence, clock) => {
+                if self.held.contains_key(&attempt) || self.held.len() >= MAX_ATTEMPTS {
+                    return Ok(false);
+                }
+                let Ok(descriptors) = <[OwnedFd; START_DESCRIPTORS]>::try_from(descriptors) else {
+                    // The kernel drops descriptors beyond this process's limit.
+                    if let Some(worker) =
+                        self.worker.as_mut().filter(|worker| worker.refused.len() < MAX_ATTEMPTS)
+                    {
+                        worker.refused.push_back(attempt);
+                        return Ok(true);
+                    }
+                    return Ok(false);
+                };
+                self.start(attempt, fence, clock, descriptors);
+            }
+            ToShim::Halt(attempt, why, gently) => self.halt(attempt, why, gently),
+            ToShim::ChangeTimeout(attempt, timeout_ms) => self.change_timeout(attempt, timeout_ms),
+            ToShim::Grace(attempt, grace_ms) => {
+                if let Some(held) = self.held.get_mut(&attempt) {
+                    held.grace_ns = grace_ms.saturating_mul(1_000_000);
+                }
+            }
+            ToShim::Exec(attempt) => {
+                let started = self.held.get(&attempt).filter(|held| held.is_started);
+                crate::shim::pass_on(started.and_then(|held| held.channel.as_ref()), &descriptors);
+            }
+            ToShim::Release(attempt) => self.release(attempt),
+            ToShim::Lease(until_ns) => {
+                set_timer(&self.timer, until_ns)?;
+                self.lease.set(until_ns.max(1));
+            }
+            ToShim::Ping => {
+                if let Some(worker) = &mut self.worker {
+                    worker.pongs = worker.pongs.saturating_add(1);
+                }
+            }
+            ToShim::End => {}
+            ToShim::Hello(_) => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn start(
+        &mut self,
+        attempt: AttemptId,
+        fence: Fence,
+        clock: Clock,
+        descriptors: [OwnedFd; START_DESCRIPTORS],
+    ) {
+        let [plan, stdout, stderr, stdout_read, stderr_read] = descriptors;
+        let kept =
+            self.shim_socket.as_ref().map(|_| plan.try_clone().map(|plan| [plan, stdout_read, stderr_read]));
+        let number = self.next_number;
+        self.next_number = self.next_number.saturating_add(1);
+        let mut held = Held {
+            number,
+            fence,
+            clock,
+            guard: None,
+            channel: None,
+            listen_ns: None,
+            inbox: Vec::new(),
+            kept: None,
+            is_started: false,
+            is_in_time: false,
+            last: None,
+            halted: None,
+            due_ns: None,
+            grace_ns: in_ns(DEFAULT_STOP_GRACE),
+            is_killing: false,
+            end: None,
+            told: Told::Held,
+            is_released: false,
+        };
+        let forked = if attempt != PROBE && self.lease.is_over() {
+            held.halted = Some(Halted::LeaseEnded);
+            Ok(())
+        } else {
+            kept.transpose().and_then(|kept| {
+                held.kept = kept;
+                self.fork(&mut held, plan, stdout, stderr)
+            })
+        };
+        if let Err(error) = forked {
+            held.last = Some(Report::Failed(Stage::Fence, error.raw_os_error().unwrap_or(0), 0));
+        }
+        match held.guard {
+            Some(guard) => {
+                self.by_guard.insert(guard, attempt);
+                self.by_number.insert(number, attempt);
+                held.due_ns = Some(clock.time_out_ns());
+                self.due.extend(held.due_ns.map(|at_ns| (at_ns, attempt)));
+                held.listen_ns = Some(monotonic_ns().saturating_add(in_ns(REPORT_START_AFTER)));
+                self.to_listen.extend(held.listen_ns.map(|at_ns| (at_ns, attempt)));
+            }
+            None => {
+                let (halted, last) = (held.halted, held.last);
+                let consumed = Consumed::default();
+                held.end = Some(End { ended_ns: monotonic_ns(), halted, last, consumed });
+            }
+        }
+        self.held.insert(attempt, held);
+        self.news(attempt);
+    }
+
+    /// Forks the guard. It inherits all descriptors of the shim, and first closes those that are not its own.
+    fn fork(&self, held: &mut Held, plan: OwnedFd, stdout: OwnedFd, stderr: OwnedFd) -> io::Result<()> {
+        let (ours, theirs) =
+            rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        rustix::io::ioctl_fionbio(&ours, true)?;
+        match system::fork_guard(self.thread, held.fence)? {
+            Forked::Child => {
+                let own = [&plan, &theirs, &stdout, &stderr].map(AsFd::as_fd);
+                if system::close_all_but(self.thread, &own).is_err() {
+                    system::exit_now(FAILED);
+                }
+                system::lower_descriptors(self.descriptors);
+                let request = Request { fence: held.fence, plan, channel: theirs, stdout, stderr };
+                guard::attend(self.thread, self.owner, &self.lease, request)
+            }
+            Forked::Parent(guard) => {
+                held.guard = Some(guard);
+                held.channel = Some(ours);
+                Ok(())
+            }
+        }
+    }
+
+    fn change_timeout(&mut self, attempt: AttemptId, timeout_ms: u64) {
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        held.clock.timeout_ms = timeout_ms;
+        // `due_ns` of an attempt that is being stopped is the end of its grace period.
+        if held.halted.is_none() && held.last.is_none() {
+            let at_ns = held.clock.time_out_ns();
+            self.set_due(attempt, Some(at_ns));
+        }
+    }
+
+    fn set_due(&mut self, attempt: AttemptId, at_ns: Option<u64>) {
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        if let Some(before_ns) = std::mem::replace(&mut held.due_ns, at_ns) {
+            self.due.remove(&(before_ns, attempt));
+        }
+        self.due.extend(at_ns.map(|at_ns| (at_ns, attempt)));
+    }
+
+    /// Begins to listen to the guards of attempts that have run for `REPORT_START_AFTER`.
+    fn listen_to_guards(&mut self) -> io::Result<()> {
+        while let Some((at_ns, attempt)) = self.to_listen.first().copied() {
+            if at_ns > monotonic_ns() {
+                break;
+            }
+            self.to_listen.pop_first();
+            let Some(held) = self.held.get_mut(&attempt) else { continue };
+            held.listen_ns = None;
+            let (number, channel) =
+                (held.number, self.held.get(&attempt).and_then(|held| held.channel.as_ref()));
+            if let Some(channel) = channel {
+                self.listen_to(channel, number)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn end_what_is_due(&mut self) {
+        while let Some((at_ns, attempt)) = self.due.first().copied() {
+            if at_ns > monotonic_ns() {
+                return;
+            }
+            self.set_due(attempt, None);
+            let Some(held) = self.held.get(&attempt) else { continue };
+            match held.halted {
+                Some(_) if held.is_killing => held.guard.into_iter().for_each(kill),
+                Some(why) => self.halt(attempt, why, false),
+                None => self.halt(attempt, Halted::TimedOut, true),
+            }
+        }
+    }
+
+    /// Stops an attempt, or hastens its stop. The first reason stays. An attempt that has ended by itself cannot be
+    /// stopped.
+    fn halt(&mut self, attempt: AttemptId, why: Halted, gently: bool) {
+        if let Some(number) = self.held.get(&attempt).map(|held| held.number) {
+            self.hear_guard(number);
+        }
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        let has_ended = held.last.is_some() || (held.is_in_time && why == Halted::TimedOut);
+        let Some(guard) = held.guard.filter(|_| !has_ended) else { return };
+        let first = held.halted.is_none();
+        held.halted.get_or_insert(why);
+        if gently {
+            if first {
+                control(held.channel.as_ref(), CONTROL_TERMINATE);
+                let killed_ns = monotonic_ns().saturating_add(held.grace_ns);
+                self.set_due(attempt, Some(killed_ns));
+            }
+            return;
+        }
+        control(held.channel.as_ref(), CONTROL_KILL);
+        // Without a namespace, only the guard can kill the descendants.
+        if held.fence == Fence::Subreaper {
+            return self.set_due(attempt, None);
+        }
+        // A namespace ends with its first process, the guard, and the kernel then drops the usage of all others.
+        if !matches!(why, Halted::Cancelled | Halted::TimedOut | Halted::OutputLimit) {
+            kill(guard);
+            self.set_due(attempt, None);
+        } else if !std::mem::replace(&mut held.is_killing, true) {
+            self.set_due(attempt, Some(monotonic_ns().saturating_add(in_ns(REAP_TIME))));
+        }
+    }
+
+    fn release(&mut self, attempt: AttemptId) {
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        held.is_released = true;
+        if held.guard.is_some() {
+            self.halt(attempt, Halted::Infrastructure, false);
+        } else {
+            self.forget(attempt);
+        }
+    }
+
+    fn forget(&mut self, attempt: AttemptId) {
+        self.set_due(attempt, None);
+        self.stop_listening(attempt);
+        if let Some(held) = self.held.remove(&attempt) {
+            self.by_number.remove(&held.number);
+        }
+    }
+
+    fn stop_listening(&mut self, attempt: AttemptId) {
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        let (channel, listen_ns) = (held.channel.take(), held.listen_ns.take());
+        match (channel, listen_ns) {
+            (_, Some(at_ns)) => drop(self.to_listen.remove(&(at_ns, attempt))),
+            // A guard that was just forked may have a copy of the channel, which would keep it registered in epoll.
+            (Some(channel), None) => drop(epoll::delete(&self.events, &channel)),
+            (None, None) => {}
+        }
+    }
+
+    /// Reads the reports of a guard.
+    fn hear_guard(&mut self, number: u64) {
+        let Some(attempt) = self.by_number.get(&number).copied() else { return };
+        let Some(held) = self.held.get_mut(&attempt) else { return };
+        let before = (held.is_started, held.last);
+        let goes_on = held.hear();
+        let after = (held.is_started, held.last);
+        if !goes_on {
+            if after.1.is_none()
+                && let Some(guard) = held.guard
+            {
+                // The guard has no result to report. End what may be left of the attempt.
+                kill(guard);
+            }
+            self.stop_listening(attempt);
+            // An ended attempt has no timeout.
+            self.set_due(attempt, None);
+        }
+        if before != after {
+            self.news(attempt);
+        }
+    }
+
+    /// Reaps every guard that has ended. In a namespace, every other process ended before its guard.
+    fn reap(&mut self) -> io::Result<()> {
+        let mut drained = [0; 128];
+        // One readable signal stands for any number of ended children, so its content does not matter.
+        let _ = rustix::io::read(&self.signals, &mut drained);
+        while let Some((guard, consumed)) = system::reap(self.thread)? {
+            let Some(attempt) = self.by_guard.remove(&guard) else { continue };
+            let Some(held) = self.held.get_mut(&attempt) else { continue };
+            // The kernel may reuse the pid from here on.
+            held.guard = None;
+            let number = held.channel.as_ref().map(|_| held.number);
+            // The channel may still hold its final report.
+            if let Some(number) = number {
+                self.hear_guard(number);
+            }
+            let Some(held) = self.held.get_mut(&attempt) else { continue };
+            let consumed = match held.last {
+                Some(Report::Ended(_, used)) => used,
+                _ => consumed,
+            };
+            let (halted, last) = (held.halted, held.last);
+            held.end = Some(End { ended_ns: monotonic_ns(), halted, last, consumed });
+            self.stop_listening(attempt);
+            self.set_due(attempt, None);
+            if self.held.get(&attempt).is_some_and(|held| held.is_released) {
+                self.forget(attempt);
+            } else {
+                self.news(attempt);
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues an update about an attempt for the worker.
+    fn news(&mut self, attempt: AttemptId) {
+        if let Some(worker) = self.worker.as_mut().filter(|worker| worker.greeted) {
+            worker.untold.push_back(attempt);
+        }
+    }
+
+    /// Sends queued updates to the worker, until its socket is full.
+    fn tell(&mut self) -> io::Result<()> {
+        let sent = match &mut self.worker {
+            Some(worker) if worker.greeted => worker.tell(&mut self.held),
+            _ => return Ok(()),
+        };
+        if sent == Sent::Gone {
+            return self.part();
+        }
+        let full = sent == Sent::Full;
+        if let Some(worker) = self.worker.as_mut().filter(|worker| worker.is_full != full) {
+            worker.is_full = full;
+            let flags = if full { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN };
+            epoll::modify(&self.events, &worker.socket, EventData::new_u64(WORKER), flags)?;
+        }
+        Ok(())
+    }
+}
+
+impl Worker {
+    fn say(&self, message: FromShim, descriptors: &[OwnedFd]) -> Sent {
+        let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
+        datagram::send(&self.socket, &message.encode(), &descriptors)
+    }
+
+    fn tell(&mut self, held: &mut BTreeMap<AttemptId, Held>) -> Sent {
+        loop {
+            if self.pongs > 0 {
+                match self.say(FromShim::Pong, &[]) {
+                    Sent::Whole => self.pongs = self.pongs.saturating_sub(1),
+                    other => return other,
+                }
+            }
+            if self.ready == Readiness::After(0) {
+                match self.say(FromShim::Ready, &[]) {
+                    Sent::Whole => self.ready = Readiness::Said,
+                    other => return other,
+                }
+            }
+            while let Some(attempt) = self.refused.front().copied() {
+                let last = Some(Report::Failed(Stage::Fence, Errno::MFILE.raw_os_error(), 0));
+                let end = End { ended_ns: monotonic_ns(), halted: None, last, consumed: Consumed::default() };
+                match self.say(FromShim::Ended(attempt, end), &[]) {
+                    Sent::Whole => drop(self.refused.pop_front()),
+                    other => return other,
+                }
+            }
+            let Some(attempt) = self.untold.front().copied() else { return Sent::Whole };
+            // Released attempts need no update.
+            while let Some(held) = held.get_mut(&attempt) {
+                let Some((message, told, descriptors)) = held.next_word(attempt) else { break };
+                match self.say(message, &descriptors) {
+                    Sent::Whole => held.told = told,
+                    other => return other,
+                }
+            }
+            self.untold.pop_front();
+            if let Readiness::After(left) = self.ready {
+                self.ready = Readiness::After(left.saturating_sub(1));
+            }
+        }
+    }
+}
+
+fn control(channel: Option<&OwnedFd>, byte: u8) {
+    // A guard that has ended does not need it.
+    let _ = channel.map(|channel| rustix::net::send(channel, &[byte], rustix::net::SendFlags::NOSIGNAL));
+}
+
+fn kill(guard: Pid) {
+    // The child was not reaped, so the pid still belongs to it, even if it has ended.
+    let _ = rustix::process::kill_process(guard, Signal::KILL);
+}
+
+/// Passes an order on to the guard of an attempt, whose `channel` is given if its task runs: before that, a guard takes
+/// every byte for a request to stop. Otherwise the order ends with its descriptors.
+pub(crate) fn pass_on(channel: Option<&OwnedFd>, descriptors: &[OwnedFd]) {
+    let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
+    if let Some(channel) = channel.filter(|_| descriptors.len() == EXEC_DESCRIPTORS) {
+        datagram::send(channel, &[CONTROL_EXEC], &descriptors);
+    }
+}

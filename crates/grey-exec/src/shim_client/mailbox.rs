@@ -1,0 +1,86 @@
+//! News from the shim for the thread of an attempt.
+
+use std::io;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+
+use crate::os::clock::timespec;
+use crate::protocol::message::End;
+
+/// Why the thread of an attempt stops watching it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Ended(End),
+    /// The shim is gone, and the attempt with it.
+    Lost,
+    /// The attempt goes on, and the next worker adopts it.
+    Left,
+}
+
+/// All news so far.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct News {
+    /// Whether the program has started.
+    pub(crate) is_started: bool,
+    pub(crate) ending: Option<Ending>,
+}
+
+/// Carries news to the thread of an attempt.
+pub(crate) struct Mailbox {
+    news: Mutex<News>,
+    /// A pidfd of the guard, once the program runs.
+    guard: Mutex<Option<OwnedFd>>,
+    wake: OwnedFd,
+}
+
+impl Mailbox {
+    pub(crate) fn new() -> io::Result<Mailbox> {
+        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        Ok(Mailbox { news: Mutex::default(), guard: Mutex::default(), wake })
+    }
+
+    /// Reports that the program runs under a guard.
+    pub(crate) fn started(&self, guard: Option<OwnedFd>) {
+        *self.guard.lock().unwrap_or_else(PoisonError::into_inner) = guard;
+        self.change(|news| news.is_started = true);
+    }
+
+    /// Reports how the attempt is over. The first ending stays.
+    pub(crate) fn over(&self, ending: Ending) {
+        self.change(|news| {
+            news.ending.get_or_insert(ending);
+        });
+    }
+
+    fn change(&self, change: impl FnOnce(&mut News)) {
+        // No code panics between two changes that belong together, so poisoned news are whole.
+        change(&mut self.news.lock().unwrap_or_else(PoisonError::into_inner));
+        // A full counter wakes the reader, too.
+        let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
+    }
+
+    /// Waits at most `patience` for the end of the guard. In a namespace, all other processes end with it.
+    pub(crate) fn wait_for_guard(&self, patience: Duration) {
+        let guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(guard) = &*guard {
+            let patience = timespec(u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX));
+            let _ = poll(&mut [PollFd::new(guard, PollFlags::IN)], Some(&patience));
+        }
+    }
+
+    /// Becomes readable with news.
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.wake.as_fd()
+    }
+
+    /// Returns all news so far, and resets the descriptor.
+    pub(crate) fn look(&self) -> News {
+        let mut counter = [0; 8];
+        // An error means that there are no further news.
+        let _ = rustix::io::read(&self.wake, &mut counter);
+        *self.news.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
