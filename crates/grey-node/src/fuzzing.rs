@@ -2,8 +2,8 @@
 
 use grey_core::{Resources, Submit, TaskDefaults};
 
+use crate::blobs::item_lists;
 use crate::http;
-use crate::worker::items;
 
 /// The submissions that each endpoint reads from a body. Endpoints that refuse the body are left out.
 pub fn submissions(body: &[u8]) -> Vec<Submit> {
@@ -22,5 +22,5 @@ pub fn batches(text: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, String> 
 
 /// The value of `GREY_ITEM` for a line of a list; `None` if the line is invalid.
 pub fn item(line: &[u8]) -> Option<String> {
-    items::parse(line).ok().map(|item| item.text)
+    item_lists::parse(line).ok().map(|item| item.text)
 }

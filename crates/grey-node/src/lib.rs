@@ -1,8 +1,6 @@
 //! The shell around the core: threads, files and HTTP, with access rules and retention.
 
 mod accounting;
-mod agreement;
-mod applied_retention;
 mod attestation;
 mod audit;
 mod auth;
@@ -21,16 +19,13 @@ mod followers;
 mod format;
 #[doc(hidden)]
 pub mod fuzzing;
+mod history;
 mod http;
-mod inspection;
-mod leadership;
+mod leader;
 mod local;
-mod loopback;
-mod measurement;
 mod membership;
 mod messages;
 mod metrics;
-mod metrics_listener;
 mod node;
 mod node_client;
 mod node_rpc;
@@ -39,21 +34,20 @@ mod outbound;
 mod problems;
 mod proofs;
 mod random;
-mod records;
-mod refusal_recorder;
 mod remote_logs;
-mod reports;
 mod retention;
 mod schedules;
 mod secrets;
 mod server;
 mod spawn;
 mod startup;
-mod successors;
+mod submission;
 mod traces;
+mod views;
 mod webhooks;
 mod worker;
-mod worker_versions;
+
+pub use grey_store::{StoreError, lacks_inodes};
 
 pub use backup::{SnapshotSummary, check_snapshot};
 pub use cluster::{
@@ -63,8 +57,6 @@ pub use config::{Intake, Retention};
 pub use credentials::certify;
 pub use error::NodeError;
 pub use format::check_local_directory;
-pub use grey_store::StoreError;
-pub use grey_store::lacks_inodes;
-pub use inspection::Inspection;
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
 pub use server::disk_floor_bytes;
+pub use worker::inspection::Inspection;

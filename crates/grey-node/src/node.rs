@@ -22,23 +22,23 @@ use crate::concurrency_limit::{ConcurrencyLimit, LimitOptions, Permit};
 use crate::config::Prices;
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
+use crate::history::records::Records;
 use crate::membership::{MembershipView, ServerPlace};
 use crate::messages::Role;
 use crate::metrics::Meters;
 use crate::oidc::Providers;
 use crate::proofs::{Cosigners, Prover};
-use crate::records::Records;
-use crate::refusal_recorder::record_refusals;
 use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::secrets::Keyring;
+use crate::server::refusal_recorder::record_refusals;
+use crate::server::successors::Successors;
+use crate::server::worker_versions::WorkerVersions;
 use crate::server::{DiskRoom, EndRate, EventLog, Pressure, ServerThreads, SnapshotSource};
 use crate::spawn::spawn_task;
-use crate::successors::Successors;
 use crate::traces::Traces;
 use crate::webhooks::Webhooks;
 use crate::worker::ItemLists;
-use crate::worker_versions::WorkerVersions;
 
 /// Uploads that are written at once. More uploads wait, and are refused after `wait`. Admission control does not count
 /// uploads, because they are no proposals.

@@ -1,11 +1,14 @@
 //! The client's errors for refusals of the core, of admission control and of the storage.
 
 use grey_api::{ErrorCode, Problem};
+use grey_blob::BlobError;
 use grey_core::EntryError;
 use grey_health::{LimitRefusal, RefusalCode};
 use grey_replica::ReplicaError;
 use grey_request::rejected;
 use grey_store::StoreError;
+
+use crate::http::reply::Refusal;
 
 /// The hint of `outcome_unknown`. Only submissions take a key.
 pub(crate) const AFTER_UNKNOWN_OUTCOME: &str =
@@ -89,6 +92,23 @@ pub(crate) fn unreadable(error: &StoreError) -> Problem {
     tracing::error!(%error, "history is not readable");
     Problem::new(ErrorCode::Internal, error.to_string())
         .hint("see the node's log; restore the named file from a copy")
+}
+
+pub(crate) fn blob_refused(error: &BlobError) -> Refusal {
+    let code = match error {
+        BlobError::Full { .. } => ErrorCode::DiskFull,
+        BlobError::Oversized { .. } => ErrorCode::TooLarge,
+        // Only the client's body is received, so the client caused this error.
+        BlobError::Io { action: "receive", source, .. } => match source.downcast_ref::<Problem>() {
+            Some(problem) => return Refusal(problem.clone()),
+            None => ErrorCode::InvalidRequest,
+        },
+        _ => ErrorCode::Internal,
+    };
+    if code == ErrorCode::Internal {
+        tracing::error!(%error, "storing a blob failed");
+    }
+    Refusal(Problem::new(code, error.to_string()))
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub(super) struct Question {
 }
 
 /// A message to a worker beside those of the leader's state.
-pub(super) enum Asked {
+pub(crate) enum Asked {
     Stream(Question),
     /// Start a program inside of an attempt.
     Exec(ExecRequest),
@@ -47,7 +47,7 @@ type Awaited = (Receiver<Bytes>, Sender<Bytes>);
 
 /// Unanswered requests to a worker on one connection.
 #[derive(Default)]
-pub(super) struct Unanswered {
+pub(crate) struct Unanswered {
     waiting: BTreeMap<u64, oneshot::Sender<StreamPiece>>,
     last_number: u64,
 }
@@ -165,7 +165,7 @@ impl RemoteLogs {
 }
 
 /// The registration of a worker's connection, until it is dropped.
-pub(super) struct Connected {
+pub(crate) struct Connected {
     streams: Arc<RemoteLogs>,
     worker: Digest,
     connection: u64,

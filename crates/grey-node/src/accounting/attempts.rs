@@ -4,7 +4,7 @@ use grey_api::Problem;
 use grey_core::{Finished, Outcome, ReportRecord, RunContext, TaskId, Usage};
 
 use super::{Period, damaged};
-use crate::records::Records;
+use crate::history::records::Records;
 
 /// The delay with which a report may arrive. Reports are in the order of their acceptance, and the times in them are
 /// those of the workers' clocks.

@@ -11,7 +11,7 @@ use super::jobs::{JobFinder, Waits};
 use super::timeline::Timeline;
 use super::{Period, damaged, incomplete_before, narrow};
 use crate::control_client::ControlClient;
-use crate::records::{LastBlock, Records};
+use crate::history::records::{LastBlock, Records};
 
 /// The index leaves out a tenant that was owed less than this, and less than 1 % of the largest amount. The start of a
 /// single short task would decide its part.

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use super::damaged;
 use crate::control_client::ControlClient;
-use crate::records::Records;
+use crate::history::records::Records;
 
 /// Jobs that are remembered during a scan. Attempts of one job are mostly near each other.
 const MAX_JOBS: usize = 1_024;

@@ -6,10 +6,10 @@ mod jobs;
 mod timeline;
 mod usage;
 
-use crate::problems::unreadable;
-use crate::records::Records;
 use grey_api::Problem;
 
+use crate::history::records::Records;
+use crate::problems::unreadable;
 pub(crate) use attempts::{REPORTS_READ, ReportScan, accepted};
 pub(crate) use fairness::fairness;
 pub(crate) use jobs::JobFinder;

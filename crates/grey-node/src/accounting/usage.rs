@@ -9,7 +9,7 @@ use super::attempts::{ReportedAttempt, ended_attempts};
 use super::jobs::{JobFacts, JobFinder};
 use super::{Period, VERIFIES_LABEL, damaged, incomplete_before, narrow};
 use crate::config::Prices;
-use crate::records::{LastBlock, Records};
+use crate::history::records::{LastBlock, Records};
 
 /// The most rows of a report.
 const MAX_ROWS: usize = 10_000;

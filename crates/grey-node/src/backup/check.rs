@@ -10,12 +10,12 @@ use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
 use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::applied_retention::RetentionView;
+use crate::blobs::item_lists;
 use crate::clock::wall_ms;
 use crate::credentials::Signing;
 use crate::error::NodeError;
+use crate::history::applied_retention::RetentionView;
 use crate::retention::{Gathered, Needed, Role, required_blobs};
-use crate::worker::items;
 
 /// The only supported version of the header.
 const VERSION: u8 = 1;
@@ -114,7 +114,7 @@ impl Inventory {
         for part in piece.split_inclusive(|byte| *byte == b'\n') {
             line.extend(part);
             if let Some(text) = line.strip_suffix(b"\n") {
-                files.extend(items::file_of(text));
+                files.extend(item_lists::file_of(text));
                 line.clear();
             }
         }

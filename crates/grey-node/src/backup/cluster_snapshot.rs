@@ -13,13 +13,12 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 
 use super::check::Header;
-use crate::blobs::Blobs;
+use crate::blobs::{Blobs, item_lists};
 use crate::clock::wall_ms;
+use crate::history::records::Records;
 use crate::proofs::{Prover, issuers};
-use crate::records::Records;
 use crate::retention::{Gathered, Needed, RetentionState, Role, required_blobs};
 use crate::server::{Pieces, SnapshotSource, stream};
-use crate::worker::items;
 
 /// This server's copy of the cluster's data.
 #[derive(Clone)]
@@ -119,7 +118,7 @@ fn named(
     for list in lists {
         if is_fetched(snapshots, &list, runtime)? {
             let is_required = required.contains(&list);
-            let walked = items::files(&snapshots.blobs.local.path_of(&list), |digest| {
+            let walked = item_lists::files(&snapshots.blobs.local.path_of(&list), |digest| {
                 required.extend(is_required.then_some(digest));
                 named.insert(digest);
             });

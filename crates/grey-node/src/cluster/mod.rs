@@ -1,12 +1,11 @@
 //! Nodes of a real cluster: several servers and workers, each a process with a directory of its own.
 
 mod addresses;
-mod disk_handover;
 pub(crate) mod found;
 mod health_log;
 mod incarnation;
-mod recover;
-mod restore;
+pub(crate) mod recover;
+pub(crate) mod restore;
 mod server;
 mod worker;
 

@@ -12,7 +12,6 @@ use grey_store::{DirectoryDisk, DirectoryLock, Disk, Storage, StorageOptions};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 
-use crate::agreement::must_not_have_diverged;
 use crate::catch_up::initial_sync::is_entering;
 use crate::clock::wall_ms;
 use crate::config::CHECKPOINT_BYTES;
@@ -20,6 +19,7 @@ use crate::credentials::NodeCredentials;
 use crate::error::NodeError;
 use crate::format::check_format;
 use crate::messages::Message;
+use crate::server::agreement::must_not_have_diverged;
 use crate::server::{Peers, ServerThreads, ServerThreadsOptions, end, own_version, start_server_threads};
 use crate::startup::runtime;
 

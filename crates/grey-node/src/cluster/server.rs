@@ -22,11 +22,10 @@ use tokio::sync::mpsc::{Receiver, UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_rustls::rustls::server::ResolvesServerCert;
 
-use super::disk_handover::{hand_over_when_full, watch_other_disks};
 use super::found::Founding;
 use super::health_log::{log_leadership, log_workers};
-use crate::agreement::{must_not_have_diverged, until_diverged};
 use crate::attestation::PlatformSources;
+use crate::attestation::measurement::Measurement;
 use crate::backup::{Backups, ClusterSnapshots};
 use crate::blobs::{Blobs, copy};
 use crate::catch_up::{Backfiller, catch_up, initial_sync};
@@ -37,8 +36,12 @@ use crate::credentials::{
 use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
 use crate::format::check_node_directory;
-use crate::leadership::hand_over;
-use crate::measurement::Measurement;
+use crate::http::{self, metrics_listener};
+use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
+use crate::leader::schedules::run_schedules;
+use crate::leader::transfer::hand_over;
+use crate::leader::verification::start_requested;
+use crate::leader::webhooks::deliver_webhooks;
 use crate::membership::{MembershipView, RenewalCall, ServerPlace};
 use crate::messages::{Message, ProposalOutcome};
 use crate::node::{Node, NodeParts};
@@ -49,23 +52,22 @@ use crate::node_rpc::{
 };
 use crate::oidc::Providers;
 use crate::proofs::{Cosigner, Cosigners};
-use crate::refusal_recorder::record_last_refusals;
 use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
-use crate::schedules::run_schedules;
 use crate::secrets::{Keyring, Vault};
+use crate::server::agreement::{must_not_have_diverged, until_diverged};
+use crate::server::refusal_recorder::record_last_refusals;
+use crate::server::successors::Successors;
+use crate::server::worker_versions::WorkerVersions;
 use crate::server::{
     FOUNDER, Peers, ServerThreads, ServerThreadsOptions, SnapshotSource, end, own_version, raise,
     start_server_threads,
 };
 use crate::spawn::spawn_task;
 use crate::startup::{bootstrap, runtime, start_collector, wait_for_end};
-use crate::successors::Successors;
 use crate::traces::{SpanSource, Traces};
 use crate::webhooks::Webhooks;
 use crate::worker::Gatherer;
-use crate::worker_versions::WorkerVersions;
-use crate::{http, metrics_listener};
 
 /// Blobs that wait to be fetched from other servers. The collector fetches those that find no room.
 const COPIES_WAITING: usize = 16_384;
@@ -473,11 +475,11 @@ async fn serve(
         spawn_task("backup", backups.write(source, threads.role.clone(), threads.gap.subscribe()))
     });
     spawn_task("issue", issuing.follow(threads.role.clone()));
-    spawn_task("verify", http::start_requested(Arc::downgrade(&node)));
+    spawn_task("verify", start_requested(Arc::downgrade(&node)));
     spawn_task("disk", hand_over_when_full(Arc::downgrade(&node)));
     spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
-    spawn_task("webhooks", http::deliver_webhooks(Arc::downgrade(&node)));
+    spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
     let listens = spawn_task(
         "listen",

@@ -8,39 +8,21 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Request, State};
 use axum::response::Response;
 use grey_api::{BlobCreated, BlobQuery, BlobsMissing, ErrorCode, Problem};
-use grey_blob::{BlobError, BlobStore};
-use grey_core::{JobId, limits};
+use grey_blob::BlobStore;
+use grey_core::limits;
 use grey_proof::Digest;
 
 use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
-use super::outputs;
 use super::reply::{Refusal, json, parse, value, whole};
 use crate::auth::{Principal, Scope};
 use crate::node::Node;
-use crate::retention::Class;
+use crate::problems::blob_refused;
 
 /// The path of uploads, whose body may be as large as an output.
 pub(crate) const PATH: &str = "/v1/blobs";
 pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
 /// The most digests in a request.
 const DIGESTS: usize = 1_000;
-
-fn refused(error: &BlobError) -> Refusal {
-    let code = match error {
-        BlobError::Full { .. } => ErrorCode::DiskFull,
-        BlobError::Oversized { .. } => ErrorCode::TooLarge,
-        // Only the client's body is received, so the client caused this error.
-        BlobError::Io { action: "receive", source, .. } => match source.downcast_ref::<Problem>() {
-            Some(problem) => return Refusal(problem.clone()),
-            None => ErrorCode::InvalidRequest,
-        },
-        _ => ErrorCode::Internal,
-    };
-    if code == ErrorCode::Internal {
-        tracing::error!(%error, "storing a blob failed");
-    }
-    Refusal(Problem::new(code, error.to_string()))
-}
 
 /// Stores a body as it arrives. Refuses one that pauses for longer than `longest_pause` or is slower than `MIN_UPLOAD_RATE`.
 async fn received(
@@ -51,7 +33,7 @@ async fn received(
 ) -> Result<(Digest, u64), Refusal> {
     let pieces = steady(body, longest_pause, MIN_UPLOAD_RATE);
     let kept = blobs.put_stream(pieces, limits::OUTPUT_LIMIT_BYTES, until).await;
-    kept.map_err(|error| refused(&error))
+    kept.map_err(|error| blob_refused(&error))
 }
 
 /// `POST /v1/blobs`.
@@ -103,48 +85,18 @@ pub(crate) async fn missing(
     for digest in digests {
         // A blob that only other tenants have sent counts as missing.
         let here = node.claims.may_name(principal.scope(), &digest)
-            && node.blobs.local.count_on(&digest, until).await.map_err(|error| refused(&error))?.is_some();
+            && node
+                .blobs
+                .local
+                .count_on(&digest, until)
+                .await
+                .map_err(|error| blob_refused(&error))?
+                .is_some();
         if !here {
             missing.push(digest);
         }
     }
     json(&BlobsMissing { missing: missing.iter().map(Digest::to_string).collect() })
-}
-
-/// Refuses a submission that refers to a missing blob, or to one of another size. A present blob stays until
-/// the submission is applied, and far longer. `again` is the job that is run again, if any: its blobs were present.
-pub(crate) async fn check(
-    node: &Node,
-    scope: Scope,
-    field: &str,
-    digest: &Digest,
-    size_bytes: u64,
-    again: Option<JobId>,
-) -> Result<(), Refusal> {
-    let until = node.keeping.promised_until();
-    // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
-    drop(node.blobs.ensure(digest).await);
-    let found = node.blobs.local.count_on(digest, until).await.map_err(|error| refused(&error))?;
-    // `guard` has checked that the sender may access the job, so the job's blobs need no claim.
-    let mut found = found.filter(|_| again.is_some() || node.claims.may_name(scope, digest));
-    if found.is_none() && again.is_none() && outputs::provide(node, scope, digest).await? {
-        found = node.blobs.local.count_on(digest, until).await.map_err(|error| refused(&error))?;
-    }
-    if found == Some(size_bytes) {
-        return Ok(());
-    }
-    if let (Some(job), None) = (again, found) {
-        return Err(Refusal(node.keeping.not_retained(format!("an input of job {job}"), Class::Inputs)));
-    }
-    let detail = match found {
-        None => format!("`{field}` names content {digest}, which was not sent"),
-        Some(found) => format!("`{field}` says that {digest} has {size_bytes} bytes; it has {found}"),
-    };
-    let hint = match found {
-        None => "send it with POST /v1/blobs first; for an output file, ask for its task's result first",
-        Some(_) => "give the size that the answer to the upload has",
-    };
-    Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint)))
 }
 
 #[cfg(test)]

@@ -10,11 +10,11 @@ use http_body_util::BodyExt;
 use tokio::sync::watch;
 
 /// The longest pause of a body. Other requests wait for the resources that it holds.
-pub(super) const NEXT_PIECE: Duration = Duration::from_secs(30);
+pub(crate) const NEXT_PIECE: Duration = Duration::from_secs(30);
 
 /// The minimum rate of an upload. The last bytes may be fewer. A limit on pauses is not enough, because a
 /// single byte ends a pause.
-pub(super) const MIN_UPLOAD_RATE: Least = Least { bytes: 64 * 1024, within: Duration::from_secs(60) };
+pub(crate) const MIN_UPLOAD_RATE: Least = Least { bytes: 64 * 1024, within: Duration::from_secs(60) };
 
 /// A minimum rate. Only the time spent waiting for the client counts, not the time spent processing its data.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ pub(super) fn paced(body: Body, longest_pause: Duration) -> BoxStream<'static, R
 }
 
 /// Like `paced`, for bodies whose resources others wait for. A body slower than `least` is an error too.
-pub(super) fn steady(
+pub(crate) fn steady(
     body: Body,
     longest_pause: Duration,
     least: Least,

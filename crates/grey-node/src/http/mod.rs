@@ -1,69 +1,21 @@
 //! The client API over HTTP. Handlers validate requests, read the state and propose commands. The core
 //! decides the outcome.
 
-mod after_jobs;
-mod audit;
-mod authority;
 mod blobs;
 mod body_timeout;
 mod cluster;
-mod content;
-mod drain_body;
-mod ended;
-mod estimate;
-mod events;
-mod exec;
-mod flow;
-mod former_leader;
-mod forward;
-mod isolation;
-mod job_filter;
 mod jobs;
-mod join_tokens;
 mod login;
-mod logs;
+pub(crate) mod metrics_listener;
 mod middleware;
-mod nodes;
 mod objects;
 mod open_stream;
-mod outputs;
-mod page;
-mod quota;
-mod reply;
-mod request_id;
-mod rerun;
-mod rerun_selection;
-mod retention;
-mod root_login;
-mod schedules;
-mod secrets;
-mod server_removal;
-mod shared_check;
-mod simulation;
-mod snapshot;
-mod stages;
-mod submit;
-mod task_bounds;
-mod task_end;
-mod task_filter;
-mod task_item;
-mod task_ranges;
-mod task_stream;
+mod query;
+pub(crate) mod reply;
 mod tasks;
-mod tenant_metrics;
 mod tenants;
 mod tokens;
-mod transfer;
-mod trust;
-mod unfinished;
-mod upgrade;
-mod usage;
-mod usage_proofs;
-mod verification;
-mod views;
-mod waiting_reason;
-mod web_login;
-mod webhooks;
+mod web_page;
 
 use std::sync::Arc;
 
@@ -74,14 +26,17 @@ use grey_api::{ErrorCode, LeastIsolation, Problem, WidestNetwork};
 
 use crate::auth::Entrance;
 use crate::node::Node;
-pub(crate) use forward::Forwarder;
-use middleware::{MiddlewareState, guard};
+use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
+pub(crate) use jobs::submit::submissions;
+pub(crate) use jobs::task_stream::batches;
+use jobs::{content, events, rerun, stages, submit, task_stream};
+use login::{oidc, root, web};
+pub(crate) use middleware::forward::Forwarder;
+use middleware::shared_check::SharedCheck;
+use middleware::{MiddlewareState, drain_body, guard};
 use reply::Refusal;
-use shared_check::SharedCheck;
-pub(crate) use submit::submissions;
-pub(crate) use task_stream::batches;
-pub(crate) use verification::start_requested;
-pub(crate) use webhooks::deliver_webhooks;
+use tasks::{ended, exec, logs, verification};
+use tenants::{metrics, quota, schedules, secrets, simulation, task_bounds, usage, usage_proofs};
 
 /// All routes, for one listener.
 fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> Router {
@@ -113,7 +68,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route(blobs::PATH, post(blobs::create))
         .route("/v1/blobs/missing", post(blobs::missing))
         .route("/v1/events", get(events::all))
-        .route("/v1/metrics", get(tenant_metrics::show))
+        .route("/v1/metrics", get(metrics::show))
         .route("/v1/tenants", get(tenants::list).post(tenants::create))
         .route("/v1/tenants/{name}", get(tenants::show))
         .route("/v1/tenants/{name}/quota", post(tenants::change_quota))
@@ -126,8 +81,8 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/schedules/{schedule}/pause", post(schedules::set_paused::<true>))
         .route("/v1/schedules/{schedule}/resume", post(schedules::set_paused::<false>))
         .route("/v1/schedules/{schedule}/run", post(schedules::submit))
-        .route("/v1/login/oidc", get(login::providers).post(login::exchange))
-        .route("/v1/login/root", post(root_login::exchange))
+        .route("/v1/login/oidc", get(oidc::providers).post(oidc::exchange))
+        .route("/v1/login/root", post(root::exchange))
         .route("/v1/tokens", get(tokens::list).post(tokens::create))
         .route("/v1/tokens/{id}", delete(tokens::revoke))
         .route("/v1/join-tokens", get(join_tokens::list).post(join_tokens::create))
@@ -165,8 +120,8 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/cluster/authority", post(authority::follow))
         .route("/v1/cluster/secrets-key", post(secrets::replace_key))
         .route("/v1/cluster/shutdown", post(cluster::shutdown))
-        .route("/v1/cluster/web", post(page::open))
-        .route("/v1/identity", get(page::identity))
+        .route("/v1/cluster/web", post(web_page::open))
+        .route("/v1/identity", get(web_page::identity))
         .route("/openapi.json", get(cluster::openapi))
         .route("/health/live", get(cluster::live))
         .route("/health/ready", get(cluster::ready))
@@ -177,7 +132,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
     let state = Arc::new(MiddlewareState { entrance, node, forwarder, confirmed: SharedCheck::default() });
     let guarded = axum::middleware::from_fn_with_state(state.clone(), guard);
     let api = api.layer(guarded).layer(axum::middleware::map_request(drain_body::linger));
-    web_login::with_login(page::with_page(api, &state.entrance, &state.node), &state.node)
+    web::with_login(web_page::with_page(api, &state.entrance, &state.node), &state.node)
 }
 
 /// Routes for the unix socket, whose file permissions control access.

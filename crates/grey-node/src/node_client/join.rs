@@ -15,8 +15,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::dial::{Dialled, Dialler};
 use crate::attestation::PlatformSources;
+use crate::attestation::measurement::Measurement;
 use crate::error::NodeError;
-use crate::measurement::Measurement;
 use crate::random::seed;
 
 /// Timeout for the answer to a challenge.

@@ -29,7 +29,6 @@ use super::admission::Admission;
 use super::listener::Connection;
 use super::server_links::next_connection;
 use super::worker_addresses::WorkerAddresses;
-use crate::agreement::own_hashes;
 use crate::blobs::{Blobs, BlobsError};
 use crate::credentials::Issuing;
 use crate::error::GatherError;
@@ -39,9 +38,10 @@ use crate::node_client::{NotTaken, Servers, pieces_of, say};
 use crate::proofs::Cosigner;
 use crate::remote_logs::{Asked, Connected, RemoteLogs, Unanswered};
 use crate::secrets::Vault;
+use crate::server::agreement::own_hashes;
+use crate::server::worker_versions::WorkerVersions;
 use crate::server::{SnapshotSource, stream};
 use crate::worker::Gatherer;
-use crate::worker_versions::WorkerVersions;
 
 /// Timeout for the first message on a stream.
 const FIRST_MESSAGE: Duration = Duration::from_secs(5);

@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use super::cosign_client::{Checkpoint, Cosigners, alone, current_log};
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
+use crate::history::reports::run_of;
 use crate::membership::MembershipView;
 use crate::problems::unreadable;
-use crate::reports::run_of;
 
 /// The state, keys and certificates from which this server builds proofs.
 pub(crate) struct Prover {

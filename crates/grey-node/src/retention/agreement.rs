@@ -8,9 +8,9 @@ use std::time::Instant;
 use grey_core::{Command, ReleaseStorage, Retained, RetentionRow, SetRetention};
 use tokio::sync::{oneshot, watch};
 
-use super::collector::Stop;
-use crate::applied_retention::{AppliedRetention, RetentionView};
+use super::stop::Stop;
 use crate::config::Retention;
+use crate::history::applied_retention::{AppliedRetention, RetentionView};
 use crate::messages::{Message, ProposalOutcome, Role};
 
 /// A release is proposed when it moves a time by this part of the retention time.

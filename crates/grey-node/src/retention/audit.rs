@@ -2,7 +2,7 @@
 
 use grey_store::{HistoryCollector, StoreError};
 
-use super::collector::Stop;
+use super::stop::Stop;
 use crate::audit::decode_leaf;
 
 /// How much of a segment is read at once, in bytes.

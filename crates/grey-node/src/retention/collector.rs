@@ -22,7 +22,7 @@ use std::time::{Duration, Instant, SystemTime};
 use grey_blob::{BlobError, BlobStore, FOLDERS, Sweep};
 use grey_core::{JobId, limits};
 use grey_proof::Digest;
-use grey_store::{HistoryCollector, Horizons, SegmentFacts, StoreError};
+use grey_store::{HistoryCollector, Horizons, SegmentFacts};
 use tokio::sync::{oneshot, watch};
 
 use super::agreement::Agreement;
@@ -30,17 +30,17 @@ use super::audit::remove_expired;
 use super::live::LiveReferences;
 use super::marks::Marks;
 use super::note::{Gathered, Named, Note, Role};
+use super::stop::Stop;
 use super::stopwatch::Stopwatch;
 use super::{Cutoffs, RetentionState};
-use crate::blobs::{Blobs, BlobsError};
+use crate::blobs::{Blobs, BlobsError, item_lists};
 use crate::clock::wall_ms;
 use crate::error::NodeError;
+use crate::history::records::Records;
 use crate::membership::MembershipView;
 use crate::messages::{HistoryGap, HistoryRequest, Message, WorkerMessage};
 use crate::random::random;
-use crate::records::Records;
 use crate::spawn::spawn;
-use crate::worker::items;
 
 /// How much of a segment is read at once, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
@@ -62,26 +62,6 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 const CLOCK_SKEW_MS: u64 = 60_000;
 /// The lowest priority that a thread can have.
 const LOWEST_PRIORITY: i32 = 19;
-
-/// The reason why a scan stops early.
-pub(crate) enum Stop {
-    /// The node is stopping.
-    Ended,
-    /// A part of the scan failed. The next scan retries it.
-    Failed(String),
-}
-
-impl From<StoreError> for Stop {
-    fn from(error: StoreError) -> Stop {
-        Stop::Failed(error.to_string())
-    }
-}
-
-impl From<BlobError> for Stop {
-    fn from(error: BlobError) -> Stop {
-        Stop::Failed(error.to_string())
-    }
-}
 
 /// The collector's access to the rest of the node.
 pub(crate) struct CollectorWiring {
@@ -357,7 +337,7 @@ impl Collector {
             Err(error) => return Err(error.into()),
             Ok(path) => {
                 let mut files = Vec::new();
-                let walked = items::files(&path, |digest| files.push(digest));
+                let walked = item_lists::files(&path, |digest| files.push(digest));
                 walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
                 for digest in files {
                     marks.insert(&digest);

@@ -9,7 +9,7 @@ use grey_proof::Digest;
 use grey_replica::Replica;
 use tokio::sync::{oneshot, watch};
 
-use super::collector::Stop;
+use super::stop::Stop;
 use crate::messages::{LinearizableRead, Message};
 
 /// Groups and jobs in one read. It bounds the time for which a read occupies the control thread.

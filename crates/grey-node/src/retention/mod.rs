@@ -11,6 +11,7 @@ mod live;
 mod marks;
 mod note;
 mod required;
+mod stop;
 mod stopwatch;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,10 +22,10 @@ use grey_blob::Swept;
 use grey_core::{JobId, Retained};
 use grey_store::Horizons;
 
-use crate::applied_retention::{AppliedRetention, RetentionView};
 use crate::clock::wall_ms;
 use crate::config::{Retention, SECOND_MS, shown};
-use crate::records::Records;
+use crate::history::applied_retention::{AppliedRetention, RetentionView};
+use crate::history::records::Records;
 pub(crate) use agreement::Agreement;
 pub(crate) use collector::{CollectorWiring, collector_thread};
 pub(crate) use live::{LiveReferences, Needed};

@@ -11,8 +11,8 @@ use grey_store::{RecordKey, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::Cutoffs;
-use crate::applied_retention::RetentionView;
-use crate::records::{Record, decoded};
+use crate::history::applied_retention::RetentionView;
+use crate::history::records::{Record, decoded};
 
 /// Version of the encoding. A note of another version is computed again.
 const VERSION: u8 = 2;

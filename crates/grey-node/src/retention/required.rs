@@ -6,8 +6,8 @@ use grey_core::Retained;
 use grey_proof::Digest;
 
 use super::note::Gathered;
-use crate::applied_retention::RetentionView;
 use crate::config::{Retention, SECOND_MS};
+use crate::history::applied_retention::RetentionView;
 
 /// Blobs that expire within this time after the start of a backup may be removed while it is written.
 const BACKUP_DURATION_MS: u64 = 24 * 3_600 * SECOND_MS;

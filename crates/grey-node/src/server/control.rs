@@ -21,11 +21,11 @@ use super::peers::Peers;
 use super::pressure::Pressure;
 use super::report_checkers::Checkers;
 use super::turn::{Turn, Turns};
-use crate::applied_retention::{AppliedRetention, RetentionView};
 use crate::audit::attributed_to_cluster;
 use crate::clock::wall_ms;
 use crate::error::NodeError;
 use crate::followers;
+use crate::history::applied_retention::{AppliedRetention, RetentionView};
 use crate::membership::MembershipView;
 use crate::messages::{
     HistoryRequest, LinearizableRead, LogRequest, Message, ProposalOutcome, Role, WorkerMessage,

@@ -1,5 +1,6 @@
 //! The threads of a server: control, log and history, and the data that they publish.
 
+pub(crate) mod agreement;
 mod control;
 mod disk_room;
 mod end_rate;
@@ -7,10 +8,13 @@ mod event_log;
 mod feature_level;
 mod peers;
 mod pressure;
+pub(crate) mod refusal_recorder;
 mod report_checkers;
 mod snapshot_source;
+pub(crate) mod successors;
 mod threads;
 mod turn;
+pub(crate) mod worker_versions;
 mod writers;
 
 pub(crate) use control::event_message;

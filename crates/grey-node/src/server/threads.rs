@@ -19,15 +19,15 @@ use super::peers::Peers;
 use super::pressure::Pressure;
 use super::report_checkers::Checkers;
 use super::writers::{HistoryProgress, log_thread, side_thread};
-use crate::applied_retention::AppliedRetention;
 use crate::audit::RefusalTally;
 use crate::control_client::ControlClient;
 use crate::error::NodeError;
+use crate::history::applied_retention::AppliedRetention;
+use crate::history::records::Records;
 use crate::membership::MembershipView;
 use crate::messages::{HistoryGap, HistoryRequest, Message, Role, WorkerMessage};
 use crate::metrics::Meters;
 use crate::random::seed;
-use crate::records::Records;
 use crate::spawn::spawn;
 
 /// The number of the first server: every log begins with it as the only voter.

@@ -11,9 +11,9 @@ use grey_store::{Backfill, HistoryStorage, LogStore, StoreError};
 use tokio::sync::watch;
 
 use crate::error::NodeError;
+use crate::history::records::encoded;
 use crate::messages::{FillStep, HistoryGap, HistoryRequest, LogRequest, Message};
 use crate::metrics::Meters;
-use crate::records::encoded;
 use crate::spawn::spawn;
 
 /// How many batches are written with one sync at most.

@@ -12,14 +12,15 @@ use grey_core::{AttemptId, BlobReference, Content, InputFile, OutputFile, Stage,
 use grey_proof::{DIRECTORY_MARK, Digest};
 use tokio::sync::watch;
 
-use super::items::{Item, ItemLists};
+use super::items::ItemLists;
 use super::mounts::Mounts;
 use super::room_wait::{RoomWait, could_hold, waits_for_room};
 use super::trees::Trees;
 use crate::blobs::Blobs;
+use crate::blobs::item_lists::Item;
 use crate::error::GatherError;
-use crate::records::Records;
-use crate::reports::LastReport;
+use crate::history::records::Records;
+use crate::history::reports::LastReport;
 use crate::secrets::{Vault, forbid_core_dumps};
 
 /// How often a worker asks for secrets that no server can decrypt.

@@ -8,12 +8,13 @@ use grey_blob::Deletion;
 use grey_core::JobId;
 use grey_store::{HistoryCollector, RecordKey, Rewritten, StoreError};
 
-use super::{Collector, Stop};
-use crate::applied_retention::redact;
+use super::Collector;
 use crate::blobs::UPLOAD_GRACE;
+use crate::history::applied_retention::redact;
+use crate::history::records::{Record, decoded, encoded_report};
 use crate::messages::{HistoryRequest, Message};
-use crate::records::{Record, decoded, encoded_report};
 use crate::retention::marks::Marks;
+use crate::retention::stop::Stop;
 
 impl Collector {
     /// Whether history may have content of deleted jobs.

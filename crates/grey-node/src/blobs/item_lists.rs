@@ -1,0 +1,243 @@
+//! Lists of items for arrays. A list is a blob with one item per line: a JSON text, or a file as a JSON object.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use grey_api::InputRequest;
+use grey_blob::BlobStore;
+use grey_core::{BlobReference, GroupSubmission, InputFile, limits, validate};
+use grey_proof::Digest;
+use serde::Deserialize;
+
+/// One line of a list.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Line {
+    Text(String),
+    File(InputRequest),
+}
+
+/// The item of one task.
+pub(crate) struct Item {
+    /// The value of `GREY_ITEM`: the text, or the file's path.
+    pub(crate) text: String,
+    /// The file, where the item is one.
+    pub(crate) file: Option<InputFile>,
+}
+
+/// The item of one line. The error reads as the end of a sentence about the line.
+pub(crate) fn parse(line: &[u8]) -> Result<Item, String> {
+    let line: Line = serde_json::from_slice(line)
+        .map_err(|_| "is neither a JSON string nor a file with path, digest and size_bytes".to_owned())?;
+    let item = match line {
+        Line::Text(text) => Item { text, file: None },
+        Line::File(request) => {
+            validate::input_path(&request.path).map_err(|error| error.to_string())?;
+            let digest = request.digest.parse().map_err(|_| "has an invalid digest".to_owned())?;
+            let blob = BlobReference { digest, size_bytes: request.size_bytes };
+            let file = InputFile { path: request.path.clone(), blob, executable: request.executable };
+            Item { text: request.path, file: Some(file) }
+        }
+    };
+    match &item {
+        item if item.text.contains('\0') => Err("contains a NUL byte".to_owned()),
+        item if item.text.len() > limits::COMMAND_BYTES => {
+            Err(format!("is longer than {} bytes", limits::COMMAND_BYTES))
+        }
+        _ => Ok(item),
+    }
+}
+
+/// Reads a list line by line, until `each` returns an error. Returns the number of lines.
+pub(crate) fn walk<E>(
+    file: &File,
+    mut each: impl FnMut(u32, &[u8]) -> Result<(), E>,
+) -> Result<u32, WalkError<E>> {
+    let mut reader = BufReader::with_capacity(256 * 1024, file);
+    let (mut line, mut number) = (Vec::new(), 0u32);
+    loop {
+        line.clear();
+        if reader.read_until(b'\n', &mut line).map_err(WalkError::Io)? == 0 {
+            return Ok(number);
+        }
+        let text = line.strip_suffix(b"\n").unwrap_or(&line);
+        each(number, text).map_err(WalkError::Said)?;
+        number = number.saturating_add(1);
+    }
+}
+
+pub(crate) enum WalkError<E> {
+    Io(std::io::Error),
+    Said(E),
+}
+
+/// The digest of the file that a line of a list names.
+pub(crate) fn file_of(line: &[u8]) -> Option<Digest> {
+    Some(parse(line).ok()?.file?.blob.digest)
+}
+
+/// Calls `each` with the digest of every file that a list names. Invalid lines are skipped.
+pub(crate) fn files(path: &Path, mut each: impl FnMut(Digest)) -> std::io::Result<()> {
+    let walked = walk(&File::open(path)?, |_, line| {
+        file_of(line).into_iter().for_each(&mut each);
+        Ok::<(), core::convert::Infallible>(())
+    });
+    match walked {
+        Err(WalkError::Io(error)) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The lines of a list that have tasks.
+#[derive(Clone)]
+pub(crate) enum UsedLines {
+    /// All lines, of which there must be this many.
+    All(u32),
+    /// The lines of parts of an array, ascending. The list was counted for the whole array.
+    Parts(Vec<Range<u32>>),
+}
+
+impl UsedLines {
+    /// The lines of the groups of a stage.
+    pub(crate) fn of(groups: &[GroupSubmission]) -> UsedLines {
+        if let [array] = groups
+            && array.spec.options.array_part.is_none()
+        {
+            return UsedLines::All(array.count);
+        }
+        let parts = groups
+            .iter()
+            .filter_map(|group| Some(group.spec.options.array_part.as_ref()?.ranges(group.count)));
+        UsedLines::Parts(parts.flatten().collect())
+    }
+
+    fn contains(&self, line: u32) -> bool {
+        let UsedLines::Parts(parts) = self else { return true };
+        parts.get(parts.partition_point(|part| part.end <= line)).is_some_and(|part| part.contains(&line))
+    }
+}
+
+/// The files that the used lines of a list name and that this node lacks. [`check`] reports a list that cannot be read.
+pub(crate) async fn missing(
+    blobs: &Arc<BlobStore>,
+    list: BlobReference,
+    used: UsedLines,
+) -> Vec<BlobReference> {
+    let blobs = blobs.clone();
+    let found = tokio::task::spawn_blocking(move || {
+        let mut missing = Vec::new();
+        let walked = walk(&File::open(blobs.path_of(&list.digest)).ok()?, |number, line| {
+            let file = parse(line)
+                .ok()
+                .and_then(|item| item.file.filter(|_| used.contains(number)))
+                .map(|file| file.blob);
+            missing.extend(file.filter(|file| !blobs.path_of(&file.digest).exists()));
+            Ok::<(), core::convert::Infallible>(())
+        });
+        walked.ok().map(|_| missing)
+    });
+    found.await.ok().flatten().unwrap_or_default()
+}
+
+/// The reason why a list is invalid for an array.
+pub(crate) enum ListProblem {
+    /// A line is invalid. Lines are counted from 1.
+    Line(u32, String),
+    /// The number of lines differs from that of the tasks.
+    Count { tasks: u32, lines: u32 },
+    /// It cannot be read.
+    Unreadable(String),
+}
+
+/// Checks that a list has valid items. The files of the used lines must be stored, `may_name` must allow them, and
+/// they stay until `counted_on_until`. Returns these files.
+pub(crate) async fn check(
+    blobs: &Arc<BlobStore>,
+    list: BlobReference,
+    used: UsedLines,
+    counted_on_until: SystemTime,
+    may_name: impl Fn(&Digest) -> bool + Send + 'static,
+) -> Result<Vec<BlobReference>, ListProblem> {
+    let unreadable = |error: String| ListProblem::Unreadable(error);
+    let path = blobs.verified_path(&list.digest).await.map_err(|error| unreadable(error.to_string()))?;
+    let blobs = blobs.clone();
+    let checked = tokio::task::spawn_blocking(move || {
+        let file = File::open(path).map_err(|error| ListProblem::Unreadable(error.to_string()))?;
+        let mut files = Vec::new();
+        let lines = walk(&file, |number, line| {
+            let wrong = |what: String| (number.saturating_add(1), what);
+            let item = parse(line).map_err(wrong)?;
+            let Some(file) = item.file.filter(|_| used.contains(number)) else { return Ok(()) };
+            files.push(file.blob);
+            let found = blobs.count_on_now(&file.blob.digest, counted_on_until).ok().flatten();
+            let found = found.filter(|size_bytes| *size_bytes == file.blob.size_bytes);
+            match found.filter(|_| may_name(&file.blob.digest)) {
+                Some(_) => Ok(()),
+                None => Err(wrong(format!("names content {} that was not sent", file.blob.digest))),
+            }
+        });
+        match lines {
+            Ok(lines) => match used {
+                UsedLines::All(tasks) if tasks != lines => Err(ListProblem::Count { tasks, lines }),
+                _ => Ok(files),
+            },
+            Err(WalkError::Said((line, what))) => Err(ListProblem::Line(line, what)),
+            Err(WalkError::Io(error)) => Err(ListProblem::Unreadable(error.to_string())),
+        }
+    });
+    checked.await.map_err(|error| unreadable(error.to_string()))?
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) async fn kept(text: &str) -> (tempfile::TempDir, Arc<BlobStore>, BlobReference) {
+        let directory = tempfile::tempdir().unwrap();
+        let blobs = Arc::new(BlobStore::open(directory.path()).unwrap());
+        let digest = blobs.put(text.to_owned().into(), None).await.unwrap();
+        let size_bytes = text.len() as u64;
+        (directory, blobs, BlobReference { digest, size_bytes })
+    }
+
+    #[tokio::test]
+    async fn item_list_check_names_invalid_line() {
+        let absent = format!(r#"{{"path":"a","digest":"{}","size_bytes":1}}"#, Digest::of(b"absent"));
+        let outside = format!(r#"{{"path":"../a","digest":"{}","size_bytes":1}}"#, Digest::of(b"absent"));
+        for wrong in ["7", "{}", "\"a", "", "\"a\\u0000b\"", absent.as_str(), outside.as_str()] {
+            let (_directory, blobs, list) = kept(&format!("\"right\"\n{wrong}\n\"right\"\n")).await;
+            let checked = check(&blobs, list, UsedLines::All(3), SystemTime::now(), |_| true).await;
+            assert!(matches!(checked, Err(ListProblem::Line(2, _))), "{wrong} was taken for an item");
+        }
+    }
+
+    #[tokio::test]
+    async fn item_list_check_reports_disallowed_file_as_not_sent() {
+        let (_directory, blobs, list) = kept("content").await;
+        let line = format!(r#"{{"path":"a","digest":"{}","size_bytes":{}}}"#, list.digest, list.size_bytes);
+        let digest = blobs.put(line.clone().into(), None).await.unwrap();
+        let items = BlobReference { digest, size_bytes: line.len() as u64 };
+        assert!(check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| true).await.is_ok());
+        let checked = check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| false).await;
+        let Err(ListProblem::Line(1, what)) = checked else { panic!("it was named") };
+        assert!(what.ends_with("was not sent"), "{what}");
+    }
+
+    #[tokio::test]
+    async fn item_list_check_returns_only_the_files_of_used_lines() {
+        let (_directory, blobs, file) = kept("content").await;
+        let line = |digest| format!(r#"{{"path":"a","digest":"{digest}","size_bytes":7}}"#);
+        let absent = line(Digest::of(b"absent"));
+        let lines = [absent.clone(), line(file.digest), absent, line(file.digest)].join("\n");
+        let digest = blobs.put(lines.clone().into(), None).await.unwrap();
+        let (list, used) =
+            (BlobReference { digest, size_bytes: lines.len() as u64 }, UsedLines::Parts(vec![1..2, 3..4]));
+        assert_eq!(missing(&blobs, list, used.clone()).await, []);
+        assert_eq!(missing(&blobs, list, UsedLines::All(4)).await.len(), 2);
+        assert_eq!(check(&blobs, list, used, SystemTime::now(), |_| true).await.ok(), Some(vec![file, file]));
+    }
+}

@@ -1,0 +1,5 @@
+//! The records of ended work, and the retention times that decide which of them are shown.
+
+pub(crate) mod applied_retention;
+pub(crate) mod records;
+pub(crate) mod reports;

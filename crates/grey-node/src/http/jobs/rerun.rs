@@ -1,0 +1,238 @@
+//! Runs tasks of a job again: the failed ones, all, or some.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::HeaderMap;
+use axum::response::Response;
+use grey_api::{ErrorCode, JobStatus, Problem};
+use grey_core::{
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, JobId, JobInfo, Submit, TaskId,
+    TaskRange, TaskSpec, limits,
+};
+use grey_proof::Digest;
+
+use super::rerun_selection::{PAGE_TASKS, Which, count, select};
+use super::submit::{created, given_key, key, keyed_behalf};
+use crate::auth::{Principal, Scope};
+use crate::clock::wall_ms;
+use crate::http::reply::{Refusal, value};
+use crate::node::Node;
+use crate::submission::flow::{self, Form};
+use crate::submission::rerun_spec::{alone, anywhere};
+use crate::submission::{checks, propose};
+use crate::views;
+
+/// The advice for a selection that is too large: each group has a copy of the spec.
+const FEWER_TASKS: &str =
+    "name fewer tasks (`--task`, or `tasks` in the API), or rerun the whole job (`--all`)";
+
+/// `POST /v1/jobs/{id}/rerun`: a new job of tasks of another.
+pub(crate) async fn rerun(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<String>,
+    Query(query): Query<HashMap<String, String>>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
+    let id: JobId = value("id", &id)?;
+    let which = Which::of(&query)?;
+    let job = views::job(&node, id).await?;
+    let selected = match &which {
+        Which::All => None,
+        which => Some(Selected::of(&node, id, &job, which).await?),
+    };
+    let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
+    selection.sort_unstable();
+    let body = format!("{id} {}", selection.join(" "));
+    let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
+    let behalf = keyed_behalf(&node, &principal, named, given_key(&headers)?).await?;
+    let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
+    let submit = async |again: Result<Again, Refusal>| {
+        let (info, groups, flow) = again?;
+        let submission = Submit {
+            tenant: info.tenant,
+            submitter: behalf.submitter.clone(),
+            name: job.name.clone(),
+            labels: info.labels.clone(),
+            key: key.clone(),
+            groups,
+            flow,
+            wall_ms: wall_ms(),
+            within_quota: false,
+        };
+        propose(&node, behalf.scope, submission, &[], Some(id)).await
+    };
+    let proposed = match &selected {
+        None => submit(whole(&node, id).await).await,
+        Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
+            Err(Refusal(problem))
+                if is_too_long(&problem) && checks::feature_level(&node).await? >= ARRAY_PART_LEVEL =>
+            {
+                submit(selected.again(&node, Form::Parts).await).await
+            }
+            other => other,
+        },
+    };
+    let advised = |Refusal(problem)| {
+        match problem.code {
+        ErrorCode::TooLarge => Refusal(problem.hint(FEWER_TASKS)),
+        ErrorCode::OutOfBounds if problem.limit == Some(limits::STAGE_LINKS as u64) && problem.field.as_deref() == Some("after") => {
+            Refusal(problem.hint(format!(
+                "the tasks that succeeded are too scattered to gather their files; `grey job rerun {id} --all` runs all"
+            )))
+        }
+        _ => Refusal(problem),
+    }
+    };
+    created(&node, &headers, proposed.map_err(advised)?)
+}
+
+type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
+
+/// The whole job as it was submitted: arrays stay arrays.
+async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
+    let (info, groups) = views::groups(node, id).await?;
+    let flow = views::flow(node, id).await?;
+    let ranges: Vec<TaskRange> = groups.iter().map(|(tasks, _)| *tasks).collect();
+    let flow = flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges));
+    let group =
+        |(tasks, spec): (TaskRange, TaskSpec)| GroupSubmission { spec: anywhere(spec), count: tasks.count };
+    Ok((info, groups.into_iter().map(group).collect(), flow))
+}
+
+/// Whether a refusal is about the size of a submission, or its number of groups.
+fn is_too_long(problem: &Problem) -> bool {
+    problem.code == ErrorCode::TooLarge
+        || (problem.code == ErrorCode::OutOfBounds && problem.limit == Some(limits::BATCH_TASKS as u64))
+}
+
+/// Some tasks of a job.
+struct Selected {
+    id: JobId,
+    flow: Option<Flow>,
+    /// Ascending.
+    tasks: Vec<TaskRange>,
+}
+
+impl Selected {
+    async fn of(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
+        let flow = views::flow(node, id).await?;
+        // `flow::again` takes the stages that do not run again for finished.
+        let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
+        if has_dependencies && !job.ended {
+            let problem = Problem::new(
+                ErrorCode::NotEnded,
+                format!("{id} has not ended, and the rerun of a job with dependencies needs its end"),
+            );
+            return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
+        }
+        Ok(Selected { id, flow, tasks: select(node, id, job, which).await? })
+    }
+
+    async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
+        let mut groups = Groups { id: self.id, submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
+        match form {
+            Form::Alone => self.add_alone(node, &mut groups).await?,
+            Form::Parts => self.add_parts(node, &mut groups).await?,
+        }
+        let head = views::facts(node, views::tasks_of_job(node, self.id).await?.0.first).await?;
+        if let Some(first) = groups.submitted.first_mut() {
+            first.spec.options.webhook = head.spec.options.webhook.clone();
+        }
+        let flow = self.flow.as_ref().map(|flow| flow::again(flow, &self.tasks, &groups.firsts, form));
+        Ok((head.info, groups.submitted, flow.unwrap_or_default()))
+    }
+
+    async fn add_alone(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        let limit = limits::BATCH_TASKS as u64;
+        if count(&self.tasks) > limit {
+            let detail = format!("the request selects more than {limit} tasks of {}", self.id);
+            let hint =
+                format!("{FEWER_TASKS}; `grey cluster upgrade` to level {ARRAY_PART_LEVEL} allows more");
+            return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limit).hint(hint)));
+        }
+        let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
+        for page in tasks.chunks(PAGE_TASKS as usize) {
+            for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
+                let spec = alone(node, facts, self.flow.as_ref()).await?;
+                groups.add(facts.task, GroupSubmission { spec, count: 1 })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_parts(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+        for (array, spec) in views::groups(node, self.id).await?.1 {
+            let later =
+                self.tasks.iter().skip(self.tasks.partition_point(|range| range.end() <= array.first));
+            let within = later.take_while(|range| range.first < array.end());
+            let tasks =
+                within.flat_map(|range| range.first.max(array.first).0..range.end().min(array.end()).0);
+            let mut tasks = tasks.map(TaskId).peekable();
+            while let Some(first) = tasks.peek().copied() {
+                let (mut part, mut count) = (ArrayPart::default(), 0);
+                while tasks.next_if(|task| part.push(count, spec.index_of(array.first, *task))).is_some() {
+                    count += 1;
+                }
+                let mut spec = anywhere(spec.clone());
+                spec.options.webhook = None;
+                if array.count > 1 {
+                    spec.options.array_part = Some(part);
+                }
+                groups.add(first, GroupSubmission { spec, count })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The groups of a new job, within the limits of a submission.
+struct Groups {
+    /// The job that runs again.
+    id: JobId,
+    submitted: Vec<GroupSubmission>,
+    /// The first task that each group repeats.
+    firsts: Vec<TaskId>,
+    size_bytes: usize,
+}
+
+impl Groups {
+    fn add(&mut self, first: TaskId, group: GroupSubmission) -> Result<(), Refusal> {
+        self.size_bytes += least_bytes(&group.spec);
+        if self.size_bytes > limits::SUBMISSION_BYTES {
+            let limit = limits::SUBMISSION_BYTES;
+            let detail = format!("the selected tasks of {} take more than {limit} bytes", self.id);
+            return Err(Refusal(Problem::new(ErrorCode::TooLarge, detail).limit(limit as u64)));
+        }
+        self.submitted.push(group);
+        self.firsts.push(first);
+        Ok(())
+    }
+}
+
+/// A lower bound for the size of a spec in a submission. It stops the copying of specs that no submission can hold.
+fn least_bytes(spec: &TaskSpec) -> usize {
+    let environment = spec.environment.iter().map(|(name, value)| name.len() + value.len());
+    let inputs = spec.inputs.iter().map(|input| input.path.len() + size_of::<Digest>());
+    spec.command.iter().map(String::len).chain(environment).chain(inputs).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_refuse_more_copies_than_a_submission_can_hold() {
+        let spec = TaskSpec {
+            command: vec!["x".repeat(limits::SUBMISSION_BYTES / 4)],
+            ..grey_fixtures::task_spec()
+        };
+        let mut groups = Groups { id: JobId(1), submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
+        let mut add = |task| groups.add(TaskId(task), GroupSubmission { spec: spec.clone(), count: 1 });
+        assert!((1..=4).all(|task| add(task).is_ok()));
+        let Err(Refusal(problem)) = add(5) else { panic!("it took a fifth copy") };
+        assert!(problem.code == ErrorCode::TooLarge && is_too_long(&problem));
+    }
+}

@@ -1,0 +1,207 @@
+//! Programs inside of running tasks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Extension, Path, Request, State};
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use grey_api::{ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, Problem};
+use grey_core::{AttemptId, Command, ExecEvent, RecordExec, TaskId, limits};
+use grey_exec::EXEC_MARK;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::audit::on_same_behalf;
+use crate::auth::Principal;
+use crate::http::open_stream::Session;
+use crate::http::reply::{Refusal, typed, value};
+use crate::node::Node;
+use crate::worker::attend;
+
+/// How long the client may take to name the program.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pieces that wait in each direction.
+const PIECES_WAITING: usize = 8;
+const WORKER_GONE: &str = "the program's end is unknown: the connection to its worker broke";
+const MEDIA_TYPE: &str = "application/octet-stream";
+
+fn invalid(detail: impl ToString) -> Refusal {
+    let problem = Problem::new(ErrorCode::InvalidRequest, detail.to_string());
+    Refusal(problem.hint("docs/api.md describes the frames of this request"))
+}
+
+fn check(request: &ExecRequest) -> Result<(), Refusal> {
+    let size = request.command.iter().map(String::len).sum::<usize>();
+    if request.command.first().is_none_or(String::is_empty) {
+        return Err(invalid("the command names no program"));
+    }
+    if size > limits::COMMAND_BYTES || request.command.len() > limits::COMMAND_WORDS {
+        let detail = format!(
+            "the command is longer than {} bytes or {} words",
+            limits::COMMAND_BYTES,
+            limits::COMMAND_WORDS
+        );
+        return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).field("command")));
+    }
+    let kind = request.terminal.as_ref().map_or("", |terminal| terminal.kind.as_str());
+    if kind.len() > limits::NAME_BYTES
+        || request.command.iter().any(|word| word.contains('\0'))
+        || kind.contains('\0')
+    {
+        return Err(invalid("the command has a NUL character, or the terminal's kind is too long"));
+    }
+    Ok(())
+}
+
+/// The streams to and from a program.
+struct Link {
+    input: Sender<Bytes>,
+    output: Receiver<Bytes>,
+}
+
+/// The tenant of a running task, its attempt, and the streams of a program inside of it.
+async fn open(node: &Arc<Node>, task: TaskId) -> Result<(RecordExec, Link), Problem> {
+    let found = node.control.read_with_history(move |state| {
+        let live = state.live().get(&task)?;
+        let worker = state.workers().get(&live.phase.worker()?)?;
+        let tenant = state.jobs().get(&state.group_of(task)?.1.job)?.info.tenant;
+        Some((tenant, live.epoch, worker.node, worker.options.binary_search(&EXEC_MARK).is_ok()))
+    });
+    let not_running = || {
+        let problem = Problem::new(ErrorCode::Conflict, format!("task {task} does not run"));
+        problem.hint(format!("`grey task status {task}` shows its state"))
+    };
+    let Some((tenant, epoch, worker, is_able)) = found.await? else {
+        // The task may not exist.
+        crate::views::facts(node, task).await?;
+        return Err(not_running());
+    };
+    if !is_able {
+        let detail = "the worker of the task has an earlier version, or the task began under one";
+        return Err(Problem::new(ErrorCode::Conflict, detail).hint("upgrade the worker"));
+    }
+    let attempt = AttemptId { task, epoch };
+    let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
+    match (&node.programs, &node.streams) {
+        (Some(executor), _) => {
+            tokio::spawn(attend(executor.clone(), attempt, ours, theirs, core::future::pending()));
+        }
+        (None, Some(streams)) if streams.exec(&worker, attempt, ours, theirs).await => {}
+        (None, Some(_)) => {
+            // A worker connects again after its restart, and after a change of the leader.
+            let detail = format!("the worker of task {task} is not connected at the moment");
+            return Err(Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200));
+        }
+        (None, None) => return Err(not_running()),
+    }
+    let record = RecordExec { tenant, attempt, program: String::new(), event: ExecEvent::Begun };
+    Ok((record, Link { input, output }))
+}
+
+/// `POST /v1/tasks/{id}/exec`.
+pub(crate) async fn exec(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let id: TaskId = value("id", &id)?;
+    let session = Session::open(&node, principal).await?;
+    let mut body = request.into_body().into_data_stream();
+    let mut frames = ExecFrames::default();
+    let asked = async {
+        loop {
+            match frames.next_frame().map_err(invalid)? {
+                Some(ExecFrame::Request(request)) => return Ok(request),
+                Some(_) => return Err(invalid("the first frame must name the program")),
+                None => {}
+            }
+            match body.next().await {
+                Some(Ok(piece)) => frames.push(&piece),
+                Some(Err(_)) | None => return Err(invalid("the request does not name a program")),
+            }
+        }
+    };
+    let late = |_| invalid(format!("no program was named within {} s", REQUEST_TIMEOUT.as_secs()));
+    let asked = tokio::time::timeout(REQUEST_TIMEOUT, asked).await.map_err(late)??;
+    check(&asked)?;
+    let (record, link) = open(&node, id).await?;
+    let record = RecordExec { program: asked.command.first().cloned().unwrap_or_default(), ..record };
+    // Nothing runs without its record.
+    node.control.propose(Command::RecordExec(record.clone())).await?;
+    let begin = [ExecFrame::Request(asked).encode(), frames.into_rest()];
+    for piece in begin.into_iter().filter(|piece| !piece.is_empty()) {
+        link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;
+    }
+    let (answers, response) = channel::<Result<Bytes, core::convert::Infallible>>(PIECES_WAITING);
+    let open = node.activity.enter();
+    tokio::spawn(on_same_behalf(async move {
+        let exit_code = carry(body, link, &answers, session).await;
+        let record = RecordExec { event: ExecEvent::Ended(exit_code), ..record };
+        if let Err(problem) = node.control.propose(Command::RecordExec(record)).await {
+            tracing::warn!(task = %id, reason = problem.detail, "the end of a program inside of a task was not recorded");
+        }
+        drop(open);
+    }));
+    Ok(typed(MEDIA_TYPE, Body::from_stream(ReceiverStream::new(response))))
+}
+
+/// Carries the streams until the program ends, the user disconnects, or the token becomes invalid. Returns the exit code.
+async fn carry(
+    mut body: axum::body::BodyDataStream,
+    mut link: Link,
+    answers: &Sender<Result<Bytes, core::convert::Infallible>>,
+    session: Session,
+) -> Option<u8> {
+    let input = link.input;
+    // Resolves to whether the body broke. The program must not take a part of its input for all of it.
+    let fed = async move {
+        while let Some(piece) = body.next().await {
+            let Ok(piece) = piece else { return true };
+            if input.send(piece).await.is_err() {
+                return false;
+            }
+        }
+        // The program reads the end of its input, and may go on.
+        drop(input.send(ExecFrame::EndOfInput.encode()).await);
+        input.closed().await;
+        false
+    };
+    let (mut fed, mut over) = (core::pin::pin!(fed), core::pin::pin!(session.over()));
+    let (mut frames, mut exit_code, mut has_input) = (ExecFrames::default(), None, true);
+    loop {
+        tokio::select! {
+            piece = link.output.recv() => {
+                let Some(piece) = piece else {
+                    if exit_code.is_none() && frames.into_rest().is_empty() {
+                        let end = ExecEnd { exit_code: 125, problem: Some(WORKER_GONE.to_owned()) };
+                        drop(answers.send(Ok(ExecFrame::End(end).encode())).await);
+                    }
+                    return exit_code;
+                };
+                frames.push(&piece);
+                while let Ok(Some(frame)) = frames.next_frame() {
+                    if let ExecFrame::End(end) = frame {
+                        exit_code = Some(end.exit_code);
+                    }
+                }
+                if answers.send(Ok(piece)).await.is_err() {
+                    return exit_code;
+                }
+            }
+            is_broken = &mut fed, if has_input => match is_broken {
+                true => return exit_code,
+                false => has_input = false,
+            },
+            problem = &mut over => {
+                let end = ExecEnd { exit_code: 125, problem: Some(problem.detail) };
+                drop(answers.try_send(Ok(ExecFrame::End(end).encode())));
+                return None;
+            }
+            () = answers.closed() => return None,
+        }
+    }
+}

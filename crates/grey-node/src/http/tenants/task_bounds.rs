@@ -1,0 +1,67 @@
+//! The least isolation and the widest network of tasks. The cluster has one of each, and a tenant can have its own.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{Extension, Path, State};
+use axum::response::Response;
+use grey_api::{LeastIsolation, Problem, WidestNetwork};
+use grey_core::{Command, SandboxLevel, SetIsolation, SetNetwork, TaskNetwork, TenantId};
+use grey_request::named;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::auth::Principal;
+use crate::http::reply::{Refusal, json, parse, whole};
+use crate::http::tenants;
+use crate::node::Node;
+
+/// A bound, as the body of a request.
+pub(crate) trait TaskBound: DeserializeOwned + Serialize {
+    const NAME: &'static str;
+
+    /// The command that sets it for a tenant, or for the cluster.
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem>;
+}
+
+impl TaskBound for LeastIsolation {
+    const NAME: &'static str = "the isolation";
+
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem> {
+        let least = named("least", self.least.clone(), &SandboxLevel::ALL, SandboxLevel::name)?;
+        Ok(Command::SetIsolation(SetIsolation { tenant, least }))
+    }
+}
+
+impl TaskBound for WidestNetwork {
+    const NAME: &'static str = "the network";
+
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem> {
+        let widest = named("widest", self.widest.clone(), &TaskNetwork::ALL, TaskNetwork::name)?;
+        Ok(Command::SetNetwork(SetNetwork { tenant, widest }))
+    }
+}
+
+/// `POST /v1/cluster/isolation` and `/v1/cluster/network`.
+pub(crate) async fn of_cluster<B: TaskBound>(
+    State(node): State<Arc<Node>>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let wanted: B = parse(&whole(body)?, B::NAME)?;
+    node.control.propose(wanted.command(None)?).await?;
+    json(&wanted)
+}
+
+/// `POST /v1/tenants/{name}/isolation` and `/v1/tenants/{name}/network`.
+pub(crate) async fn of_tenant<B: TaskBound>(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(name): Path<String>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let wanted: B = parse(&whole(body)?, B::NAME)?;
+    node.control.propose(wanted.command(Some(tenant))?).await?;
+    json(&tenants::named(&node, &principal, &name).await?)
+}

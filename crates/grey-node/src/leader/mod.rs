@@ -1,0 +1,8 @@
+//! The background loops of the leader, and the transfer of leadership. The loops take their work from the state, so
+//! that the next leader continues it.
+
+pub(crate) mod disk_handover;
+pub(crate) mod schedules;
+pub(crate) mod transfer;
+pub(crate) mod verification;
+pub(crate) mod webhooks;

@@ -1,0 +1,423 @@
+//! A cluster of one process: server and worker on one data directory, reached over a unix socket in it.
+
+mod loopback;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use grey_agent::{Agent, AgentOptions, Capabilities, EventSink, Executor};
+use grey_blob::BlobStore;
+use grey_core::{Devices, TaskLimits, validate};
+use grey_exec::{
+    AddressRange, NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources,
+    raise_descriptors,
+};
+use grey_replica::ServerOptions;
+use grey_store::{DirectoryDisk, DirectoryLock, Disk, Journal};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{Notify, mpsc};
+
+use crate::blobs::Blobs;
+use crate::clock::wall_ms;
+use crate::config::{
+    CHECKPOINT_BYTES, Intake, MountConfig, Retention, TracesConfig, WebhookHosts, host_name,
+};
+use crate::credentials::Identity;
+use crate::error::NodeError;
+use crate::format::{check_format, check_local_directory};
+use crate::http;
+use crate::http::metrics_listener::{self, MetricsListener};
+use crate::leader::schedules::run_schedules;
+use crate::leader::webhooks::deliver_webhooks;
+use crate::messages::{Message, ProposalOutcome, WorkerMessage};
+use crate::node::{Node, NodeParts};
+use crate::oidc::Providers;
+use crate::random::random;
+use crate::retention::RetentionState;
+use crate::secrets::{Keyring, Vault};
+use crate::server::refusal_recorder::record_last_refusals;
+use crate::server::worker_versions::WorkerVersions;
+use crate::server::{
+    ServerThreads, ServerThreadsOptions, SnapshotSource, ask, end, own_version, raise, start_server_threads,
+};
+use crate::spawn::{spawn, spawn_task};
+use crate::startup::{bootstrap, runtime, start_collector, wait_for_end};
+use crate::traces::{SpanSource, Traces};
+use crate::webhooks::Webhooks;
+use crate::worker::{
+    Gatherer, Inputs, ItemLists, Leader, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees, Worker, WorkerWiring,
+    cdi_directories, follow_mounts,
+};
+
+/// The number of the only server.
+pub(crate) const SERVER: u64 = 1;
+/// The socket's name in the data directory.
+pub const SOCKET_FILE: &str = "grey.sock";
+/// The longest path of a unix socket that the system takes, in bytes.
+const MAX_SOCKET_PATH_BYTES: usize = 107;
+/// How long open requests may take to end at a shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+
+/// Options of a local cluster.
+#[derive(Debug, Clone)]
+pub struct LocalOptions {
+    pub data_dir: PathBuf,
+    /// The binary that is re-executed as a task's launcher.
+    pub launcher: PathBuf,
+    /// A loopback address to listen on beside the socket; a token is then needed there.
+    pub listen: Option<SocketAddr>,
+    /// A loopback address that serves metrics; unset, no metrics are served.
+    pub metrics_listen: Option<SocketAddr>,
+    /// The export of traces; unset, it is off.
+    pub traces: Option<TracesConfig>,
+    /// The time without requests and work after which the cluster ends.
+    pub idle_exit: Option<Duration>,
+    /// Labels of its worker, by which tasks choose it.
+    pub labels: BTreeMap<String, String>,
+    /// Devices of its worker: how many of each kind tasks may have.
+    pub devices: BTreeMap<String, u32>,
+    /// Directories of this machine that tasks may name.
+    pub mounts: Vec<MountConfig>,
+    /// Private addresses that its tasks may reach.
+    pub network_allow: Vec<AddressRange>,
+    /// Directories with files about devices; empty for the usual ones.
+    pub cdi_dirs: Vec<PathBuf>,
+    /// How long ended jobs stay.
+    pub retention: Retention,
+    /// Limits for submissions.
+    pub intake: Intake,
+    /// The hosts to which webhooks may go.
+    pub webhooks: WebhookHosts,
+}
+
+/// The addresses and properties of a node that is ready for requests.
+#[derive(Debug, Clone)]
+pub struct Ready {
+    pub socket: PathBuf,
+    /// The loopback address, if one was configured.
+    pub address: Option<SocketAddr>,
+    /// The token for the loopback address.
+    pub token: Option<String>,
+    /// The address that serves metrics, if one was configured.
+    pub metrics: Option<SocketAddr>,
+    pub cluster: String,
+    /// The sandbox level that is enforced for tasks.
+    pub sandbox: String,
+}
+
+/// The worker's labels and devices, sorted.
+fn offered(options: &LocalOptions) -> (Vec<(String, String)>, Vec<Devices>) {
+    let labels = options.labels.clone().into_iter().collect();
+    let devices = options.devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count });
+    (labels, devices.collect())
+}
+
+/// Runs a local cluster until it is stopped, has been idle for long enough, or fails.
+pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
+    let plain = [options.listen, options.metrics_listen];
+    if let Some(address) = plain.into_iter().flatten().find(|address| !address.ip().is_loopback()) {
+        return Err(NodeError::NotLoopback { address: address.to_string() });
+    }
+    options.retention.check()?;
+    let (labels, devices) = offered(options);
+    validate::worker(&crate::config::all_labels(&options.mounts, &labels), &devices)
+        .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
+    check_local_directory(&options.data_dir)?;
+    let _lock = DirectoryLock::take(&options.data_dir)?;
+    check_format(&options.data_dir)?;
+    let admission = options.intake.admission()?;
+    let identity = Identity::open(&options.data_dir, wall_ms())?;
+    let disk: Arc<dyn Disk> = Arc::new(
+        DirectoryDisk::open(&options.data_dir).map_err(NodeError::io("open", options.data_dir.display()))?,
+    );
+    let runtime = runtime()?;
+    // The only worker runs in this process and there is no other server, so the server watches no workers and has no
+    // links.
+    let engine_options = ServerThreadsOptions {
+        server: SERVER,
+        cluster: identity.cluster(),
+        checkpoint_bytes: CHECKPOINT_BYTES,
+        version: own_version(None),
+        behaviour: ServerOptions { admission, ..ServerOptions::default() },
+        worker_key: Some(identity.worker_key),
+        peers: None,
+        blobs_to_fetch: None,
+        snapshots: None,
+        commits_entire_log: false,
+    };
+    let mut threads = start_server_threads(disk.clone(), &options.data_dir, engine_options)?;
+    let served = runtime.block_on(serve(options, identity, disk, &mut threads, on_ready));
+    let ended = end(threads);
+    runtime.shutdown_timeout(SHUTDOWN_GRACE);
+    served.and(ended)
+}
+
+async fn serve(
+    options: &LocalOptions,
+    identity: Identity,
+    disk: Arc<dyn Disk>,
+    threads: &mut ServerThreads,
+    on_ready: impl FnOnce(&Ready),
+) -> Result<(), NodeError> {
+    let (socket, listener) = bind_socket(&options.data_dir)?;
+    let on_loopback = match options.listen {
+        Some(address) => Some(bind_loopback(address).await?),
+        None => None,
+    };
+    let address = on_loopback.as_ref().and_then(|listener| listener.local_addr().ok());
+    let token = match on_loopback {
+        Some(_) => Some(loopback::token(&options.data_dir)?),
+        None => None,
+    };
+    tokio::select! {
+        found = lead(threads, &identity) => found?,
+        // The thread returns its error when it is joined.
+        () = threads.ended.notified() => return Ok(()),
+    };
+    let blobs = BlobStore::open(&options.data_dir.join("blobs"))?;
+    let blobs = Arc::new(blobs.leaving(threads.room.least_free_bytes()));
+    let keeping = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
+    let items = Arc::new(ItemLists::default());
+    let (cluster, node) = (identity.cluster(), identity.signer.node);
+    let teller = SpanSource { cluster, node, name: None, role: "local" };
+    let traces = Traces::start(options.traces.as_ref(), &teller, threads.meters.clone())?;
+    let keyring = Keyring::new(options.data_dir.clone(), None, threads.directory.clone(), None);
+    let keyring = Arc::new(keyring);
+    let control = threads.control_client();
+    spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
+    let vault = Vault { cluster, control, keyring: keyring.clone() };
+    let (capabilities, process) =
+        start_worker(options, &identity, disk, threads, (&blobs, &items, vault), traces.clone()).await?;
+    start_collector(threads, &blobs, &keeping, options.retention, None)?;
+    let cluster = identity.cluster().to_string();
+    let (ask_for_loopback, requests) = mpsc::channel(1);
+    let parts = NodeParts {
+        server: SERVER,
+        is_local: true,
+        data_dir: options.data_dir.clone(),
+        snapshots: SnapshotSource::new(threads.control.clone(), threads.side.clone()),
+        backups: None,
+        blobs: Arc::new(Blobs::alone(blobs)),
+        keeping,
+        items,
+        process: Some(process),
+        streams: None,
+        worker_versions: WorkerVersions::default(),
+        signing: Arc::new(identity.into_signing()),
+        issuing: None,
+        keyring,
+        cosigners: None,
+        traces: traces.clone(),
+        capacity: Some(capabilities.resources),
+        configured_rate: options.intake.configured_rate(),
+        prices: None,
+        webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
+        loopback: Some(ask_for_loopback),
+        providers: Providers::new(Vec::new()),
+        successors: None,
+    };
+    let node = Node::new(threads, parts);
+    spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
+    spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
+    let metrics = listen_for_metrics(options, threads, &node).await?;
+    let sandbox = capabilities.sandbox.name().to_owned();
+    let stopping = Arc::new(Notify::new());
+    let mut servers = tokio::task::JoinSet::new();
+    let wait = stopping.clone();
+    servers.spawn(
+        axum::serve(listener, http::for_socket(node.clone()))
+            .with_graceful_shutdown(async move { wait.notified().await })
+            .into_future(),
+    );
+    if let (Some(listener), Some(token)) = (on_loopback, token.clone()) {
+        let wait = stopping.clone();
+        servers.spawn(
+            axum::serve(listener, http::for_loopback(node.clone(), token))
+                .with_graceful_shutdown(async move { wait.notified().await })
+                .into_future(),
+        );
+    }
+    servers.spawn(loopback::open_on_request(
+        requests,
+        address.zip(token.clone()),
+        (node.clone(), options.data_dir.clone()),
+        stopping.clone(),
+    ));
+    let metrics_at = metrics.as_ref().map(|listener| listener.address);
+    on_ready(&Ready { socket: socket.clone(), address, metrics: metrics_at, token, cluster, sandbox });
+    wait_for_end(&node, &threads.ended, options.idle_exit).await?;
+    record_last_refusals(&node.refusals, &node.control).await;
+    stopping.notify_waiters();
+    // Streams that never end by themselves are cut after the grace period.
+    drop(tokio::time::timeout(SHUTDOWN_GRACE, async { while servers.join_next().await.is_some() {} }).await);
+    drop(std::fs::remove_file(&socket));
+    if let Some(traces) = traces {
+        traces.flush().await;
+    }
+    Ok(())
+}
+
+async fn listen_for_metrics(
+    options: &LocalOptions,
+    threads: &ServerThreads,
+    node: &Arc<Node>,
+) -> Result<Option<MetricsListener>, NodeError> {
+    let Some(address) = options.metrics_listen else { return Ok(None) };
+    let source = metrics_listener::Source {
+        meters: threads.meters.clone(),
+        data_dir: options.data_dir.clone(),
+        server: Some(node.clone()),
+        worker: Some(threads.worker.0.clone()),
+    };
+    metrics_listener::listen(address, source).await.map(Some)
+}
+
+/// Waits for leadership, and founds the cluster if it is new.
+async fn lead(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeError> {
+    let mut role = threads.role.clone();
+    role.wait_for(|role| role.leads).await.map_err(|_| NodeError::ThreadEnded("control"))?;
+    let founded = ask(threads, |state| state.meta().cluster.is_some()).await?;
+    if !founded {
+        found(threads, identity).await?;
+    }
+    let (in_force, understood) =
+        ask(threads, |state| (state.feature_level(), state.understood_by_all())).await?;
+    raise(&threads.control, in_force, understood).await
+}
+
+async fn found(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeError> {
+    let (reply, answer) = tokio::sync::oneshot::channel();
+    drop(threads.control.send(Message::Propose(bootstrap(identity.cluster()), Instant::now(), reply)));
+    match answer.await {
+        Ok(ProposalOutcome::Applied(Ok(_), _)) => Ok(()),
+        other => {
+            tracing::error!(?other, "the cluster could not be founded");
+            Err(NodeError::ThreadEnded("control"))
+        }
+    }
+}
+
+async fn start_worker(
+    options: &LocalOptions,
+    identity: &Identity,
+    disk: Arc<dyn Disk>,
+    threads: &mut ServerThreads,
+    (blobs, items, vault): (&Arc<BlobStore>, &Arc<ItemLists>, Vault),
+    traces: Option<Arc<Traces>>,
+) -> Result<(Capabilities, Arc<ProcessExecutor>), NodeError> {
+    let node = identity.signer.node;
+    let lives = move |state: &grey_core::State| {
+        state.workers().values().find(|worker| worker.node == node).map_or(0, |worker| worker.incarnation)
+    };
+    let incarnation = ask(threads, lives).await?.saturating_add(1);
+    let (itself, messages) = (threads.worker.0.clone(), threads.worker.1.take());
+    let sink_to = itself.clone();
+    let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
+    let resources = machine_resources(&options.data_dir)?;
+    let process_options = ProcessOptions {
+        work_dir: options.data_dir.join("attempts"),
+        launcher: options.launcher.clone(),
+        // This process is the whole cluster, so no other worker could adopt its tasks.
+        shim_socket: None,
+        max_running: MAX_PROCESSES,
+        descriptors: raise_descriptors(),
+        resources,
+        default_limits: TaskLimits::default(),
+        network: NetworkOptions { allow: options.network_allow.clone(), ..NetworkOptions::default() },
+    };
+    let process = Arc::new(ProcessExecutor::new(process_options, sink.clone())?);
+    let noop: Arc<dyn Executor> = Arc::new(NoopExecutor::new(resources, sink));
+    let capabilities = process.capabilities();
+    let (labels, devices) = offered(options);
+    let mounts = Arc::new(Mounts::start(&options.mounts, &options.data_dir)?);
+    follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
+    let agent_options = AgentOptions {
+        signer: identity.signer,
+        name: host_name(),
+        lease: None,
+        incarnation,
+        capacity: capabilities.resources,
+        sandbox: capabilities.sandbox,
+        task_options: capabilities.task_options.clone(),
+        labels: mounts.labels(&labels),
+        devices,
+        parallel: MAX_ATTEMPTS,
+        salt_seed: random()?,
+    };
+    let key = identity.report_key();
+    let journal = Journal::open(disk)?;
+    let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
+    let agent = Agent::new(agent_options, key, outbox, &[])?;
+    let wiring = WorkerWiring {
+        disk_pause: None,
+        has_registered: Arc::default(),
+        is_appraised: None,
+        leader: Leader::Here(threads.control.clone()),
+        itself,
+        process: process.clone(),
+        noop,
+        inputs: Inputs {
+            blobs: Arc::new(Blobs::alone(blobs.clone())),
+            items: items.clone(),
+            mounts,
+            trees: Arc::new(Trees::open(&options.data_dir, None)?),
+            cdi_directories: cdi_directories(&options.cdi_dirs),
+            gatherer: Some(Gatherer {
+                records: threads.records.clone(),
+                kept: threads.kept.clone(),
+                blobs: blobs.clone(),
+            }),
+            vault: Some((vault, node)),
+        },
+        traces,
+        runtime: tokio::runtime::Handle::current(),
+    };
+    let messages = messages.ok_or(NodeError::ThreadEnded("worker"))?;
+    let tell = threads.ended.clone();
+    threads.handles.worker = Some(spawn("worker", move || {
+        let outcome = Worker::new(agent, journal, wiring).and_then(|worker| worker.run(&messages));
+        tell.notify_one();
+        outcome
+    })?);
+    Ok((capabilities, process))
+}
+
+/// Binds the socket. If its path is too long for the system, it is bound through the open directory. The caller holds
+/// the directory's lock, so the socket of an earlier process can be removed.
+fn bind_socket(data_dir: &Path) -> Result<(PathBuf, UnixListener), NodeError> {
+    let path = data_dir.join(SOCKET_FILE);
+    let shown = path.display().to_string();
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            return Err(NodeError::io("remove", shown)(error));
+        }
+        _ => {}
+    }
+    let listener = if path.as_os_str().len() <= MAX_SOCKET_PATH_BYTES {
+        UnixListener::bind(&path)
+    } else {
+        let directory = File::open(data_dir).map_err(NodeError::io("open", data_dir.display()))?;
+        UnixListener::bind(
+            Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(SOCKET_FILE),
+        )
+    };
+    let listener = listener.map_err(NodeError::io("listen on", &shown))?;
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600))
+        .map_err(NodeError::io("protect", shown))?;
+    Ok((path, listener))
+}
+
+async fn bind_loopback(address: SocketAddr) -> Result<TcpListener, NodeError> {
+    TcpListener::bind(address).await.map_err(|error| match error.kind() {
+        std::io::ErrorKind::AddrInUse => {
+            NodeError::AddressInUse { address: address.to_string(), flag: "--listen" }
+        }
+        _ => NodeError::io("listen on", address)(error),
+    })
+}

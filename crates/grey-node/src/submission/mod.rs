@@ -1,0 +1,143 @@
+//! The way of a submission into the log, for requests and for the leader: it is completed, checked and proposed.
+
+mod after_jobs;
+pub(crate) mod checks;
+pub(crate) mod flow;
+pub(crate) mod outputs;
+pub(crate) mod rerun_spec;
+mod source_tasks;
+pub(crate) mod task_ranges;
+pub(crate) mod webhook;
+
+use axum::http::HeaderMap;
+use grey_api::{ErrorCode, JobCreated, Problem};
+use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
+use grey_health::Level;
+use grey_replica::Replica;
+use grey_request::{Heading, Run, Usual, placed, rejected, submission};
+
+use crate::auth::{Behalf, Scope};
+use crate::clock::wall_ms;
+use crate::http::reply::Refusal;
+use crate::node::Node;
+use checks::must_be_valid;
+use source_tasks::{earlier, have_output, may_be_named};
+
+/// Exports the span of a new job. `headers` are those of the request that submitted it.
+pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
+    if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {
+        traces.submitted(job, created.tasks, headers);
+    }
+}
+
+/// Checks and proposes a submission. Returns once it is durable and applied, with the tenant's level of
+/// admission control.
+pub(crate) async fn submit(
+    node: &Node,
+    behalf: &Behalf,
+    key: Option<IdempotencyKey>,
+    heading: Heading,
+    runs: Vec<Run>,
+) -> Result<(JobCreated, Level), Refusal> {
+    let (mut submission, positions) = prepared(node, behalf, key, heading, runs).await?;
+    if submission.after_jobs().is_empty() {
+        return propose(node, behalf.scope, submission, &positions, None).await;
+    }
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        after_jobs::add_results(node, behalf.id, &mut submission).await?;
+        match propose(node, behalf.scope, submission.clone(), &positions, None).await {
+            Err(Refusal(problem))
+                if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
+            other => return other,
+        }
+    }
+}
+
+/// Converts a request into a submission of its sender. Also returns the position of each group's first task in the
+/// request.
+pub(crate) async fn prepared(
+    node: &Node,
+    behalf: &Behalf,
+    key: Option<IdempotencyKey>,
+    heading: Heading,
+    runs: Vec<Run>,
+) -> Result<(Submit, Vec<usize>), Refusal> {
+    if heading.listed > limits::BATCH_TASKS {
+        let detail = format!("more than {} tasks are listed", limits::BATCH_TASKS);
+        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks");
+        return Err(Refusal(
+            problem
+                .limit(limits::BATCH_TASKS as u64)
+                .hint("send several submissions, or one task with a `count`"),
+        ));
+    }
+    let positions: Vec<usize> = runs.iter().map(|run| run.position).collect();
+    let usual =
+        Usual { tenant: &behalf.tenant, defaults: &behalf.defaults, least_isolation: behalf.least_isolation };
+    let mut submission = submission(behalf.id, &usual, key, heading, runs, wall_ms())?;
+    submission.submitter = behalf.submitter.clone();
+    have_output(node, behalf.scope, &submission).await?;
+    for (number, group) in submission.groups.iter().enumerate() {
+        if let Some(reexecutions) = group.spec.options.reexecutions {
+            let field = format!("tasks[{}].verify", positions.get(number).copied().unwrap_or(number));
+            let needed = usize::from(reexecutions) + 1;
+            checks::must_have_workers(node, &field, &group.spec, None, needed).await?;
+        }
+    }
+    Ok((submission, positions))
+}
+
+/// Checks a submission and proposes it. `positions` has the position of each group's first task in the
+/// request. `again` is the job that is run again, if any.
+pub(crate) async fn propose(
+    node: &Node,
+    scope: Scope,
+    submission: Submit,
+    positions: &[usize],
+    again: Option<JobId>,
+) -> Result<(JobCreated, Level), Refusal> {
+    propose_as(node, scope, submission, positions, again, Command::Submit).await
+}
+
+/// Like [`propose`], for a command that contains the submission.
+pub(crate) async fn propose_as(
+    node: &Node,
+    scope: Scope,
+    mut submission: Submit,
+    positions: &[usize],
+    again: Option<JobId>,
+    command: impl FnOnce(Submit) -> Command,
+) -> Result<(JobCreated, Level), Refusal> {
+    if let Err(refusal) = must_be_valid(node, scope, &mut submission, positions, again).await {
+        // A new leader does not know the uploads of a submission that its predecessor has accepted.
+        return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(refusal);
+    }
+    let earlier = earlier(&submission);
+    // The lock keeps the collector from removing these output files until the new job refers to them.
+    let _naming = match earlier.is_empty() {
+        true => None,
+        false => Some(node.keeping.name_earlier().await),
+    };
+    may_be_named(node, earlier).await?;
+    node.must_have_room()?;
+    let at = |group: usize| positions.get(group).copied().unwrap_or(group);
+    let (answer, level) = node.control.propose_at_level(command(submission)).await?;
+    match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
+        Answer::Submitted { job, tasks, duplicate } => Ok((job_created(job, tasks, duplicate), level)),
+        other => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),
+    }
+}
+
+fn job_created(job: JobId, tasks: TaskRange, duplicate: bool) -> JobCreated {
+    JobCreated { job: job.to_string(), first_task: tasks.first.to_string(), tasks: tasks.count, duplicate }
+}
+
+/// The job that the same submission has created with its idempotency key.
+async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>, Refusal> {
+    let (tenant, Some(key)) = (submission.tenant, submission.key.clone()) else { return Ok(None) };
+    let found =
+        node.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));
+    Ok(found.await?.map(|(job, tasks)| job_created(job, tasks, true)))
+}

@@ -1,0 +1,109 @@
+//! Checks of the tasks of earlier jobs whose output files a submission uses.
+
+use grey_api::{ErrorCode, Problem};
+use grey_core::{Content, Source, Submit, TaskId, TaskRange};
+
+use super::task_ranges;
+use crate::auth::Scope;
+use crate::history::reports::LastReport;
+use crate::http::reply::Refusal;
+use crate::node::Node;
+use crate::problems::unreadable;
+use crate::retention::Class;
+use crate::views;
+
+/// The most tasks of earlier jobs whose output files a submission can use.
+const EARLIER_TASKS: usize = 1_000;
+
+/// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
+pub(super) async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(), Refusal> {
+    let Some(tasks) = task_ranges::at_most(earlier(submission), EARLIER_TASKS) else {
+        let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
+        let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
+        return Err(Refusal(problem.limit(EARLIER_TASKS as u64)));
+    };
+    if tasks.is_empty() {
+        return Ok(());
+    }
+    let tasks: Vec<TaskId> = tasks.into_iter().collect();
+    let (ended, mut reports) =
+        (views::facts_of_ended(node, &tasks, tasks.len(), scope).await?, LastReport::default());
+    if let Some(task) = tasks.iter().find(|task| ended.iter().all(|facts| facts.task != **task)) {
+        let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} has not ended"));
+        return Err(Refusal(
+            problem.field("inputs_from").hint(format!("`grey task wait {task}` waits for it")),
+        ));
+    }
+    for facts in &ended {
+        let state = views::task_status(node, facts, &mut reports)?.state;
+        if state != "completed" {
+            let detail = format!("task {} is {state}, so its output files are incomplete", facts.task);
+            return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).field("inputs_from")));
+        }
+    }
+    Ok(())
+}
+
+/// The tasks of earlier jobs whose output files a submission uses.
+pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
+    let inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
+    task_ranges::disjoint(inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
+        Source::Tasks(range) => Some(*range),
+        Source::Stage(_) => None,
+    }))
+}
+
+/// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
+/// record can have megabytes.
+pub(super) async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Refusal> {
+    let (mut job_end, mut ended_at_ms) = (TaskId(0), None);
+    for range in ranges {
+        let mut first = range.first;
+        while first < range.end() {
+            let expired =
+                || Refusal(node.keeping.not_retained(format!("the output of task {first}"), Class::Results));
+            if first >= job_end {
+                (job_end, ended_at_ms) = job_of(node, first).await?.ok_or_else(expired)?;
+            }
+            let end = job_end.min(range.end());
+            let tasks =
+                TaskRange { first, count: u32::try_from(end.0.saturating_sub(first.0)).unwrap_or(u32::MAX) };
+            let are_kept = |are_small| {
+                ended_at_ms.is_none_or(|ended_at_ms| {
+                    node.keeping.may_be_named(&node.records, ended_at_ms, are_small)
+                })
+            };
+            if !(are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?)) {
+                return Err(expired());
+            }
+            first = end;
+        }
+    }
+    Ok(())
+}
+
+/// The task that follows the job of a task, and the time of the job's end, unless it is live.
+async fn job_of(node: &Node, task: TaskId) -> Result<Option<(TaskId, Option<u64>)>, Problem> {
+    let live =
+        move |state: &grey_core::State| Some(state.jobs().get(&state.group_of(task)?.1.job)?.info.tasks);
+    if let Some(tasks) = node.control.find_live(live).await? {
+        return Ok(Some((tasks.end(), None)));
+    }
+    let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
+    Ok(found.map(|(_, record)| (record.info.tasks.end(), Some(record.ended_at_ms))))
+}
+
+/// Whether the records of ended tasks contain all their output files. More than [`EARLIER_TASKS`] are not read.
+async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem> {
+    if tasks.count as usize > EARLIER_TASKS {
+        return Ok(false);
+    }
+    for task in tasks.tasks() {
+        let (_, attempt) = views::ended_attempt(node, task, None).await?;
+        let mut files = attempt.run().into_iter().flat_map(|(run, _)| &run.finished.result.files);
+        if files.any(|file| matches!(file.content, Content::Blob(_))) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,196 @@
+//! Live and ended jobs: their status, tenant, groups and stages.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use grey_api::{ErrorCode, JobCounts, JobStatus, Problem};
+use grey_core::{Counts, Flow, JobId, JobInfo, JobRecord, State, TaskId, TaskRange, TaskSpec, TenantId};
+
+use crate::node::Node;
+use crate::problems::unreadable;
+use crate::retention::Class;
+
+fn counts(counts: &Counts) -> JobCounts {
+    JobCounts {
+        pending: counts.pending,
+        assigned: counts.assigned,
+        running: counts.running,
+        completed: counts.completed,
+        failed: counts.failed,
+        cancelled: counts.cancelled,
+    }
+}
+
+pub(crate) fn job_status(
+    node: &Node,
+    id: JobId,
+    info: &JobInfo,
+    total: &Counts,
+    ended_at_ms: Option<u64>,
+) -> JobStatus {
+    JobStatus {
+        id: id.to_string(),
+        name: info.name.clone(),
+        tenant: node.tenant_name(info.tenant),
+        submitter: info.submitter.clone(),
+        labels: info.labels.iter().cloned().collect(),
+        state: job_state(total).to_owned(),
+        ended: ended_at_ms.is_some(),
+        counts: counts(total),
+        first_task: info.tasks.first.to_string(),
+        tasks: info.tasks.count,
+        created_at_ms: info.created_at_ms,
+        ended_at_ms,
+        content_deleted: ended_at_ms.is_some() && node.keeping.applied.is_deleted(id),
+        verification: None,
+        webhook: None,
+    }
+}
+
+pub(crate) fn no_such(what: &str, id: impl core::fmt::Display) -> Problem {
+    let problem = Problem::new(ErrorCode::NotFound, format!("there is no {what} {id}"));
+    match what {
+        "job" | "task" => problem.hint(format!("`grey {what} list` shows what there is")),
+        _ => problem.hint("`grey task result` shows a task's attempts and files"),
+    }
+}
+
+/// The error for a missing record. Numbers are consecutive, so they tell whether the job or task never existed or its
+/// retention has ended.
+pub(super) async fn without_record(node: &Node, what: &str, number: u64, id: String) -> Problem {
+    let submitted = |replica: &grey_replica::Replica| {
+        let meta = replica.state().meta();
+        (meta.jobs_submitted, meta.tasks_submitted)
+    };
+    let (jobs, tasks) = match node.control.read_linearizable(submitted).await {
+        Ok(submitted) => submitted,
+        Err(problem) => return problem,
+    };
+    let given = if what == "job" { jobs } else { tasks };
+    if (1..=given).contains(&number) && node.records.incomplete_until_ms() > 0 {
+        return node.keeping.not_retained(format!("{what} {id}"), Class::History);
+    }
+    no_such(what, id)
+}
+
+/// An ended job. Some records remain after their retention has ended, but are not shown.
+pub(crate) async fn ended_job(node: &Node, id: JobId) -> Result<JobRecord, Problem> {
+    let record = node.records.job(id).map_err(|error| unreadable(&error))?;
+    let horizon_ms = node.records.horizons().history_ms;
+    match record.filter(|record| record.ended_at_ms > horizon_ms) {
+        Some(record) => Ok(record),
+        None => Err(without_record(node, "job", id.0, id.to_string()).await),
+    }
+}
+
+/// The tenant of a job that is still kept.
+pub(crate) async fn tenant_of_job(node: &Node, id: JobId) -> Result<Option<TenantId>, Problem> {
+    if let Some(tenant) =
+        node.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?
+    {
+        return Ok(Some(tenant));
+    }
+    tenant_of_ended_job(node, id)
+}
+
+/// The tenant of a job that has ended and is still kept.
+pub(crate) fn tenant_of_ended_job(node: &Node, id: JobId) -> Result<Option<TenantId>, Problem> {
+    let record = node.records.job(id).map_err(|error| unreadable(&error))?;
+    let horizon_ms = node.records.horizons().history_ms;
+    Ok(record.filter(|record| record.ended_at_ms > horizon_ms).map(|record| record.info.tenant))
+}
+
+/// The tenant of a task that is still kept.
+pub(crate) async fn tenant_of_task(node: &Node, task: TaskId) -> Result<Option<TenantId>, Problem> {
+    let live = node.control.find_live(move |state| {
+        let (_, group) = state.group_of(task)?;
+        state.jobs().get(&group.job).map(|job| job.info.tenant)
+    });
+    if let Some(tenant) = live.await? {
+        return Ok(Some(tenant));
+    }
+    let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
+    let horizon_ms = node.records.horizons().history_ms;
+    Ok(found.filter(|(_, record)| record.ended_at_ms > horizon_ms).map(|(_, record)| record.info.tenant))
+}
+
+/// A live or ended job.
+pub(crate) async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
+    let live = node
+        .control
+        .find_live(move |state| state.jobs().get(&id).map(|job| (job.info.clone(), job.counts)))
+        .await?;
+    match live {
+        Some((info, total)) => Ok(job_status(node, id, &info, &total, None)),
+        None => {
+            let record = ended_job(node, id).await?;
+            Ok(job_status(node, id, &record.info, &record.counts, Some(record.ended_at_ms)))
+        }
+    }
+}
+
+/// The state of a job as the API names it.
+pub(crate) fn job_state(counts: &Counts) -> &'static str {
+    match counts {
+        _ if counts.live() > 0 => "active",
+        _ if counts.failed > 0 => "failed",
+        _ if counts.cancelled > 0 => "cancelled",
+        _ => "completed",
+    }
+}
+
+/// The groups of tasks of a live or ended job, in order.
+pub(crate) async fn groups(
+    node: &Node,
+    id: JobId,
+) -> Result<(Arc<JobInfo>, Vec<(TaskRange, TaskSpec)>), Problem> {
+    let live = node
+        .control
+        .find_live(move |state| {
+            let info = state.jobs().get(&id)?.info.clone();
+            let tasks = info.tasks;
+            let groups = state.groups().range(tasks.first..tasks.end());
+            let specs =
+                groups.filter_map(|(first, group)| Some((group.tasks, state.spec(*first)?.as_ref().clone())));
+            let specs = specs.collect();
+            Some((info, specs))
+        })
+        .await?;
+    if let Some(found) = live {
+        return Ok(found);
+    }
+    let record = ended_job(node, id).await?;
+    Ok((Arc::new(record.info), record.groups))
+}
+
+/// How the stages of a live or ended job follow one another.
+pub(crate) async fn flow(node: &Node, id: JobId) -> Result<Option<Flow>, Problem> {
+    let live = node.control.find_live(move |state| {
+        let is_live = state.jobs().contains_key(&id);
+        is_live.then(|| state.flow(id).map(|flow| flow.as_ref().clone()))
+    });
+    if let Some(flow) = live.await? {
+        return Ok(flow);
+    }
+    Ok(node.records.flow(id).map_err(|error| unreadable(&error))?.map(|record| record.flow))
+}
+
+/// The live jobs of some tasks.
+pub(crate) async fn jobs_of(node: &Node, tasks: Vec<TaskId>) -> Result<BTreeSet<JobId>, Problem> {
+    let jobs = move |state: &State| {
+        let groups = tasks.iter().filter_map(|task| state.group_of(*task));
+        groups.map(|(_, group)| group.job).collect()
+    };
+    node.control.read_with_history(jobs).await
+}
+
+/// The tasks of a live or ended job, and how many are in each state.
+pub(crate) async fn tasks_of_job(node: &Node, job: JobId) -> Result<(TaskRange, Counts), Problem> {
+    let live =
+        node.control.find_live(move |state| state.jobs().get(&job).map(|job| (job.info.tasks, job.counts)));
+    if let Some(found) = live.await? {
+        return Ok(found);
+    }
+    let record = ended_job(node, job).await?;
+    Ok((record.info.tasks, record.counts))
+}

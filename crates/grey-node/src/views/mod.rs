@@ -1,0 +1,26 @@
+//! Jobs, tasks and results as the API shows them. Live jobs are read from the state, ended ones from history.
+
+mod estimate;
+mod explanation;
+pub(crate) mod isolation;
+mod jobs;
+mod quota_wait;
+mod results;
+mod task_end;
+mod task_facts;
+pub(crate) mod task_filter;
+pub(crate) mod task_item;
+mod unfinished;
+pub(crate) mod verdicts;
+mod waiting_reason;
+pub(crate) mod webhook;
+
+pub(crate) use explanation::explanation;
+pub(crate) use jobs::{
+    ended_job, flow, groups, job, job_state, job_status, jobs_of, no_such, tasks_of_job, tenant_of_ended_job,
+    tenant_of_job, tenant_of_task,
+};
+pub(crate) use results::{ended_attempt, status_and_attempt, stopped_attempt, task_result, task_status};
+pub(crate) use task_facts::{
+    TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_tasks,
+};

@@ -1,0 +1,173 @@
+//! The status of a task, and the results of its attempts.
+
+use grey_api::{ContentStatus, ErrorCode, FileStatus, Problem, TaskResult, TaskStatus};
+use grey_core::{Content, JobId, TaskId, Usage};
+
+use super::jobs::no_such;
+use super::task_end::{End, end_of, ended_reason};
+use super::task_facts::{TaskFacts, facts};
+use super::waiting_reason::disk_reason;
+use crate::history::records::FoundAttempt;
+use crate::history::reports::{Attempt, LastReport};
+use crate::node::Node;
+use crate::problems::unreadable;
+use crate::retention::Class;
+
+/// All reported attempts of a task, or an error if some may be missing.
+fn attempts(node: &Node, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem> {
+    let attempts = node.records.attempts(facts.task).map_err(|error| unreadable(&error))?;
+    // Read the horizon after the attempts, because it moves before records are removed.
+    let horizon_ms = node.records.horizons().history_ms;
+    match facts.ended_at_ms {
+        Some(ended_at_ms) if ended_at_ms <= horizon_ms => {
+            Err(node.keeping.not_retained(format!("task {}", facts.task), Class::History))
+        }
+        _ => Ok(attempts),
+    }
+}
+
+/// An ended attempt and its task, or an error. Without an epoch, it is the latest attempt.
+pub(crate) async fn ended_attempt(
+    node: &Node,
+    task: TaskId,
+    epoch: Option<u32>,
+) -> Result<(TaskFacts, Attempt), Problem> {
+    let facts = facts(node, task).await?;
+    let attempts = attempts(node, &facts)?;
+    let found = match epoch {
+        Some(epoch) => attempts.into_iter().find(|attempt| attempt.epoch == epoch),
+        None => attempts.into_iter().next_back(),
+    };
+    if let Some(found) = found {
+        let attempt = LastReport::default().attempt(&node.records, found)?;
+        return Ok((facts, attempt));
+    }
+    if let Some(live) = facts.live.as_ref().filter(|live| epoch.is_none_or(|epoch| epoch >= live.attempt)) {
+        let open = epoch.map_or_else(
+            || "none of its attempts has left a result".to_owned(),
+            |epoch| format!("attempt {epoch} has not ended"),
+        );
+        let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} is {}: {open}", live.state));
+        return Err(problem.hint(format!("`grey task wait {task}` waits for it")));
+    }
+    let Some(epoch) = epoch else {
+        return Err(Problem::new(
+            ErrorCode::NotFound,
+            format!("task {task} ended without an accepted result"),
+        ));
+    };
+    if epoch == 0 || epoch > task_status(node, &facts, &mut LastReport::default())?.attempt {
+        return Err(no_such("attempt", format!("{epoch} of task {task}")));
+    }
+    let detail = format!("attempt {epoch} of task {task} ended without an accepted result");
+    let causes = "it returned to the queue before its start, it was cancelled, or its worker was lost";
+    Err(Problem::new(ErrorCode::NotFound, detail).hint(causes))
+}
+
+/// An attempt that was stopped, so that it has output and no accepted result; without an epoch, the latest.
+pub(crate) fn stopped_attempt(
+    node: &Node,
+    task: TaskId,
+    epoch: Option<u32>,
+) -> Result<Option<FoundAttempt>, Problem> {
+    let stopped = node.records.stopped_attempts(task).map_err(|error| unreadable(&error))?;
+    Ok(stopped.into_iter().rfind(|attempt| epoch.is_none_or(|epoch| epoch == attempt.epoch)))
+}
+
+/// A task as the API shows it.
+pub(crate) fn task_status(
+    node: &Node,
+    facts: &TaskFacts,
+    reports: &mut LastReport,
+) -> Result<TaskStatus, Problem> {
+    Ok(status_and_attempt(node, facts, reports)?.0)
+}
+
+/// A task as the API shows it, and its latest ended attempt.
+pub(crate) fn status_and_attempt(
+    node: &Node,
+    facts: &TaskFacts,
+    reports: &mut LastReport,
+) -> Result<(TaskStatus, Option<Attempt>), Problem> {
+    let attempts = attempts(node, facts)?;
+    let latest = attempts.last().map(|found| reports.attempt(&node.records, *found)).transpose()?;
+    let result = latest.as_ref().and_then(|attempt| task_result(facts.task, facts.job, attempt));
+    let live = facts.live.as_ref();
+    let (state, reason, attempt) = match live {
+        Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(node)), live.attempt),
+        None => {
+            let end = end_of(node, facts, &attempts, reports)?;
+            let reported = latest.as_ref().map_or(0, |attempt| attempt.found.epoch);
+            let reached = match end {
+                End::Completed | End::Failed => reported,
+                End::Lost { attempt } => attempt.max(reported + 1),
+                End::Cancelled { lost } => {
+                    let stopped = stopped_attempt(node, facts.task, None)?.map_or(0, |found| found.epoch);
+                    stopped.max(reported).max(lost).max(facts.stopping)
+                }
+            };
+            (end.state(), ended_reason(facts, end, result.as_ref()), reached)
+        }
+    };
+    // A task of a small rerun is no part of an array, and has its index as a variable.
+    let kept_index = || facts.spec.environment.iter().find(|(name, _)| name == "GREY_INDEX")?.1.parse().ok();
+    let status = TaskStatus {
+        id: facts.task.to_string(),
+        job: facts.job.to_string(),
+        index: facts.index.or_else(kept_index),
+        item: None,
+        name: facts.spec.name.clone(),
+        tenant: node.tenant_name(facts.info.tenant),
+        state: state.to_owned(),
+        reason,
+        attempt,
+        worker: live.and_then(|live| live.worker.clone()),
+        node: live.and_then(|live| live.node.clone()),
+        command: facts.spec.command.clone(),
+        result,
+        verification: None,
+        resources: None,
+        running_ms: None,
+    };
+    Ok((status, latest))
+}
+
+fn content_status(content: &Content) -> ContentStatus {
+    ContentStatus { size_bytes: content.size_bytes(), digest: content.digest().to_string() }
+}
+
+/// The result of an attempt as the API shows it.
+pub(crate) fn task_result(task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
+    let (run, offset) = attempt.run()?;
+    let usage: &Usage = run.finished.usage.get(offset as usize)?;
+    let result = &run.finished.result;
+    let files = result.files.iter().zip(0u32..).map(|(file, number)| {
+        let text = core::str::from_utf8(&file.path).is_ok();
+        let hex = || file.path.iter().map(|byte| format!("{byte:02x}")).collect();
+        FileStatus {
+            path: String::from_utf8_lossy(&file.path).into_owned(),
+            path_hex: (!text).then(hex),
+            number,
+            executable: file.executable,
+            size_bytes: file.content.size_bytes(),
+            digest: file.content.digest().to_string(),
+        }
+    });
+    Some(TaskResult {
+        task: task.to_string(),
+        job: job.to_string(),
+        attempt: attempt.found.epoch,
+        outcome: result.outcome.class().to_owned(),
+        exit_code: result.outcome.exit_code(),
+        message: result.message.clone(),
+        sandbox: result.sandbox.name().to_owned(),
+        worker: attempt.report.node.to_string(),
+        started_at_ms: usage.started_at_ms,
+        duration_us: usage.duration_us,
+        cpu_time_us: usage.cpu_time_us,
+        peak_memory_bytes: usage.peak_memory_bytes,
+        stdout: content_status(&result.stdout),
+        stderr: content_status(&result.stderr),
+        files: files.collect(),
+    })
+}

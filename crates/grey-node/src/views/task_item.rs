@@ -1,0 +1,37 @@
+//! The item of a task of an array, for its status.
+
+use grey_core::{Flow, Items, JobId};
+
+use super::jobs;
+use super::task_facts::TaskFacts;
+use crate::clock::wall_ms;
+use crate::node::Node;
+
+/// Finds the items of tasks. It keeps the stages of the last job, because a page has many tasks of each.
+#[derive(Default)]
+pub(crate) struct TaskItems(Option<(JobId, Option<Flow>)>);
+
+impl TaskItems {
+    /// A status must not wait for other servers, so a list that this one lacks gives no item.
+    pub(crate) async fn of(&mut self, node: &Node, facts: &TaskFacts) -> Option<String> {
+        node.keeping.must_not_be_deleted(facts.job, "the item").ok()?;
+        let kept_ms = node.keeping.policy().inputs_ms;
+        if facts.ended_at_ms.is_some_and(|at_ms| wall_ms().saturating_sub(at_ms) > kept_ms) {
+            return None;
+        }
+        if self.0.as_ref().is_none_or(|(job, _)| *job != facts.job) {
+            self.0 = Some((facts.job, jobs::flow(node, facts.job).await.ok()?));
+        }
+        let stage = self.0.as_ref()?.1.as_ref().and_then(|flow| flow.stage_of(facts.task));
+        let Some(items) = stage.and_then(|(_, stage)| stage.items) else {
+            // A task of a rerun has its item as a variable.
+            let variable = facts.spec.environment.iter().find(|(name, _)| name == "GREY_ITEM");
+            return variable.map(|(_, item)| item.clone());
+        };
+        let position = facts.index.unwrap_or(0);
+        match items {
+            Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
+            Items::Listed(list) => Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text),
+        }
+    }
+}

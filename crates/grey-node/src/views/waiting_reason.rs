@@ -1,0 +1,326 @@
+//! The reasons why a task waits, for people.
+
+use std::collections::BTreeMap;
+
+use grey_core::{
+    FullObstacle, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence, Resources, SandboxLevel,
+    State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker, WorkerHealth, WorkerId, amount,
+    has_mount,
+};
+
+use super::isolation::full_obstacle;
+use super::quota_wait;
+use crate::node::Node;
+use crate::worker::is_waiting_for_room;
+
+/// A worker keeps the shim of its earlier version, and so its abilities, while that shim holds tasks.
+const UPGRADE: &str =
+    "upgrade the workers, and wait for the end of the tasks that they ran during the upgrade";
+
+/// Why a task waits for its secrets, if it does.
+pub(crate) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
+    state.waits_for_secrets_key(spec).then(|| {
+        "no server has the key of the tenants' secrets; it starts once an operator starts a server with the key's file"
+            .to_owned()
+    })
+}
+
+/// The reason why a task waits.
+pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: &Job, id: JobId) -> String {
+    if let Some(wait) = state.job_wait(id) {
+        return earlier_jobs_reason(wait);
+    }
+    if let Some(flow) = state.flow(id) {
+        let stage = flow.stage_of(task).map(|(_, stage)| stage);
+        let waits_for = stage.into_iter().flat_map(|stage| &stage.after).find_map(|number| {
+            let other = flow.stages.get(*number as usize)?.tasks;
+            let unfinished = state.stage_progress(other.first)?.unfinished;
+            (unfinished > 0).then(|| {
+                let name = state.spec(other.first).map_or("", |spec| spec.name.as_str());
+                let done = u64::from(other.count).saturating_sub(unfinished);
+                format!("it waits for `{name}`: {done} of {} task(s) have succeeded", other.count)
+            })
+        });
+        if let Some(reason) = waits_for {
+            return reason;
+        }
+        if let Some(most) = flow.parallel.filter(|most| job.held() >= u64::from(*most)) {
+            return format!("{most} task(s) of its job run, which is the limit of the job");
+        }
+    }
+    if let Some(reason) = secrets_reason(state, spec) {
+        return reason;
+    }
+    // A task that no worker takes waits for a worker first.
+    let is_feasible =
+        state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
+    let quota = is_feasible.then(|| quota_wait::waits_for(state, task)).flatten();
+    quota.or_else(|| quota_reserved(state, task, spec)).unwrap_or_else(|| no_room_reason(state, spec))
+}
+
+/// The reason for a task that has room, but whose quota an earlier task has taken with its reservation.
+fn quota_reserved(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String> {
+    let (usage, earlier) = state.quota_reserved(task)?;
+    state.workers().values().any(|worker| worker.suits(spec) && has_room(worker, spec)).then(|| {
+        let limit = usage.limited.name();
+        format!(
+            "its tenant's quota `{limit}` is kept for the earlier task {earlier}, which waits for a worker"
+        )
+    })
+}
+
+/// Why a worker offers no slots: words that follow a number of workers, and words that follow 1 worker.
+fn closure_words(worker: &Worker) -> (&'static str, &'static str) {
+    match grey_core::Closure::among(&worker.options) {
+        Some(grey_core::Closure::Stopping) => ("stopping", "is stopping"),
+        Some(grey_core::Closure::DiskFull) => ("with a full disk", "has a full disk"),
+        None => ("with a full disk or stopping", "has a full disk or is stopping"),
+    }
+}
+
+/// Why an assigned task has not started, if its worker is the reason.
+pub(crate) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
+    let row = state.workers().get(&worker)?;
+    if row.slots == 0 {
+        return Some(format!("worker {worker} ({}) {}", row.name, closure_words(row).1));
+    }
+    if !state.is_prefetched(task) {
+        let (first, group) = state.group_of(task)?;
+        let stage = state.flow(group.job).and_then(|flow| flow.stage_of(task));
+        let gathers = stage.is_some_and(|(_, stage)| !stage.inputs.is_empty());
+        let has_inputs = gathers || state.spec(first)?.blobs().next().is_some();
+        return has_inputs.then(|| format!("worker {worker} ({}) prepares its inputs", row.name));
+    }
+    let running = state.running_on(worker);
+    Some(format!(
+        "it is next on worker {worker} ({}), where {running} task(s) run and leave no room",
+        row.name
+    ))
+}
+
+fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
+    let any = |suits: &dyn Fn(&Worker) -> bool| state.workers().values().any(suits);
+    if let Some(reason) = no_other_worker(state, spec) {
+        return reason;
+    }
+    if state.workers().is_empty() {
+        return "no worker is registered".to_owned();
+    }
+    if let Some(reason) = closed_reason(state, spec) {
+        return reason;
+    }
+    if !any(&|worker| worker.presence == Presence::Present) {
+        // A recovery removes the nodes, and leaves their workers as lost ones.
+        if !any(&|worker| state.node(&worker.node).is_some()) {
+            return "no worker is registered".to_owned();
+        }
+        return "every worker is lost; `grey node list` shows them".to_owned();
+    }
+    if any(&|worker| worker.suits(spec) && has_room(worker, spec)) {
+        // A task has just ended, or a worker has a reservation. Only a plan could tell which.
+        return "earlier tasks get the free room, or it is reserved for an earlier task that needs more room"
+            .to_owned();
+    }
+    if any(&|worker| worker.suits(spec) && has_free_devices(worker, spec)) {
+        return "every worker that could run it is full".to_owned();
+    }
+    if any(&|worker| worker.suits(spec)) {
+        return "every worker that could run it is full: the devices are in use".to_owned();
+    }
+    if !any(&|worker| spec.resources.fits(&worker.capacity)) {
+        return beyond_every_worker(state, &spec.resources);
+    }
+    for kind in &spec.devices {
+        if !any(&|worker| worker.has(core::slice::from_ref(kind))) {
+            return format!("no worker has {} device(s) `{}`", kind.count, kind.name);
+        }
+    }
+    let constraints = &spec.constraints;
+    for label in &constraints.labels {
+        if !any(&|worker| worker.labels.binary_search(label).is_ok()) {
+            return format!("no worker has the label {}={}", label.0, label.1);
+        }
+    }
+    if !any(&|worker| worker.tier >= constraints.tier) {
+        return format!("no worker has the tier {}", constraints.tier.name());
+    }
+    if !any(&|worker| worker.sandbox >= constraints.sandbox) {
+        return format!("no worker enforces {}", constraints.sandbox.name());
+    }
+    if spec.options.limits.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Limits) {
+        let obstacle = state.workers().values().find_map(|worker| LimitsObstacle::among(&worker.options));
+        let why = obstacle.map_or(UPGRADE, LimitsObstacle::explanation);
+        return format!("no worker enforces limits: {why}");
+    }
+    if spec.options.full_isolation.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Full) {
+        let obstacle = state.workers().values().find_map(|worker| full_obstacle(&worker.options));
+        let why = obstacle.map_or(UPGRADE, FullObstacle::explanation);
+        return format!("no worker enforces the sandbox level `full`: {why}");
+    }
+    if let Some(mounts) = &spec.options.mounts
+        && let Some(reason) = no_mount(state, mounts)
+    {
+        return reason;
+    }
+    if spec.options.internet.is_some() && !any(&|worker| has_tag(worker, TaskOptions::INTERNET_TAG)) {
+        let obstacle = state.workers().values().find_map(|worker| NetworkObstacle::among(&worker.options));
+        let why = obstacle.map_or(UPGRADE, NetworkObstacle::explanation);
+        return format!("no worker can give it the network `internet`: {why}");
+    }
+    if spec.options.trees.is_some() && !any(&|worker| has_tag(worker, TaskOptions::TREES_TAG)) {
+        let why = "upgrade the workers, or load the module `overlay` of their kernel";
+        return format!("no worker can show archives and images to tasks: {why}");
+    }
+    for (name, tag) in spec.options.named() {
+        if !any(&|worker| has_tag(worker, tag)) {
+            return format!("no worker understands the option `{name}`; {UPGRADE}");
+        }
+    }
+    "no single worker meets all its requirements".to_owned()
+}
+
+fn has_free_devices(worker: &Worker, spec: &TaskSpec) -> bool {
+    spec.devices.iter().all(|needed| {
+        let mut kinds = worker.devices.iter().filter(|kind| kind.name == needed.name);
+        kinds.any(|kind| kind.charged.saturating_add(needed.count.into()) <= kind.count.into())
+    })
+}
+
+fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
+    let needed = worker.charged.checked_add(&spec.resources);
+    worker.held < worker.usable_slots()
+        && needed.is_some_and(|needed| needed.fits(&worker.capacity))
+        && has_free_devices(worker, spec)
+}
+
+/// Why no worker that could run a task takes any; `None` if one does, or if there is no such worker.
+pub(crate) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
+    let (mut counts, mut closed) = (BTreeMap::<&str, usize>::new(), None);
+    for (id, worker) in state.workers().iter().filter(|(_, worker)| worker.suits(spec)) {
+        let is_quarantined = matches!(worker.quarantine.standing, WorkerHealth::Quarantined { .. });
+        let why = match worker.presence {
+            Presence::Lost => "lost",
+            _ if worker.cordoned => "cordoned",
+            _ if is_quarantined => "quarantined",
+            _ if worker.slots == 0 => {
+                let (of_many, of_one) = closure_words(worker);
+                closed = Some(of_one);
+                of_many
+            }
+            _ if state.executor_room(*id, spec.executor) != u32::MAX => "with a failing executor",
+            _ => return None,
+        };
+        *counts.entry(why).or_default() += 1;
+    }
+    let only = counts.keys().next().filter(|_| counts.len() == 1);
+    Some(match only.copied() {
+        Some("lost") => "every worker that could run it is lost; `grey node list` shows them".to_owned(),
+        Some("cordoned") => "every worker that could run it is cordoned".to_owned(),
+        Some("quarantined") => {
+            "every worker that could run it is quarantined; `grey node release` ends that".to_owned()
+        }
+        Some(_) if closed.is_some() => {
+            format!("every worker that could run it {}", closed.unwrap_or_default())
+        }
+        Some(_) => format!(
+            "the executor `{}` failed too often on every worker that could run it; Grey tries it again within 1 min",
+            spec.executor.name()
+        ),
+        None if counts.is_empty() => return None,
+        None => {
+            let counts = counts.iter().map(|(why, count)| format!("{count} {why}"));
+            let counts = counts.collect::<Vec<String>>().join(", ");
+            format!("no worker that could run it takes tasks: {counts}; `grey node list` shows them")
+        }
+    })
+}
+
+/// Names the first directory that no worker shows to the task.
+fn no_mount(state: &State, wanted: &TaskMounts) -> Option<String> {
+    let any = |suits: &dyn Fn(&Worker) -> bool| state.workers().values().any(suits);
+    let missing =
+        wanted.mounts.iter().find(|mount| !any(&|worker| wanted.is_granted_by(mount, &worker.labels)))?;
+    let (name, tenant) = (&missing.name, &wanted.tenant);
+    let reading = TaskMount { writable: false, ..missing.clone() };
+    Some(if !any(&|worker| has_mount(&worker.labels, name)) {
+        format!(
+            "no worker has the directory `{name}`; its operator declares it in `[worker.mounts]`, and the worker's log \
+             says if a declared one has vanished"
+        )
+    } else if any(&|worker| wanted.is_granted_by(&reading, &worker.labels)) {
+        format!("no worker lets the tenant `{tenant}` write to the directory `{name}`; it can read there")
+    } else {
+        format!("no worker shows the directory `{name}` to the tenant `{tenant}`")
+    })
+}
+
+fn has_tag(worker: &Worker, tag: u16) -> bool {
+    worker.options.binary_search(&tag).is_ok()
+}
+
+/// Why a re-execution cannot start although workers could run its task.
+fn no_other_worker(state: &State, spec: &TaskSpec) -> Option<String> {
+    let avoided = spec.options.avoided_nodes.as_ref()?.len();
+    let mut anywhere = spec.clone();
+    anywhere.options.avoided_nodes = None;
+    let workers = || state.workers().values();
+    let is_only_obstacle =
+        workers().any(|worker| worker.suits(&anywhere)) && !workers().any(|worker| worker.suits(spec));
+    is_only_obstacle.then(|| {
+        format!(
+            "it verifies a result, and no other worker could run it: {avoided} worker(s) have the task's result \
+             or run another re-execution; add a worker, or cancel the job"
+        )
+    })
+}
+
+/// Names the resource of which no worker has enough.
+fn beyond_every_worker(state: &State, needs: &Resources) -> String {
+    let most = |of: fn(&Resources) -> u64| {
+        state.workers().values().map(|worker| of(&worker.capacity)).max().unwrap_or(0)
+    };
+    let cpu: fn(&Resources) -> u64 = |resources| resources.cpu_millicores;
+    let memory: fn(&Resources) -> u64 = |resources| resources.memory_bytes;
+    let disk: fn(&Resources) -> u64 = |resources| resources.disk_bytes;
+    let found = [
+        ("cpu_millicores", "", cpu),
+        ("memory_bytes", " of memory", memory),
+        ("disk_bytes", " of disk", disk),
+    ]
+    .into_iter()
+    .find_map(|(field, what, of)| (of(needs) > most(of)).then(|| (of(needs), most(of), field, what)));
+    match found {
+        Some((needs, most, field, what)) => {
+            let shown = |value| amount::of_field(field, value);
+            format!(
+                "no worker has the {}{what} that it asks for; the largest has {}",
+                shown(needs),
+                shown(most)
+            )
+        }
+        None => "no single worker has all the resources that it asks for".to_owned(),
+    }
+}
+
+/// Why a task on a worker may not go on. A server knows only its own disk, which a local cluster shares with its worker.
+pub(crate) fn disk_reason(node: &Node) -> Option<String> {
+    let is_full = is_waiting_for_room() || node.disk.refusal().is_some();
+    is_full
+        .then(|| "the cluster's disk is nearly full, so large inputs and outputs wait for space".to_owned())
+}
+
+/// Why the tasks of a job wait.
+pub(crate) fn earlier_jobs_reason(wait: &JobWait) -> String {
+    let more = wait.after.len().saturating_sub(1);
+    let others = if more == 0 { String::new() } else { format!(", and for {more} other job(s)") };
+    match wait.after.first() {
+        Some(after) if after.any_result => format!("it waits for the end of job {}{others}", after.job),
+        Some(after) => format!("it waits for the success of job {}{others}", after.job),
+        None => "it waits for other jobs".to_owned(),
+    }
+}
+
+/// Why the cluster cancelled a job that waited for others.
+pub(crate) fn unmet_job_reason(job: JobId) -> String {
+    format!("it waited for the success of job {job}, and not every task of {job} succeeded")
+}
