@@ -17,14 +17,14 @@ use crate::executor::{Adoptable, StopReason};
 use crate::lease::{Lease, WorkerLeaseOptions};
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
 use crate::prefetch::Prefetch;
+use drain::Drain;
+use starting::{OVERTAKEN, cancelled_before_start};
 
+mod adoption;
 mod drain;
 mod labels;
 mod signing;
 mod starting;
-
-use drain::Drain;
-use starting::{OVERTAKEN, cancelled_before_start};
 
 /// The maximum of reports in flight. Answers take 1 s at most, so this limits the data that a server has to hash in
 /// that time.

@@ -3,7 +3,6 @@
 //! An [`Agent`] receives assignments and its executor's events, and outputs executions, durable records and signed
 //! reports. It owns no thread, clock, disk or socket, so a simulator can run a thousand of them.
 
-mod adoption;
 mod agent;
 mod contexts;
 mod devices;

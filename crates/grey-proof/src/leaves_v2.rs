@@ -1,6 +1,6 @@
 //! The leaves of a report whose statements have version 2, hashed many at once.
 
-use crate::alike::Alike;
+use crate::batch_hash::Alike;
 use crate::digest::Digest;
 use crate::error::ProofError;
 use crate::salts::{LeafSalts, SEAL_BYTES, SEED_BYTES, Salt, sealed, seed};

@@ -4,9 +4,9 @@
 //! change becomes a new version beside the old one.
 #![warn(missing_docs)]
 
-mod alike;
 mod audit;
 mod audit_export;
+mod batch_hash;
 mod bundle;
 mod canonical;
 mod certificate;

@@ -1,7 +1,7 @@
 //! Merkle trees as in RFC 6962, section 2.1: leaves and nodes are hashed with different prefixes, so that neither can
 //! stand for the other.
 
-use crate::alike::Alike;
+use crate::batch_hash::Alike;
 use crate::digest::{Digest, Hmac};
 use crate::sha256::{MAX_LANES, digest_of, digests};
 

@@ -4,15 +4,16 @@
 //! A worker can also lie about an attempt that it holds. Only a second execution shows that, so it is not simulated.
 
 use grey_core::{
-    AdmitNode, Command, CreateJoinToken, Epoch, Finished, FromWorker, LiveTask, NewNode, NodeRole, Outcome,
-    Presence, RegisterWorker, RenewNode, Report, ReportedRun, RunContext, SandboxLevel, SignedRoot, Signer,
-    State, StatementVersion, TaskId, TaskRange, Tier, Usage, Worker, WorkerId, report_root,
+    AdmitNode, Command, CreateJoinToken, Epoch, Finished, FromWorker, LiveTask, Outcome, Presence,
+    RegisterWorker, RenewNode, Report, ReportedRun, RunContext, SandboxLevel, SignedRoot, Signer, State,
+    StatementVersion, TaskId, TaskRange, Tier, Usage, Worker, WorkerId, report_root,
 };
 use grey_proof::{
     Digest, LogTree, ReportHeader, SignedCheckpoint, SigningKey, log_inclusion_path, log_root,
     stored_hash_index, verify_inclusion,
 };
 
+use crate::checkers::forgeries::{FORGED_INCARNATION, FORGED_SALT, INTRUDER, SERIAL, intruder};
 use crate::faults::Fault;
 use crate::message::Packet;
 use crate::network::NodeIndex;
@@ -21,34 +22,8 @@ use crate::server::Ended;
 use crate::workload::WALL_MS;
 use crate::world::{Node, Process, World};
 
-/// The salt of each forged report, by which the checker recognises it.
-pub const FORGED_SALT: [u8; 32] = [0xF0; 32];
-/// The incarnation of the first forged registration. No real worker starts so often.
-pub const FORGED_INCARNATION: u64 = 1 << 32;
-/// The seed of the key of a node that was never admitted.
-const INTRUDER: [u8; 32] = [0xF1; 32];
 /// Number of proofs that a server shows from another history, beside that of the replaced report.
 const PROOFS_SHOWN: usize = 8;
-/// Serial number of its certificate.
-const SERIAL: u64 = 1 << 32;
-
-/// The node of an attacker that was never admitted.
-pub fn intruder() -> NewNode {
-    let public_key = SigningKey::from_seed(INTRUDER).verifying_key().to_bytes();
-    let node = Digest::of(&public_key);
-    NewNode {
-        node,
-        public_key,
-        tls_key: Digest::of(b"the TLS key of an intruder"),
-        name: "intruder".to_owned(),
-        role: NodeRole::Worker,
-        address: String::new(),
-        tier: Tier::Software,
-        evidence: Digest::ZERO,
-        serial: SERIAL,
-        certificate: (Digest::of(&node.0), vec![1]),
-    }
-}
 
 /// The key with which a server signs checkpoints of the log.
 fn server_key(server: NodeIndex) -> SigningKey {

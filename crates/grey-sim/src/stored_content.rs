@@ -8,6 +8,7 @@ use grey_core::{
     STORAGE_LEVEL, SetRetention, State, StoredBytes,
 };
 
+use crate::checkers::charges::stored_by;
 use crate::network::NodeIndex;
 use crate::workload::WALL_MS;
 use crate::world::{Node, World};
@@ -63,12 +64,6 @@ impl StoredContent {
             self.to_delete.push(DeleteContent { tenant, job, tasks, ended_at_ms, stored });
         }
     }
-}
-
-/// The content that a run of attempts has stored.
-pub fn stored_by(run: &grey_core::ReportedRun) -> StoredBytes {
-    let limit_bytes = grey_fixtures::task_spec().output_limit_bytes;
-    StoredBytes::of_result(&run.finished.result, limit_bytes).times(run.finished.tasks.count)
 }
 
 fn total(state: &State) -> u64 {

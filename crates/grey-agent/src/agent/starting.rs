@@ -2,8 +2,7 @@
 
 use grey_core::{AttemptId, AttemptResult, Content, Outcome, Resources, SandboxLevel, Usage, UsageSource};
 
-use super::{Agent, HeldPhase, Output, Start};
-use crate::adoption;
+use super::{Agent, HeldPhase, Output, Start, adoption};
 
 /// The maximum of waiting attempts that may be overtaken. It limits the work of each pass.
 pub(super) const OVERTAKEN: usize = 256;

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_core::{Effect, HistoryRecord, JobId, ReportRecord, Retained, STORAGE_LEVEL, State, TenantId};
+use grey_core::{
+    Effect, HistoryRecord, JobId, ReportRecord, Retained, STORAGE_LEVEL, State, StoredBytes, TenantId,
+};
 
 use super::Checker;
 use crate::fact::Fact;
-use crate::stored_content::stored_by;
 
 /// The account of a job, in bytes.
 #[derive(Debug, Clone, Copy, Default)]
@@ -141,4 +142,10 @@ impl Checker for Charges {
         self.release(state, follows);
         self.judge(*index, state)
     }
+}
+
+/// The content that a run of attempts has stored.
+pub fn stored_by(run: &grey_core::ReportedRun) -> StoredBytes {
+    let limit_bytes = grey_fixtures::task_spec().output_limit_bytes;
+    StoredBytes::of_result(&run.finished.result, limit_bytes).times(run.finished.tasks.count)
 }

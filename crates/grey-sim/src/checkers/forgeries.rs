@@ -1,10 +1,10 @@
 //! Nothing that an attacker forged takes effect: no report enters the cluster's log, no node joins, and no worker
 //! registers with the certificate of another one.
 
-use grey_core::{Answer, Effect, HistoryRecord};
+use grey_core::{Answer, Effect, HistoryRecord, NewNode, NodeRole, Tier};
+use grey_proof::{Digest, SigningKey};
 
 use super::Checker;
-use crate::attackers::{FORGED_INCARNATION, FORGED_SALT, intruder};
 use crate::fact::Fact;
 
 pub struct Forgeries;
@@ -36,5 +36,32 @@ impl Checker for Forgeries {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// The salt of each forged report, by which the checker recognises it.
+pub const FORGED_SALT: [u8; 32] = [0xF0; 32];
+/// The incarnation of the first forged registration. No real worker starts so often.
+pub const FORGED_INCARNATION: u64 = 1 << 32;
+/// The seed of the key of a node that was never admitted.
+pub(crate) const INTRUDER: [u8; 32] = [0xF1; 32];
+/// Serial number of its certificate.
+pub(crate) const SERIAL: u64 = 1 << 32;
+
+/// The node of an attacker that was never admitted.
+pub fn intruder() -> NewNode {
+    let public_key = SigningKey::from_seed(INTRUDER).verifying_key().to_bytes();
+    let node = Digest::of(&public_key);
+    NewNode {
+        node,
+        public_key,
+        tls_key: Digest::of(b"the TLS key of an intruder"),
+        name: "intruder".to_owned(),
+        role: NodeRole::Worker,
+        address: String::new(),
+        tier: Tier::Software,
+        evidence: Digest::ZERO,
+        serial: SERIAL,
+        certificate: (Digest::of(&node.0), vec![1]),
     }
 }

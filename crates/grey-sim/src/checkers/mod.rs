@@ -2,12 +2,12 @@
 
 mod agreement;
 mod capacity;
-mod charges;
+pub(crate) mod charges;
 mod completions;
 mod conservation;
 mod exclusion;
 mod fairness;
-mod forgeries;
+pub(crate) mod forgeries;
 mod held_quotas;
 mod history;
 mod leaders;

@@ -9,7 +9,7 @@ use grey_core::{AttemptId, JobId, Stage, TaskId, TaskSpec};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::{Agent, Held, HeldPhase, Output, Start};
+use super::{Agent, Held, HeldPhase, Output, Start};
 use crate::contexts::GroupContext;
 use crate::executor::Adoptable;
 
