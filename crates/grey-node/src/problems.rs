@@ -8,8 +8,6 @@ use grey_replica::ReplicaError;
 use grey_request::rejected;
 use grey_store::StoreError;
 
-use crate::http::reply::Refusal;
-
 /// The hint of `outcome_unknown`. Only submissions take a key.
 pub(crate) const AFTER_UNKNOWN_OUTCOME: &str =
     "repeat a submission with the same Idempotency-Key; before you repeat another request, check its effect";
@@ -94,13 +92,13 @@ pub(crate) fn unreadable(error: &StoreError) -> Problem {
         .hint("see the node's log; restore the named file from a copy")
 }
 
-pub(crate) fn blob_refused(error: &BlobError) -> Refusal {
+pub(crate) fn blob_refused(error: &BlobError) -> Problem {
     let code = match error {
         BlobError::Full { .. } => ErrorCode::DiskFull,
         BlobError::Oversized { .. } => ErrorCode::TooLarge,
         // Only the client's body is received, so the client caused this error.
         BlobError::Io { action: "receive", source, .. } => match source.downcast_ref::<Problem>() {
-            Some(problem) => return Refusal(problem.clone()),
+            Some(problem) => return problem.clone(),
             None => ErrorCode::InvalidRequest,
         },
         _ => ErrorCode::Internal,
@@ -108,7 +106,7 @@ pub(crate) fn blob_refused(error: &BlobError) -> Refusal {
     if code == ErrorCode::Internal {
         tracing::error!(%error, "storing a blob failed");
     }
-    Refusal(Problem::new(code, error.to_string()))
+    Problem::new(code, error.to_string())
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ async fn received(
 ) -> Result<(Digest, u64), Refusal> {
     let pieces = steady(body, longest_pause, MIN_UPLOAD_RATE);
     let kept = blobs.put_stream(pieces, limits::OUTPUT_LIMIT_BYTES, until).await;
-    kept.map_err(|error| blob_refused(&error))
+    kept.map_err(|error| Refusal(blob_refused(&error)))
 }
 
 /// `POST /v1/blobs`.

@@ -11,7 +11,7 @@ mod middleware;
 mod objects;
 mod open_stream;
 mod query;
-pub(crate) mod reply;
+mod reply;
 mod tasks;
 mod tenants;
 mod tokens;

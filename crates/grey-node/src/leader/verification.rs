@@ -12,7 +12,6 @@ use grey_core::{
 use crate::accounting::VERIFIES_LABEL;
 use crate::auth::Scope;
 use crate::clock::wall_ms;
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::submission::{flow, propose_as, rerun_spec, trace_job};
 use crate::views;
@@ -88,9 +87,9 @@ async fn start(
             let proposed = propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await;
             proposed.map(|(created, _)| trace_job(node, None, &created))
         }
-        Err(refusal) => Err(refusal),
+        Err(problem) => Err(problem),
     };
-    if let Err(Refusal(problem)) = started {
+    if let Err(problem) = started {
         let Ok(stored_bytes) =
             node.control.read_local(move |replica| replica.state().stored_by(tenant).total()).await
         else {
@@ -133,7 +132,7 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
 }
 
 /// A job with a single task that computes the same as another one.
-async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) -> Result<Submit, Refusal> {
+async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) -> Result<Submit, Problem> {
     let flow = views::flow(node, facts.job).await?;
     let spec = rerun_spec::alone(node, facts, flow.as_ref()).await?;
     let task = facts.task;

@@ -6,7 +6,6 @@ use grey_api::{ErrorCode, Problem, Subject};
 use grey_core::{JobId, Submit, TenantId};
 
 use crate::auth;
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::problems::unreadable;
 
@@ -26,7 +25,7 @@ pub(crate) async fn add_results(
     node: &Node,
     tenant: TenantId,
     submission: &mut Submit,
-) -> Result<(), Refusal> {
+) -> Result<(), Problem> {
     let first = submission.groups.first_mut();
     let Some(after) = first.and_then(|group| group.spec.options.after_jobs.as_mut()) else { return Ok(()) };
     let jobs: Vec<JobId> = after.iter().map(|after| after.job).collect();
@@ -54,7 +53,7 @@ pub(crate) async fn add_results(
             Some((_, ended)) => after.ended = ended,
             None => {
                 let problem = auth::not_there(Subject::Job, &after.job.to_string());
-                return Err(Refusal(problem.field(FIELD)));
+                return Err(problem.field(FIELD));
             }
         }
     }

@@ -13,7 +13,6 @@ use grey_request::{placed, rejected};
 use super::{outputs, webhook};
 use crate::auth::Scope;
 use crate::blobs::item_lists::{self, ListProblem, UsedLines};
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::problems::blob_refused;
 use crate::retention::Class;
@@ -72,9 +71,9 @@ pub(crate) async fn must_be_valid(
     submission: &mut Submit,
     positions: &[usize],
     again: Option<JobId>,
-) -> Result<(), Refusal> {
+) -> Result<(), Problem> {
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
-    validate::submission(submission).map_err(|rejection| Refusal(rejected(&placed(rejection, at))))?;
+    validate::submission(submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(capacity) = &node.capacity {
             fits(at(number), &group.spec.resources, capacity)?;
@@ -99,7 +98,7 @@ pub(crate) async fn must_be_valid(
     {
         first.spec.options.listed_bytes = Some(listed_bytes);
     }
-    Ok(webhook::check(node, submission).await?)
+    webhook::check(node, submission).await
 }
 
 /// Checks the lists of items of a submission's arrays. Returns the size of the files that only they name.
@@ -109,7 +108,7 @@ async fn lists(
     submission: &Submit,
     at: impl Fn(usize) -> usize,
     again: Option<JobId>,
-) -> Result<u64, Refusal> {
+) -> Result<u64, Problem> {
     let (mut group, mut listed) = (0, BTreeMap::new());
     for stage in &submission.flow.stages {
         let first = group;
@@ -145,7 +144,7 @@ async fn lists(
             }
             Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),
         };
-        return Err(Refusal(problem.field(field)));
+        return Err(problem.field(field));
     }
     for blob in submission.blobs() {
         listed.remove(&blob.digest);
@@ -154,7 +153,7 @@ async fn lists(
 }
 
 /// Refuses a task that needs more than the largest worker has.
-fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Refusal> {
+fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Problem> {
     for (field, what, need, has) in [
         ("cpu_millicores", "", needs.cpu_millicores, capacity.cpu_millicores),
         ("memory_bytes", " of memory", needs.memory_bytes, capacity.memory_bytes),
@@ -169,7 +168,7 @@ fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Re
             );
             let problem =
                 Problem::new(ErrorCode::OutOfBounds, detail).field(format!("tasks[{number}].{field}"));
-            return Err(Refusal(problem.limit(has).hint("ask for less, or split the task")));
+            return Err(problem.limit(has).hint("ask for less, or split the task"));
         }
     }
     Ok(())
@@ -184,7 +183,7 @@ pub(crate) async fn check_blob(
     digest: &Digest,
     size_bytes: u64,
     again: Option<JobId>,
-) -> Result<(), Refusal> {
+) -> Result<(), Problem> {
     let until = node.keeping.promised_until();
     // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
     drop(node.blobs.ensure(digest).await);
@@ -198,7 +197,7 @@ pub(crate) async fn check_blob(
         return Ok(());
     }
     if let (Some(job), None) = (again, found) {
-        return Err(Refusal(node.keeping.not_retained(format!("an input of job {job}"), Class::Inputs)));
+        return Err(node.keeping.not_retained(format!("an input of job {job}"), Class::Inputs));
     }
     let detail = match found {
         None => format!("`{field}` names content {digest}, which was not sent"),
@@ -208,5 +207,5 @@ pub(crate) async fn check_blob(
         None => "send it with POST /v1/blobs first; for an output file, ask for its task's result first",
         Some(_) => "give the size that the answer to the upload has",
     };
-    Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint)))
+    Err(Problem::new(ErrorCode::InvalidRequest, detail).field(field).hint(hint))
 }

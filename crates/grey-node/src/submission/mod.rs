@@ -18,7 +18,6 @@ use grey_request::{Heading, Run, Usual, placed, rejected, submission};
 
 use crate::auth::{Behalf, Scope};
 use crate::clock::wall_ms;
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use checks::must_be_valid;
 use source_tasks::{earlier, have_output, may_be_named};
@@ -38,7 +37,7 @@ pub(crate) async fn submit(
     key: Option<IdempotencyKey>,
     heading: Heading,
     runs: Vec<Run>,
-) -> Result<(JobCreated, Level), Refusal> {
+) -> Result<(JobCreated, Level), Problem> {
     let (mut submission, positions) = prepared(node, behalf, key, heading, runs).await?;
     if submission.after_jobs().is_empty() {
         return propose(node, behalf.scope, submission, &positions, None).await;
@@ -48,8 +47,7 @@ pub(crate) async fn submit(
         tries += 1;
         after_jobs::add_results(node, behalf.id, &mut submission).await?;
         match propose(node, behalf.scope, submission.clone(), &positions, None).await {
-            Err(Refusal(problem))
-                if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
+            Err(problem) if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
             other => return other,
         }
     }
@@ -63,15 +61,13 @@ pub(crate) async fn prepared(
     key: Option<IdempotencyKey>,
     heading: Heading,
     runs: Vec<Run>,
-) -> Result<(Submit, Vec<usize>), Refusal> {
+) -> Result<(Submit, Vec<usize>), Problem> {
     if heading.listed > limits::BATCH_TASKS {
         let detail = format!("more than {} tasks are listed", limits::BATCH_TASKS);
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks");
-        return Err(Refusal(
-            problem
-                .limit(limits::BATCH_TASKS as u64)
-                .hint("send several submissions, or one task with a `count`"),
-        ));
+        return Err(problem
+            .limit(limits::BATCH_TASKS as u64)
+            .hint("send several submissions, or one task with a `count`"));
     }
     let positions: Vec<usize> = runs.iter().map(|run| run.position).collect();
     let usual =
@@ -97,7 +93,7 @@ pub(crate) async fn propose(
     submission: Submit,
     positions: &[usize],
     again: Option<JobId>,
-) -> Result<(JobCreated, Level), Refusal> {
+) -> Result<(JobCreated, Level), Problem> {
     propose_as(node, scope, submission, positions, again, Command::Submit).await
 }
 
@@ -109,10 +105,10 @@ pub(crate) async fn propose_as(
     positions: &[usize],
     again: Option<JobId>,
     command: impl FnOnce(Submit) -> Command,
-) -> Result<(JobCreated, Level), Refusal> {
-    if let Err(refusal) = must_be_valid(node, scope, &mut submission, positions, again).await {
+) -> Result<(JobCreated, Level), Problem> {
+    if let Err(problem) = must_be_valid(node, scope, &mut submission, positions, again).await {
         // A new leader does not know the uploads of a submission that its predecessor has accepted.
-        return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(refusal);
+        return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
     }
     let earlier = earlier(&submission);
     // The lock keeps the collector from removing these output files until the new job refers to them.
@@ -126,7 +122,7 @@ pub(crate) async fn propose_as(
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
     match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
         Answer::Submitted { job, tasks, duplicate } => Ok((job_created(job, tasks, duplicate), level)),
-        other => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),
+        other => Err(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}"))),
     }
 }
 
@@ -135,7 +131,7 @@ fn job_created(job: JobId, tasks: TaskRange, duplicate: bool) -> JobCreated {
 }
 
 /// The job that the same submission has created with its idempotency key.
-async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>, Refusal> {
+async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>, Problem> {
     let (tenant, Some(key)) = (submission.tenant, submission.key.clone()) else { return Ok(None) };
     let found =
         node.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));

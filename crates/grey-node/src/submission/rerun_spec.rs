@@ -3,7 +3,6 @@
 use grey_api::{ErrorCode, Problem};
 use grey_core::{Flow, Items, TaskSpec};
 
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::retention::Class;
 use crate::views;
@@ -22,7 +21,7 @@ pub(crate) async fn alone(
     node: &Node,
     facts: &views::TaskFacts,
     flow: Option<&Flow>,
-) -> Result<TaskSpec, Refusal> {
+) -> Result<TaskSpec, Problem> {
     let mut spec = anywhere(facts.spec.as_ref().clone());
     // The webhook belongs to the job.
     spec.options.webhook = None;
@@ -53,9 +52,9 @@ pub(crate) async fn alone(
                     if node.blobs.local.size_bytes(&list.digest).await.is_ok_and(|size| size.is_none()) =>
                 {
                     let what = format!("the list of items of task {}", facts.task);
-                    return Err(Refusal(node.keeping.not_retained(what, Class::Inputs)));
+                    return Err(node.keeping.not_retained(what, Class::Inputs));
                 }
-                Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string()).into()),
+                Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string())),
             };
             set("GREY_ITEM", item.text);
             spec.add_file_of_item(item.file);

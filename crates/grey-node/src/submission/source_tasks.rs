@@ -6,7 +6,6 @@ use grey_core::{Content, Source, Submit, TaskId, TaskRange};
 use super::task_ranges;
 use crate::auth::Scope;
 use crate::history::reports::LastReport;
-use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
@@ -16,11 +15,11 @@ use crate::views;
 const EARLIER_TASKS: usize = 1_000;
 
 /// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
-pub(super) async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(), Refusal> {
+pub(super) async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(), Problem> {
     let Some(tasks) = task_ranges::at_most(earlier(submission), EARLIER_TASKS) else {
         let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
-        return Err(Refusal(problem.limit(EARLIER_TASKS as u64)));
+        return Err(problem.limit(EARLIER_TASKS as u64));
     };
     if tasks.is_empty() {
         return Ok(());
@@ -30,15 +29,13 @@ pub(super) async fn have_output(node: &Node, scope: Scope, submission: &Submit) 
         (views::facts_of_ended(node, &tasks, tasks.len(), scope).await?, LastReport::default());
     if let Some(task) = tasks.iter().find(|task| ended.iter().all(|facts| facts.task != **task)) {
         let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} has not ended"));
-        return Err(Refusal(
-            problem.field("inputs_from").hint(format!("`grey task wait {task}` waits for it")),
-        ));
+        return Err(problem.field("inputs_from").hint(format!("`grey task wait {task}` waits for it")));
     }
     for facts in &ended {
         let state = views::task_status(node, facts, &mut reports)?.state;
         if state != "completed" {
             let detail = format!("task {} is {state}, so its output files are incomplete", facts.task);
-            return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).field("inputs_from")));
+            return Err(Problem::new(ErrorCode::Conflict, detail).field("inputs_from"));
         }
     }
     Ok(())
@@ -55,13 +52,12 @@ pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
 
 /// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
 /// record can have megabytes.
-pub(super) async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Refusal> {
+pub(super) async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Problem> {
     let (mut job_end, mut ended_at_ms) = (TaskId(0), None);
     for range in ranges {
         let mut first = range.first;
         while first < range.end() {
-            let expired =
-                || Refusal(node.keeping.not_retained(format!("the output of task {first}"), Class::Results));
+            let expired = || node.keeping.not_retained(format!("the output of task {first}"), Class::Results);
             if first >= job_end {
                 (job_end, ended_at_ms) = job_of(node, first).await?.ok_or_else(expired)?;
             }

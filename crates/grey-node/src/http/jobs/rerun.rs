@@ -62,7 +62,7 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
-        propose(&node, behalf.scope, submission, &[], Some(id)).await
+        propose(&node, behalf.scope, submission, &[], Some(id)).await.map_err(Refusal)
     };
     let proposed = match &selected {
         None => submit(whole(&node, id).await).await,

@@ -369,8 +369,7 @@ impl Submitter {
         });
         let begun = Instant::now();
         let (created, level) =
-            submit(&self.node, &self.behalf, key, heading, runs).await.map_err(|refusal| {
-                let mut problem = refusal.0;
+            submit(&self.node, &self.behalf, key, heading, runs).await.map_err(|mut problem| {
                 let field = problem.field.as_deref().and_then(|field| field.strip_prefix("tasks["));
                 let position = field.and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
                 problem.detail = match position {
