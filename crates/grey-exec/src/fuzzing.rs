@@ -55,7 +55,7 @@ pub fn examples() -> Vec<Vec<u8>> {
         command: vec![b"sh".to_vec(), b"-c".to_vec()],
         environment: vec![b"A=b".to_vec()],
         secrets: Vec::new(),
-        enclosure: None,
+        resource_caps: None,
         confinement: None,
         network: None,
     };

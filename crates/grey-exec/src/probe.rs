@@ -15,7 +15,7 @@ use crate::guard::enter_sandbox;
 use crate::os::clock::{monotonic_ns, timespec};
 use crate::os::fence::Fence;
 use crate::protocol::message::{Clock, End, PROBE, ToShim};
-use crate::protocol::plan::{Enclosure, LAUNCH_ARGUMENT, Plan, Report};
+use crate::protocol::plan::{LAUNCH_ARGUMENT, Plan, Report, ResourceCaps};
 use crate::protocol::record;
 use crate::sandbox::network::namespace::open_devices;
 use crate::sandbox::network::spec::{Gateway, Network};
@@ -154,8 +154,8 @@ fn try_full(
     sees: Sees,
 ) -> io::Result<Result<Answer, ExecError>> {
     let (confinement, _confined) = confiner.confine(directory, PROBE_MEMORY_BYTES, network.as_ref(), sees)?;
-    let (enclosure, confinement) = (Some(Enclosure::default()), Some(confinement));
-    Ok(ask(shim_client, &Plan { enclosure, confinement, network, ..plan(fence, directory) }))
+    let (resource_caps, confinement) = (Some(ResourceCaps::default()), Some(confinement));
+    Ok(ask(shim_client, &Plan { resource_caps, confinement, network, ..plan(fence, directory) }))
 }
 
 /// Why tasks cannot have the network `internet` here.
@@ -199,7 +199,7 @@ fn plan(fence: Fence, directory: &Path) -> Plan {
         command: Vec::new(),
         environment: Vec::new(),
         secrets: Vec::new(),
-        enclosure: None,
+        resource_caps: None,
         confinement: None,
         network: None,
     }

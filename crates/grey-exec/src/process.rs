@@ -170,8 +170,10 @@ impl ProcessExecutor {
             groups => groups.map(|groups| Limits::new(groups, options.default_limits, options.resources)),
         };
         if let Ok(limits) = &limits {
-            let kept =
-                held.iter().filter_map(|found| Some(found.kept.enclosure.as_ref()?.group.number)).collect();
+            let kept = held
+                .iter()
+                .filter_map(|found| Some(found.kept.resource_caps.as_ref()?.group.number))
+                .collect();
             if let Err(error) = limits.groups().sweep(&kept) {
                 tracing::warn!(%error, "control groups of an earlier worker were not removed");
             }
@@ -344,8 +346,8 @@ impl Executor for ProcessExecutor {
         self.shared.shim_client.release(attempt);
         let ended = found.map_or(Ok(()), |found| {
             found.mailbox.wait_for_guard(SHIM_TIMEOUT);
-            if let (Ok(limits), Some(enclosure)) = (&self.shared.limits, &found.kept.enclosure) {
-                limits.open_again(enclosure);
+            if let (Ok(limits), Some(resource_caps)) = (&self.shared.limits, &found.kept.resource_caps) {
+                limits.open_again(resource_caps);
             }
             // Dropping it frees the user of the attempt.
             drop(

@@ -245,7 +245,7 @@ pub(crate) fn not_there(subject: Subject, id: &str) -> Problem {
 
 /// The tenant and the submitter of a submission.
 #[derive(Debug, Clone)]
-pub(crate) struct Behalf {
+pub(crate) struct Submitter {
     /// The tenant's name.
     pub(crate) tenant: String,
     pub(crate) id: TenantId,
@@ -254,21 +254,21 @@ pub(crate) struct Behalf {
     /// The least isolation of the tenant's tasks.
     pub(crate) least_isolation: SandboxLevel,
     /// The name of the authenticated principal.
-    pub(crate) submitter: String,
+    pub(crate) name: String,
     /// The tenants whose blobs the submission may refer to.
     pub(crate) scope: Scope,
 }
 
 /// Chooses the tenant of a submission. A tenant's principal submits for its own tenant only. Principals of
 /// the cluster may name any tenant, and submit for `default` if they name none.
-pub(crate) fn behalf(
+pub(crate) fn submitter_of(
     directory: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
-) -> Result<Behalf, Problem> {
-    match behalf_and_suspension(directory, principal, named)? {
-        (behalf, false) => Ok(behalf),
-        (behalf, true) => Err(suspended(&behalf.tenant)),
+) -> Result<Submitter, Problem> {
+    match submitter_and_suspension(directory, principal, named)? {
+        (submitter, false) => Ok(submitter),
+        (submitter, true) => Err(suspended(&submitter.tenant)),
     }
 }
 
@@ -279,12 +279,12 @@ pub(crate) fn suspended(tenant: &str) -> Problem {
         .hint(format!("an operator can resume the tenant: `grey tenant resume {tenant}`"))
 }
 
-/// Like [`behalf`], but says whether the tenant is suspended instead of refusing it.
-pub(crate) fn behalf_and_suspension(
+/// Like [`submitter_of`], but says whether the tenant is suspended instead of refusing it.
+pub(crate) fn submitter_and_suspension(
     directory: &MembershipView,
     principal: &Principal,
     named: Option<&str>,
-) -> Result<(Behalf, bool), Problem> {
+) -> Result<(Submitter, bool), Problem> {
     let own = match principal.scope() {
         Scope::All => None,
         Scope::Only(tenant) => Some(tenant),
@@ -297,10 +297,10 @@ pub(crate) fn behalf_and_suspension(
         (None, named) => directory.tenants.get_key_value(named.unwrap_or(DEFAULT_TENANT)),
     };
     let (name, entry) = found.ok_or_else(|| unknown_tenant(directory, principal, named))?;
-    let submitter = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
     let (tenant, id, defaults, scope) = (name.clone(), entry.id, entry.defaults, principal.scope());
     let least_isolation = entry.least_isolation;
-    Ok((Behalf { tenant, id, defaults, least_isolation, submitter, scope }, entry.suspended))
+    let name = principal.name().chars().take(limits::NAME_BYTES / 4).collect();
+    Ok((Submitter { tenant, id, defaults, least_isolation, name, scope }, entry.suspended))
 }
 
 /// The tenants of a listing: all in the principal's scope, or only the named one.
@@ -575,7 +575,7 @@ mod tests {
         for (role, tenant) in [(Role::Viewer, None), (Role::Operator, Some(OWN))] {
             let wrong = Principal::Bearer { token: token(9).id(), name: String::new(), role, tenant };
             assert_eq!(wrong.scope(), Scope::Nothing);
-            assert!(behalf(&directory(), &wrong, None).is_err());
+            assert!(submitter_of(&directory(), &wrong, None).is_err());
         }
     }
 
@@ -621,13 +621,13 @@ mod tests {
             (operator, Some("nobody"), Err(ErrorCode::UnknownTenant)),
             (operator, Some("asleep"), Err(ErrorCode::TenantSuspended)),
         ] {
-            let found = behalf(&directory, principal, named);
+            let found = submitter_of(&directory, principal, named);
             let found = found.as_ref().map(|found| found.tenant.as_str()).map_err(|problem| problem.code);
             assert_eq!(found, expected, "{named:?}");
         }
-        assert_eq!(behalf(&directory, submitter, None).unwrap().submitter, "s");
+        assert_eq!(submitter_of(&directory, submitter, None).unwrap().name, "s");
         // Another tenant's name and an unknown name get the same error.
-        let told = |named| behalf(&directory, submitter, Some(named)).unwrap_err();
+        let told = |named| submitter_of(&directory, submitter, Some(named)).unwrap_err();
         let (other, none) = (told("other"), told("nobody"));
         assert_eq!(other.detail.replace("other", "nobody"), none.detail);
         assert_eq!(other.hint, none.hint);

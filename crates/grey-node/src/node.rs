@@ -76,7 +76,7 @@ pub(crate) struct Node {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) claims: Arc<BlobAccess>,
     pub(crate) shown: ShownOutputs,
-    pub(crate) keeping: Arc<RetentionState>,
+    pub(crate) retention: Arc<RetentionState>,
     pub(crate) items: Arc<ItemLists>,
     /// The executor of this process. It has the logs of running tasks.
     pub(crate) process: Option<Arc<dyn Executor>>,
@@ -184,7 +184,7 @@ pub(crate) struct NodeParts {
     pub(crate) snapshots: SnapshotSource,
     pub(crate) backups: Option<Arc<Backups>>,
     pub(crate) blobs: Arc<Blobs>,
-    pub(crate) keeping: Arc<RetentionState>,
+    pub(crate) retention: Arc<RetentionState>,
     pub(crate) items: Arc<ItemLists>,
     pub(crate) process: Option<Arc<ProcessExecutor>>,
     pub(crate) streams: Option<Arc<RemoteLogs>>,
@@ -221,7 +221,7 @@ impl Node {
             prover: prover.clone(),
             server: parts.server,
             blobs: parts.blobs.clone(),
-            keeping: parts.keeping.clone(),
+            retention: parts.retention.clone(),
             records: threads.records.clone(),
         };
         spawn_task("audit", record_refusals(Arc::downgrade(&threads.refusals), control.clone()));
@@ -239,7 +239,7 @@ impl Node {
             blobs: parts.blobs,
             claims: Arc::default(),
             shown: ShownOutputs::default(),
-            keeping: parts.keeping,
+            retention: parts.retention,
             items: parts.items,
             process: parts.process.clone().map(|process| process as Arc<dyn Executor>),
             programs: parts.process,

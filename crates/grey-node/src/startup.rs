@@ -52,7 +52,7 @@ pub(crate) fn bootstrap(cluster: Digest) -> Command {
 pub(crate) fn start_collector(
     threads: &mut ServerThreads,
     blobs: &Arc<BlobStore>,
-    keeping: &Arc<RetentionState>,
+    retention: &Arc<RetentionState>,
     configured: Retention,
     among_others: Option<Arc<Blobs>>,
 ) -> Result<(), NodeError> {
@@ -68,7 +68,7 @@ pub(crate) fn start_collector(
     let wiring = CollectorWiring {
         history: threads.history.clone(),
         blobs: blobs.clone(),
-        keeping: keeping.clone(),
+        retention: retention.clone(),
         references: LiveReferences {
             control: threads.control.clone(),
             kept: threads.kept.clone(),

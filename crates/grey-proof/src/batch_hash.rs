@@ -5,18 +5,18 @@ use crate::sha256::{MAX_LANES, MIN_LANES, Sha256, has_lanes};
 
 /// [`MAX_LANES`] messages of `BYTES` bytes. Their padding stays, so that the next messages only write the bytes that
 /// differ. `BLOCKS` is the number of blocks of a padded message.
-pub(crate) struct Alike<const BYTES: usize, const BLOCKS: usize>([[[u8; BLOCK_BYTES]; BLOCKS]; MAX_LANES]);
+pub(crate) struct Batch<const BYTES: usize, const BLOCKS: usize>([[[u8; BLOCK_BYTES]; BLOCKS]; MAX_LANES]);
 
-impl<const BYTES: usize, const BLOCKS: usize> Alike<BYTES, BLOCKS> {
+impl<const BYTES: usize, const BLOCKS: usize> Batch<BYTES, BLOCKS> {
     /// Equal messages.
-    pub(crate) fn new(message: &[u8; BYTES]) -> Alike<BYTES, BLOCKS> {
+    pub(crate) fn new(message: &[u8; BYTES]) -> Batch<BYTES, BLOCKS> {
         const { assert!((BYTES + END_BYTES).div_ceil(BLOCK_BYTES) == BLOCKS) };
         let mut padded = [[0; BLOCK_BYTES]; BLOCKS];
         let bytes = padded.as_flattened_mut();
         bytes[..BYTES].copy_from_slice(message);
         bytes[BYTES] = 0x80;
         bytes[BLOCKS * BLOCK_BYTES - 8..].copy_from_slice(&(8 * BYTES as u64).to_be_bytes());
-        Alike([padded; MAX_LANES])
+        Batch([padded; MAX_LANES])
     }
 
     /// The messages, for writing.
@@ -30,7 +30,7 @@ impl<const BYTES: usize, const BLOCKS: usize> Alike<BYTES, BLOCKS> {
             return self.in_pairs(count);
         }
         if count >= MIN_LANES && has_lanes() {
-            return lanes::digests_alike(&self.0);
+            return lanes::digests_of_batch(&self.0);
         }
         let mut digests = [[0; 32]; MAX_LANES];
         for (digest, padded) in digests.iter_mut().zip(&self.0).take(count) {
@@ -88,20 +88,20 @@ mod tests {
     #[test]
     fn digests_of_messages_of_one_length_match_single_digests() {
         fn check<const BYTES: usize, const BLOCKS: usize>() {
-            let mut alike = Alike::<BYTES, BLOCKS>::new(&[7; BYTES]);
+            let mut batch = Batch::<BYTES, BLOCKS>::new(&[7; BYTES]);
             // The second round overwrites the first one.
             for round in 0..2 {
                 let mut expected: Vec<[u8; 32]> = Vec::new();
-                for (number, message) in (round..).zip(alike.messages()) {
+                for (number, message) in (round..).zip(batch.messages()) {
                     *message = core::array::from_fn(|at| number ^ at as u8);
                     expected.push(sha2::Sha256::digest(message).into());
                 }
                 for count in 0..=MAX_LANES {
-                    assert_eq!(alike.digests(count)[..count], expected[..count], "{count} of {BYTES} bytes");
+                    assert_eq!(batch.digests(count)[..count], expected[..count], "{count} of {BYTES} bytes");
                 }
                 // A processor uses only one of the two.
-                assert_eq!(lanes::digests_alike(&alike.0)[..], expected, "{BYTES} bytes in lanes");
-                assert_eq!(alike.in_pairs(MAX_LANES)[..], expected, "{BYTES} bytes in pairs");
+                assert_eq!(lanes::digests_of_batch(&batch.0)[..], expected, "{BYTES} bytes in lanes");
+                assert_eq!(batch.in_pairs(MAX_LANES)[..], expected, "{BYTES} bytes in pairs");
             }
         }
         // A message ends before, at and after the place of its length.

@@ -90,7 +90,7 @@ pub(crate) fn digests(messages: &[[&[u8]; 3]]) -> Vec<[u8; 32]> {
 }
 
 /// The digests of one padded message in each lane, all of one length.
-pub(crate) fn digests_alike<const BLOCKS: usize>(
+pub(crate) fn digests_of_batch<const BLOCKS: usize>(
     padded: &[[[u8; BLOCK_BYTES]; BLOCKS]; LANES],
 ) -> [[u8; 32]; LANES] {
     let mut state = INITIAL.map(|word| [word; LANES]);

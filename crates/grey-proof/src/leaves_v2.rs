@@ -1,6 +1,6 @@
 //! The leaves of a report whose statements have version 2, hashed many at once.
 
-use crate::batch_hash::Alike;
+use crate::batch_hash::Batch;
 use crate::digest::Digest;
 use crate::error::ProofError;
 use crate::salts::{LeafSalts, SEAL_BYTES, SEED_BYTES, Salt, sealed, seed};
@@ -14,9 +14,9 @@ pub struct AttemptLeaves {
     waiting: usize,
     leaves: Vec<Digest>,
     // The messages of the waiting attempts, in the order in which they are hashed.
-    seeds: Alike<SEED_BYTES, 1>,
-    seals: Alike<SEAL_BYTES, 1>,
-    messages: Alike<LEAF_BYTES, 3>,
+    seeds: Batch<SEED_BYTES, 1>,
+    seals: Batch<SEAL_BYTES, 1>,
+    messages: Batch<LEAF_BYTES, 3>,
 }
 
 impl AttemptLeaves {
@@ -26,9 +26,9 @@ impl AttemptLeaves {
             report_salt: *report_salt,
             waiting: 0,
             leaves: Vec::new(),
-            seeds: Alike::new(&seed(report_salt, 0)),
-            seals: Alike::new(&sealed(&Salt([0; 16]), &Digest::ZERO)),
-            messages: Alike::new(&[0; LEAF_BYTES]),
+            seeds: Batch::new(&seed(report_salt, 0)),
+            seals: Batch::new(&sealed(&Salt([0; 16]), &Digest::ZERO)),
+            messages: Batch::new(&[0; LEAF_BYTES]),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Merkle trees as in RFC 6962, section 2.1: leaves and nodes are hashed with different prefixes, so that neither can
 //! stand for the other.
 
-use crate::batch_hash::Alike;
+use crate::batch_hash::Batch;
 use crate::digest::{Digest, Hmac};
 use crate::sha256::{MAX_LANES, digest_of, digests};
 
@@ -40,7 +40,7 @@ pub fn merkle_root(leaves: &[Digest]) -> Digest {
 fn parents(level: &[Digest]) -> Vec<Digest> {
     let (pairs, rest) = level.as_chunks::<2>();
     let mut parents = Vec::with_capacity(pairs.len() + rest.len());
-    let mut nodes = Alike::<NODE_BYTES, 2>::new(&[NODE; NODE_BYTES]);
+    let mut nodes = Batch::<NODE_BYTES, 2>::new(&[NODE; NODE_BYTES]);
     for pairs in pairs.chunks(MAX_LANES) {
         for (node, [left, right]) in nodes.messages().zip(pairs) {
             node[1..33].copy_from_slice(&left.0);

@@ -14,4 +14,4 @@ pub use calendar::Calendar;
 pub use grey_core::{NEWEST_FEATURE_LEVEL, is_place, limits};
 pub use parse::{named, ranges, refuse, value};
 pub use rejection::{placed, rejected};
-pub use submission::{Heading, Run, Usual, check_job, listed, push, submission};
+pub use submission::{JobFields, TaskGroup, TenantSettings, check_job, listed, push, submission};

@@ -8,16 +8,16 @@ use grey_core::{
 };
 
 use crate::parse::{ranges, value};
-use crate::submission::Run;
+use crate::submission::TaskGroup;
 
 /// The most names of a circle that a refusal repeats.
 const MAX_SHOWN_NAMES: usize = 10;
 /// The most characters of a name that a refusal repeats.
 const MAX_SHOWN_CHARS: usize = 64;
 
-/// Whether two neighbouring runs belong to one stage: their names and their dependencies are equal, and
+/// Whether two neighbouring groups belong to one stage: their names and their dependencies are equal, and
 /// neither has items.
-fn same_stage(left: &Run, right: &Run) -> bool {
+fn same_stage(left: &TaskGroup, right: &TaskGroup) -> bool {
     let (left, right) = (&left.request, &right.request);
     left.name == right.name
         && left.after == right.after
@@ -31,12 +31,12 @@ fn has_items(request: &TaskRequest) -> bool {
     request.first_item.is_some() || request.items.is_some()
 }
 
-fn items(run: &Run) -> Result<Option<Items>, Problem> {
-    let field = |name: &str| format!("tasks[{}].{name}", run.position);
-    match (run.request.first_item, &run.request.items) {
+fn items(group: &TaskGroup) -> Result<Option<Items>, Problem> {
+    let field = |name: &str| format!("tasks[{}].{name}", group.position);
+    match (group.request.first_item, &group.request.items) {
         (None, None) => Ok(None),
         (Some(first), None) => {
-            let count = run.request.count.unwrap_or(1).max(1);
+            let count = group.request.count.unwrap_or(1).max(1);
             if first.checked_add(i64::from(count - 1)).is_none() {
                 let detail =
                     format!("the last of {count} items after `first_item` {first} is above {}", i64::MAX);
@@ -57,24 +57,24 @@ fn items(run: &Run) -> Result<Option<Items>, Problem> {
 
 /// The stages of a request. There are none if no task has dependencies or items.
 pub fn flow(
-    runs: &[Run],
+    groups: &[TaskGroup],
     parallel: Option<u32>,
     max_failures: Option<u32>,
 ) -> Result<FlowSubmission, Problem> {
-    let linked = runs.iter().any(|run| {
-        let request = &run.request;
+    let linked = groups.iter().any(|group| {
+        let request = &group.request;
         !request.after.is_empty() || !request.inputs_from.is_empty() || has_items(request)
     });
     if !linked {
         return Ok(FlowSubmission { parallel, max_failures, stages: Vec::new() });
     }
-    let stages: Vec<&[Run]> = runs.chunk_by(same_stage).collect();
+    let stages: Vec<&[TaskGroup]> = groups.chunk_by(same_stage).collect();
     if stages.len() > limits::STAGES {
         return Err(too_many_stages(stages.len()));
     }
     let mut named: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
     for (number, stage) in (0u32..).zip(&stages) {
-        if let Some(name) = stage.first().and_then(|run| run.request.name.as_deref()) {
+        if let Some(name) = stage.first().and_then(|group| group.request.name.as_deref()) {
             named.entry(name).or_default().push(number);
         }
     }
@@ -119,10 +119,10 @@ fn circle(stages: &[StageSubmission]) -> Option<Vec<u32>> {
     None
 }
 
-fn in_a_circle(stages: &[&[Run]], circle: &[u32]) -> Problem {
-    let run = |number: &u32| stages.get(*number as usize).and_then(|stage| stage.first());
+fn in_a_circle(stages: &[&[TaskGroup]], circle: &[u32]) -> Problem {
+    let group = |number: &u32| stages.get(*number as usize).and_then(|stage| stage.first());
     let name = |number: &u32| {
-        let name = run(number).and_then(|run| run.request.name.as_deref()).unwrap_or_default();
+        let name = group(number).and_then(|group| group.request.name.as_deref()).unwrap_or_default();
         let shown = name.chars().filter(|letter| !letter.is_control()).take(MAX_SHOWN_CHARS);
         format!("`{}`", shown.collect::<String>())
     };
@@ -130,7 +130,7 @@ fn in_a_circle(stages: &[&[Run]], circle: &[u32]) -> Problem {
     if circle.len() > MAX_SHOWN_NAMES {
         names.push("…".to_owned());
     }
-    let position = circle.first().and_then(run).map_or(0, |run| run.position);
+    let position = circle.first().and_then(group).map_or(0, |group| group.position);
     let field = format!("tasks[{position}].after");
     let detail =
         format!("`{field}` makes tasks wait for one another in a circle: {}", names.join(" waits for "));
@@ -148,7 +148,7 @@ fn too_many_stages(stages: usize) -> Problem {
 
 /// Resolves the dependencies of a stage. `room` is the number of links that the whole request may still add.
 fn links(
-    stage: &[Run],
+    stage: &[TaskGroup],
     named: &BTreeMap<&str, Vec<u32>>,
     room: &mut usize,
 ) -> Result<StageSubmission, Problem> {
@@ -227,9 +227,9 @@ mod tests {
         let named = (0..stages * 2).map(|number| task(if number % 2 == 0 { "a" } else { "b" }));
         let after = TaskRequest { after: vec!["a".to_owned(); times], ..task("c") };
         let requests = named.chain([after]).enumerate();
-        let runs: Vec<Run> =
-            requests.map(|(position, request)| Run { request, count: 1, position }).collect();
-        flow(&runs, None, None)
+        let groups: Vec<TaskGroup> =
+            requests.map(|(position, request)| TaskGroup { request, count: 1, position }).collect();
+        flow(&groups, None, None)
     }
 
     #[test]
@@ -248,9 +248,9 @@ mod tests {
             ..TaskRequest::default()
         };
         let requests = tasks.iter().map(request).enumerate();
-        let runs: Vec<Run> =
-            requests.map(|(position, request)| Run { request, count: 1, position }).collect();
-        flow(&runs, None, None)
+        let groups: Vec<TaskGroup> =
+            requests.map(|(position, request)| TaskGroup { request, count: 1, position }).collect();
+        flow(&groups, None, None)
     }
 
     #[test]

@@ -18,14 +18,14 @@ use crate::surroundings;
 const USUAL_WEBHOOK_SECRET: &str = "WEBHOOK_SECRET";
 
 /// Consecutive equal tasks.
-pub struct Run {
+pub struct TaskGroup {
     pub request: TaskRequest,
     pub count: u32,
     /// Position of the first of them in the request's list, from 0.
     pub position: usize,
 }
 
-impl Run {
+impl TaskGroup {
     /// Whether equal tasks may join it. An array keeps a group of its own: indexes and items count from its beginning.
     #[must_use]
     pub fn is_open(&self) -> bool {
@@ -33,33 +33,33 @@ impl Run {
     }
 }
 
-/// Adds a task to the runs, or to the last one.
+/// Adds a task to the groups, or to the last one.
 ///
 /// # Errors
-/// When a run has too many tasks.
-pub fn push(runs: &mut Vec<Run>, request: TaskRequest, position: usize) -> Result<(), Problem> {
+/// When a group has too many tasks.
+pub fn push(groups: &mut Vec<TaskGroup>, request: TaskRequest, position: usize) -> Result<(), Problem> {
     let count = request.count.unwrap_or(1);
-    match runs.last_mut() {
-        Some(run) if run.is_open() && run.request == request => {
-            run.count =
-                run.count.checked_add(1).ok_or_else(|| refuse("tasks", "there are too many tasks"))?;
+    match groups.last_mut() {
+        Some(group) if group.is_open() && group.request == request => {
+            group.count =
+                group.count.checked_add(1).ok_or_else(|| refuse("tasks", "there are too many tasks"))?;
         }
-        _ => runs.push(Run { request, count, position }),
+        _ => groups.push(TaskGroup { request, count, position }),
     }
     Ok(())
 }
 
-/// A job without its tasks, and these in runs.
+/// A job without its tasks, and these in groups.
 ///
 /// # Errors
-/// When a run has too many tasks.
-pub fn listed(request: JobRequest) -> Result<(Heading, Vec<Run>), Problem> {
-    let mut runs = Vec::new();
+/// When a group has too many tasks.
+pub fn listed(request: JobRequest) -> Result<(JobFields, Vec<TaskGroup>), Problem> {
+    let mut groups = Vec::new();
     let listed = request.tasks.len();
     for (position, task) in request.tasks.into_iter().enumerate() {
-        push(&mut runs, task, position)?;
+        push(&mut groups, task, position)?;
     }
-    let heading = Heading {
+    let fields = JobFields {
         tenant: request.tenant,
         name: request.name,
         labels: request.labels,
@@ -71,12 +71,12 @@ pub fn listed(request: JobRequest) -> Result<(Heading, Vec<Run>), Problem> {
         webhook: webhook(request.notify, request.notify_secret)?,
         listed,
     };
-    Ok((heading, runs))
+    Ok((fields, groups))
 }
 
 /// The fields of a submission beside its tasks.
 #[derive(Default)]
-pub struct Heading {
+pub struct JobFields {
     pub tenant: Option<String>,
     pub name: String,
     pub labels: BTreeMap<String, String>,
@@ -92,7 +92,7 @@ pub struct Heading {
 }
 
 /// A tenant's settings for its tasks.
-pub struct Usual<'a> {
+pub struct TenantSettings<'a> {
     /// The tenant's name.
     pub tenant: &'a str,
     /// Values for the fields that a task leaves unset.
@@ -100,10 +100,10 @@ pub struct Usual<'a> {
     pub least_isolation: SandboxLevel,
 }
 
-impl<'a> Usual<'a> {
+impl<'a> TenantSettings<'a> {
     /// Settings that demand no isolation.
-    pub fn free(defaults: &'a TaskDefaults) -> Usual<'a> {
-        Usual { tenant: "", defaults, least_isolation: SandboxLevel::None }
+    pub fn free(defaults: &'a TaskDefaults) -> TenantSettings<'a> {
+        TenantSettings { tenant: "", defaults, least_isolation: SandboxLevel::None }
     }
 }
 
@@ -113,17 +113,17 @@ impl<'a> Usual<'a> {
 /// The refusal of an invalid value or dependency.
 pub fn submission(
     tenant: TenantId,
-    usual: &Usual<'_>,
+    settings: &TenantSettings<'_>,
     key: Option<IdempotencyKey>,
-    heading: Heading,
-    runs: Vec<Run>,
+    fields: JobFields,
+    groups: Vec<TaskGroup>,
     wall_ms: u64,
 ) -> Result<Submit, Problem> {
-    let flow = flow(&runs, heading.parallel, heading.max_failures)?;
-    let after = after_jobs(&heading.after, &heading.after_any)?;
-    let mut groups = runs
+    let flow = flow(&groups, fields.parallel, fields.max_failures)?;
+    let after = after_jobs(&fields.after, &fields.after_any)?;
+    let mut groups = groups
         .into_iter()
-        .map(|run| Ok(GroupSubmission { count: run.count, spec: spec(run.request, usual)? }))
+        .map(|group| Ok(GroupSubmission { count: group.count, spec: spec(group.request, settings)? }))
         .collect::<Result<Vec<_>, Problem>>()?;
     let verified = groups.iter().filter(|group| group.spec.options.reexecutions.is_some());
     let (count, limit) =
@@ -135,18 +135,18 @@ pub fn submission(
     }
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;
-        first.spec.options.webhook = heading.webhook;
+        first.spec.options.webhook = fields.webhook;
     }
     Ok(Submit {
         tenant,
         submitter: String::new(),
-        name: heading.name,
-        labels: heading.labels.into_iter().collect(),
+        name: fields.name,
+        labels: fields.labels.into_iter().collect(),
         key,
         groups,
         flow,
         wall_ms,
-        within_quota: heading.within_quota,
+        within_quota: fields.within_quota,
     })
 }
 
@@ -183,9 +183,9 @@ fn webhook(url: Option<String>, secret: Option<String>) -> Result<Option<JobWebh
 pub fn check_job(request: JobRequest) -> Result<(), Problem> {
     let defaults =
         TaskDefaults { resources: Resources::default(), timeout_ms: 1, output_limit_bytes: 1, priority: 0 };
-    let (heading, runs) = listed(request)?;
-    let positions: Vec<usize> = runs.iter().map(|run| run.position).collect();
-    let submission = submission(TenantId(0), &Usual::free(&defaults), None, heading, runs, 0)?;
+    let (fields, groups) = listed(request)?;
+    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
+    let submission = submission(TenantId(0), &TenantSettings::free(&defaults), None, fields, groups, 0)?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     // The tenant's defaults and the submitter's name only make the entry larger.
@@ -241,8 +241,8 @@ fn secrets(variables: Vec<String>, files: Vec<String>) -> Option<TaskSecrets> {
     (secrets != TaskSecrets::default()).then_some(secrets)
 }
 
-fn spec(request: TaskRequest, usual: &Usual<'_>) -> Result<TaskSpec, Problem> {
-    let defaults = usual.defaults;
+fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec, Problem> {
+    let defaults = settings.defaults;
     let executor = match request.executor.as_deref() {
         None | Some("process") => ExecutorKind::Process,
         Some("noop") => ExecutorKind::Noop,
@@ -260,7 +260,7 @@ fn spec(request: TaskRequest, usual: &Usual<'_>) -> Result<TaskSpec, Problem> {
     let mut constraints = constraints(request.constraints)?;
     // A task without processes sees nothing.
     let mounts =
-        surroundings::mounts(request.mounts, usual.tenant)?.filter(|_| executor == ExecutorKind::Process);
+        surroundings::mounts(request.mounts, settings.tenant)?.filter(|_| executor == ExecutorKind::Process);
     let trees =
         surroundings::trees(request.trees, request.image)?.filter(|_| executor == ExecutorKind::Process);
     let network = named("network", request.network.clone(), &TaskNetwork::ALL, TaskNetwork::name)?;
@@ -270,7 +270,7 @@ fn spec(request: TaskRequest, usual: &Usual<'_>) -> Result<TaskSpec, Problem> {
         Some(TaskNetwork::Host) | None if mounts.is_some() || trees.is_some() => SandboxLevel::Full,
         Some(TaskNetwork::Host) | None => SandboxLevel::None,
     };
-    let least = constraints.sandbox.max(usual.least_isolation).max(own);
+    let least = constraints.sandbox.max(settings.least_isolation).max(own);
     let demands = least >= SandboxLevel::Limits || limits.processes.or(limits.open_files).is_some();
     let limits = Some(limits).filter(|_| executor == ExecutorKind::Process && demands);
     let full = executor == ExecutorKind::Process && least >= SandboxLevel::Full;

@@ -9,7 +9,7 @@ use grey_core::{Outcome, Resources, TaskLimits, TaskSpec};
 
 use crate::cgroup::{Caps, Counters, Group, GroupUsage, Groups};
 use crate::directory::disk_use::{DEPTH, DiskUse, measure};
-use crate::protocol::plan::Enclosure;
+use crate::protocol::plan::ResourceCaps;
 
 /// The default maximum of processes and threads of a task.
 const DEFAULT_PROCESSES: u32 = 4_096;
@@ -64,7 +64,7 @@ impl Limits {
 
     /// Prepares the limits of an attempt. A cap that the task does not name is the worker's default, or what the task
     /// has reserved if that is more.
-    pub(crate) fn enclose(&self, spec: &TaskSpec, named: &TaskLimits) -> io::Result<Enclosure> {
+    pub(crate) fn reserve(&self, spec: &TaskSpec, named: &TaskLimits) -> io::Result<ResourceCaps> {
         let half = |amount: u64| amount / 2;
         let reserved = &spec.resources;
         let memory_default = self.defaults.memory_bytes.unwrap_or(half(self.resources.memory_bytes));
@@ -79,8 +79,8 @@ impl Limits {
             processes: u64::from(processes).saturating_add(u64::from(spec.options.internet.is_some())),
         };
         let group = self.groups.take(caps, reserved.cpu_millicores)?;
-        Ok(Enclosure {
-            entrances: self.groups.entrances(&group),
+        Ok(ResourceCaps {
+            cgroup_files: self.groups.cgroup_files(&group),
             open_files: named.open_files.or(self.defaults.open_files).map(u64::from),
             disk_bytes: named.disk_bytes.unwrap_or(disk_default.max(reserved.disk_bytes)),
             group,
@@ -88,17 +88,17 @@ impl Limits {
     }
 
     /// Ends what is left of an attempt, and frees its group.
-    pub(crate) fn open_again(&self, enclosure: &Enclosure) {
-        if let Err(error) = self.groups.put_back(enclosure.group) {
+    pub(crate) fn open_again(&self, resource_caps: &ResourceCaps) {
+        if let Err(error) = self.groups.put_back(resource_caps.group) {
             tracing::warn!(%error, "the control group of an attempt was not freed");
         }
     }
 }
 
 /// The limits of a running attempt.
-pub(crate) struct Enclosed<'a> {
+pub(crate) struct Capped<'a> {
     limits: &'a Limits,
-    enclosure: Enclosure,
+    resource_caps: ResourceCaps,
     measure_at: Instant,
     /// Whether the last measurement was long.
     is_large: bool,
@@ -108,11 +108,11 @@ pub(crate) struct Enclosed<'a> {
     after: Option<Counters>,
 }
 
-impl<'a> Enclosed<'a> {
-    pub(crate) fn new(limits: &'a Limits, enclosure: Enclosure) -> Enclosed<'a> {
-        Enclosed {
+impl<'a> Capped<'a> {
+    pub(crate) fn new(limits: &'a Limits, resource_caps: ResourceCaps) -> Capped<'a> {
+        Capped {
             limits,
-            enclosure,
+            resource_caps,
             measure_at: Instant::now() + MIN_DISK_INTERVAL,
             is_large: false,
             is_left: false,
@@ -122,7 +122,7 @@ impl<'a> Enclosed<'a> {
 
     /// The most memory of the attempt.
     pub(crate) fn memory_cap_bytes(&self) -> u64 {
-        self.enclosure.group.caps.memory_bytes
+        self.resource_caps.group.caps.memory_bytes
     }
 
     /// Leaves the attempt in its group.
@@ -132,7 +132,7 @@ impl<'a> Enclosed<'a> {
 
     /// The usage of an attempt without processes.
     pub(crate) fn usage(&mut self) -> io::Result<GroupUsage> {
-        let usage = self.limits.groups.usage(&self.enclosure.group)?;
+        let usage = self.limits.groups.usage(&self.resource_caps.group)?;
         self.after = Some(usage.after);
         Ok(usage)
     }
@@ -147,9 +147,9 @@ impl<'a> Enclosed<'a> {
         if !self.measure_in().is_zero() {
             return None;
         }
-        let cap_bytes = self.enclosure.disk_bytes;
+        let cap_bytes = self.resource_caps.disk_bytes;
         let (found, took) = measure_in_turn(&self.limits.measuring, self.is_large, |depth| {
-            let processes = self.limits.groups.processes(&self.enclosure.group).unwrap_or_default();
+            let processes = self.limits.groups.processes(&self.resource_caps.group).unwrap_or_default();
             measure(directory, &processes, cap_bytes, depth)
         });
         self.is_large = took > LONG_MEASUREMENT;
@@ -166,7 +166,7 @@ impl<'a> Enclosed<'a> {
 
     /// Measures the files of an attempt that has ended, which may be sooner than the next measurement.
     pub(crate) fn check_disk_at_end(&self, directory: BorrowedFd<'_>) -> Option<String> {
-        let cap_bytes = self.enclosure.disk_bytes;
+        let cap_bytes = self.resource_caps.disk_bytes;
         let measure = |depth| measure(directory, &[], cap_bytes, depth);
         let (found, _) = measure_in_turn(&self.limits.measuring, false, measure);
         found.ok()?.objection(cap_bytes).map(|what| self.explain_disk(&what))
@@ -174,7 +174,7 @@ impl<'a> Enclosed<'a> {
 
     /// The message for a task that is over its disk cap.
     pub(crate) fn explain_disk(&self, what: &str) -> String {
-        let cap_bytes = self.enclosure.disk_bytes;
+        let cap_bytes = self.resource_caps.disk_bytes;
         format!(
             "the task is over its disk cap of {}: {what}; write `disk = \"{}\"` to raise the cap",
             shown(cap_bytes),
@@ -187,7 +187,7 @@ impl<'a> Enclosed<'a> {
         if usage.memory_kills == 0 {
             return None;
         }
-        let cap_bytes = self.enclosure.group.caps.memory_bytes;
+        let cap_bytes = self.resource_caps.group.caps.memory_bytes;
         let used_bytes = usage.peak_memory_bytes.unwrap_or(cap_bytes);
         let message = format!(
             "the task used {} of memory, and its cap is {}, so the system killed {} of its processes; write \
@@ -202,12 +202,12 @@ impl<'a> Enclosed<'a> {
     }
 }
 
-impl Drop for Enclosed<'_> {
+impl Drop for Capped<'_> {
     fn drop(&mut self) {
         let kept = match self.after {
             _ if self.is_left => return,
-            None => return self.limits.open_again(&self.enclosure),
-            Some(before) => self.limits.groups.keep(Group { before, ..self.enclosure.group }),
+            None => return self.limits.open_again(&self.resource_caps),
+            Some(before) => self.limits.groups.keep(Group { before, ..self.resource_caps.group }),
         };
         if let Err(error) = kept {
             tracing::warn!(%error, "the control group of an attempt was not removed");

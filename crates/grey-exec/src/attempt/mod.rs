@@ -42,7 +42,7 @@ use crate::shim_client::connection::{Found, Outgoing};
 use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::pending_control::{NotAsked, PendingControl};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
-use limits::{Enclosed, Limits};
+use limits::{Capped, Limits};
 use shortage::{Shortages, is_shortage};
 use start_fault::is_fault_of_task;
 
@@ -134,12 +134,12 @@ pub(crate) fn run(
         Ok(plan) => plan,
         Err(message) => return never(Outcome::Infrastructure, &message),
     };
-    let enclosed = match (&execution.spec.options.limits, ground.limits) {
+    let capped = match (&execution.spec.options.limits, ground.limits) {
         (None, _) => None,
-        (Some(named), Ok(limits)) => match limits.enclose(&execution.spec, named) {
-            Ok(enclosure) => {
-                plan.enclosure = Some(enclosure.clone());
-                Some(Enclosed::new(limits, enclosure))
+        (Some(named), Ok(limits)) => match limits.reserve(&execution.spec, named) {
+            Ok(resource_caps) => {
+                plan.resource_caps = Some(resource_caps.clone());
+                Some(Capped::new(limits, resource_caps))
             }
             Err(error) => return failed("the attempt's control group cannot be prepared", error),
         },
@@ -147,14 +147,14 @@ pub(crate) fn run(
             return never(Outcome::Infrastructure, &format!("this worker cannot limit tasks: {why}"));
         }
     };
-    let confined = match (execution.spec.options.full_isolation, ground.confiner, &enclosed) {
+    let confined = match (execution.spec.options.full_isolation, ground.confiner, &capped) {
         (None, _, _) => None,
-        (Some(()), Some(confiner), Some(enclosed)) => {
+        (Some(()), Some(confiner), Some(capped)) => {
             plan.network = Network::of(&execution.spec, ground.network);
             let common = surroundings::common(&execution.surroundings, &directory.path);
             let common = common.filter(|_| ground.shim_client.takes_prepared());
             let sees = common.map_or(Sees::Own, Sees::Common);
-            let memory_cap_bytes = enclosed.memory_cap_bytes();
+            let memory_cap_bytes = capped.memory_cap_bytes();
             match confiner.confine(&plan.work(), memory_cap_bytes, plan.network.as_ref(), sees) {
                 Ok((mut confinement, confined)) => {
                     let mut shown = execution.surroundings.clone();
@@ -177,7 +177,7 @@ pub(crate) fn run(
             return never(Outcome::Infrastructure, message);
         }
     };
-    let level = level_of(enclosed.as_ref(), confined.as_ref(), level);
+    let level = level_of(capped.as_ref(), confined.as_ref(), level);
     let made = record::write(&plan, &execution.record).and_then(|file| {
         let (stdout, stderr, mailbox) = (pipe()?, pipe()?, Arc::new(Mailbox::new()?));
         let pipes = [stdout[0].try_clone()?, stderr[0].try_clone()?];
@@ -209,7 +209,7 @@ pub(crate) fn run(
     let captures = [Capture::new(STDOUT, out), Capture::new(STDERR, err)];
     let ran = (started_ns, started_at_ms);
     let pipes = pipes.map(Some);
-    let watched = Watched { level, mailbox, captures, pipes, enclosed, confined, may_begin_again: true };
+    let watched = Watched { level, mailbox, captures, pipes, capped, confined, may_begin_again: true };
     Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
 }
 
@@ -242,24 +242,25 @@ pub(crate) fn resume(
     let pipes = found.pipes.map_or([None, None], |pipes| pipes.map(Some));
     let ran = (found.clock.started_ns, found.clock.started_at_ms);
     // The attempt keeps the fence with which it was started.
-    let Kept { enclosure, confinement, .. } = found.kept;
-    let enclosed =
-        enclosure.zip(ground.limits.ok()).map(|(enclosure, limits)| Enclosed::new(limits, enclosure));
+    let Kept { resource_caps, confinement, .. } = found.kept;
+    let capped = resource_caps
+        .zip(ground.limits.ok())
+        .map(|(resource_caps, limits)| Capped::new(limits, resource_caps));
     let confined =
         confinement.zip(ground.confiner).map(|(confinement, confiner)| confiner.resume(&confinement));
-    let level = level_of(enclosed.as_ref(), confined.as_ref(), found.fence.level());
+    let level = level_of(capped.as_ref(), confined.as_ref(), found.fence.level());
     let mailbox = found.mailbox;
-    let watched = Watched { level, mailbox, captures, pipes, enclosed, confined, may_begin_again: false };
+    let watched = Watched { level, mailbox, captures, pipes, capped, confined, may_begin_again: false };
     Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
 }
 
 /// The level of an attempt with these limits and surroundings behind a fence of the level `fence`.
 fn level_of(
-    enclosed: Option<&Enclosed<'_>>,
+    capped: Option<&Capped<'_>>,
     confined: Option<&Confined<'_>>,
     fence: SandboxLevel,
 ) -> SandboxLevel {
-    match (enclosed, confined) {
+    match (capped, confined) {
         (Some(_), Some(_)) => SandboxLevel::Full,
         (Some(_), None) => SandboxLevel::Limits,
         (None, _) => fence,
@@ -280,7 +281,7 @@ struct Stream {
 /// Handles and state of a running attempt.
 struct Watched<'a> {
     level: SandboxLevel,
-    enclosed: Option<Enclosed<'a>>,
+    capped: Option<Capped<'a>>,
     confined: Option<Confined<'a>>,
     mailbox: Arc<Mailbox>,
     captures: [Capture; 2],
@@ -295,7 +296,7 @@ struct Running<'a> {
     pending_control: &'a PendingControl,
     directory: &'a AttemptDirectory,
     mailbox: Arc<Mailbox>,
-    enclosed: Option<Enclosed<'a>>,
+    capped: Option<Capped<'a>>,
     /// Kept until the last process is gone.
     confined: Option<Confined<'a>>,
     streams: [Stream; 2],
@@ -318,7 +319,7 @@ impl<'a> Running<'a> {
         directory: &'a AttemptDirectory,
         watched: Watched<'a>,
     ) -> Running<'a> {
-        let Watched { level, enclosed, confined, mailbox, captures, pipes, may_begin_again } = watched;
+        let Watched { level, capped, confined, mailbox, captures, pipes, may_begin_again } = watched;
         let ([out, err], [stdout, stderr]) = (captures, pipes);
         let streams = [Stream { pipe: stdout, capture: out }, Stream { pipe: stderr, capture: err }];
         let (is_started, is_over, lacks_room, trouble) = (false, false, false, None);
@@ -329,7 +330,7 @@ impl<'a> Running<'a> {
             pending_control,
             directory,
             mailbox,
-            enclosed,
+            capped,
             confined,
             streams,
             may_begin_again,
@@ -347,7 +348,7 @@ impl<'a> Running<'a> {
         self.is_over = true;
         match ending {
             Ending::Left => {
-                self.enclosed.take().into_iter().for_each(Enclosed::leave);
+                self.capped.take().into_iter().for_each(Capped::leave);
                 self.confined.take().into_iter().for_each(Confined::leave);
                 return Ran::Left;
             }
@@ -379,7 +380,7 @@ impl<'a> Running<'a> {
             let usage = Usage { started_at_ms, duration_us, ..Usage::default() };
             return Ran::Ended(Box::new(self.finish((Outcome::Infrastructure, message), Vec::new(), usage)));
         };
-        let measured = self.enclosed.as_mut().and_then(|enclosed| match enclosed.usage() {
+        let measured = self.capped.as_mut().and_then(|capped| match capped.usage() {
             Ok(usage) => Some(usage),
             Err(error) => {
                 tracing::warn!(%error, "the usage of an attempt cannot be read from its control group");
@@ -388,7 +389,7 @@ impl<'a> Running<'a> {
         });
         let (mut outcome, mut files) = (self.outcome(end), Vec::new());
         let killed =
-            self.enclosed.as_ref().zip(measured).and_then(|(enclosed, used)| enclosed.out_of_memory(&used));
+            self.capped.as_ref().zip(measured).and_then(|(capped, used)| capped.out_of_memory(&used));
         if let Some(killed) = killed.filter(|_| is_own_end(outcome.0)) {
             outcome = killed;
         }
@@ -450,7 +451,7 @@ impl<'a> Running<'a> {
                 descriptors.push(PollFd::new(pipe, PollFlags::IN));
             }
         }
-        let measure_in = self.enclosed.as_ref().filter(|_| self.trouble.is_none()).map(Enclosed::measure_in);
+        let measure_in = self.capped.as_ref().filter(|_| self.trouble.is_none()).map(Capped::measure_in);
         // Round up, so that the measurement is due afterwards.
         let timeout = measure_in.map(|left| timespec(in_ns(left).saturating_add(1)));
         // After an error (a signal, or a lack of memory) the caller polls again.
@@ -474,8 +475,8 @@ impl<'a> Running<'a> {
     /// Stops an attempt whose files are over its disk cap.
     fn check_disk(&mut self) {
         if self.trouble.is_none()
-            && let Some(enclosed) = &mut self.enclosed
-            && let Some(message) = enclosed.check_disk(self.directory.descriptor())
+            && let Some(capped) = &mut self.capped
+            && let Some(message) = capped.check_disk(self.directory.descriptor())
         {
             self.halt(Halted::OutputLimit, Outcome::OutputLimit, message);
         }
@@ -628,17 +629,14 @@ impl<'a> Running<'a> {
         };
         // A shell may ignore a write that the cap has refused, and exit with 0.
         let directory = self.directory.descriptor();
-        if let Some(message) =
-            self.enclosed.as_ref().and_then(|enclosed| enclosed.check_disk_at_end(directory))
-        {
+        if let Some(message) = self.capped.as_ref().and_then(|capped| capped.check_disk_at_end(directory)) {
             return (Outcome::OutputLimit, message);
         }
         let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
         match (status.code(), status.signal()) {
             (Some(status), _) => (Outcome::Exited(number(status)), String::new()),
-            (None, Some(signal)) if signal == Signal::XFSZ.as_raw() && self.enclosed.is_some() => {
-                let message =
-                    self.enclosed.as_ref().map(|enclosed| enclosed.explain_disk("a file reached it"));
+            (None, Some(signal)) if signal == Signal::XFSZ.as_raw() && self.capped.is_some() => {
+                let message = self.capped.as_ref().map(|capped| capped.explain_disk("a file reached it"));
                 (Outcome::OutputLimit, message.unwrap_or_default())
             }
             (None, Some(signal)) => {

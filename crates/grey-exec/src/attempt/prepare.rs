@@ -46,7 +46,7 @@ pub(crate) fn plan(
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
         environment: environment(execution, &directory.path),
         secrets: secrets(execution)?,
-        enclosure: None,
+        resource_caps: None,
         confinement: None,
         network: None,
     })

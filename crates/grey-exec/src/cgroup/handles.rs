@@ -14,15 +14,15 @@ use crate::os::system::{self, SingleThread};
 
 /// The open control groups of an attempt; none at a level below `limits`.
 #[derive(Default)]
-pub(crate) struct Entrances {
+pub(crate) struct CgroupHandles {
     /// The files to which a process with one thread writes `0`.
     files: Vec<File>,
     /// The directory of a group of version 2.
     group: Option<File>,
 }
 
-impl Entrances {
-    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<Entrances> {
+impl CgroupHandles {
+    pub(crate) fn open(paths: &[PathBuf]) -> io::Result<CgroupHandles> {
         let files = paths.iter().map(|path| OpenOptions::new().write(true).open(path));
         let files = files.collect::<io::Result<_>>()?;
         // Groups of version 1 have other files, or one file each.
@@ -32,12 +32,12 @@ impl Entrances {
         };
         let flags = (OFlags::PATH | OFlags::DIRECTORY).bits().cast_signed();
         let open = |group| OpenOptions::new().read(true).custom_flags(flags).open(group);
-        Ok(Entrances { files, group: group.map(open).transpose()? })
+        Ok(CgroupHandles { files, group: group.map(open).transpose()? })
     }
 
-    pub(crate) fn try_clone(&self) -> io::Result<Entrances> {
+    pub(crate) fn try_clone(&self) -> io::Result<CgroupHandles> {
         let files = self.files.iter().map(File::try_clone).collect::<io::Result<_>>()?;
-        Ok(Entrances { files, group: self.group.as_ref().map(File::try_clone).transpose()? })
+        Ok(CgroupHandles { files, group: self.group.as_ref().map(File::try_clone).transpose()? })
     }
 
     /// Moves this process, which has one thread.

@@ -284,7 +284,7 @@ impl Hierarchy {
     }
 
     /// The files by which a process with one thread enters a group.
-    pub(crate) fn entrances(&self, group: u64) -> Vec<PathBuf> {
+    pub(crate) fn cgroup_files(&self, group: u64) -> Vec<PathBuf> {
         let (mut directories, file) = match &self.found {
             // By `cgroup.procs`, the kernel moves all threads of a process. It then blocks new processes on the whole
             // machine, and waits for 2 ms and more if no process was moved shortly before.
@@ -295,8 +295,8 @@ impl Hierarchy {
         };
         directories.sort_unstable();
         directories.dedup();
-        let entrance = |directory: &PathBuf| directory.join(&self.name).join(group.to_string()).join(file);
-        directories.into_iter().map(entrance).collect()
+        let cgroup_file = |directory: &PathBuf| directory.join(&self.name).join(group.to_string()).join(file);
+        directories.into_iter().map(cgroup_file).collect()
     }
 }
 

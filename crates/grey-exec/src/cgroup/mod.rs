@@ -190,8 +190,8 @@ impl Groups {
     }
 
     /// The files to which a process writes `0` to enter the group.
-    pub(crate) fn entrances(&self, group: &Group) -> Vec<PathBuf> {
-        self.hierarchy.entrances(group.number)
+    pub(crate) fn cgroup_files(&self, group: &Group) -> Vec<PathBuf> {
+        self.hierarchy.cgroup_files(group.number)
     }
 
     /// The usage of an attempt so far.

@@ -57,7 +57,7 @@ impl Tree {
 
     fn group(&self, groups: &Groups, number: u64) -> PathBuf {
         let group = Group { number, caps: CAPS, before: Counters::default() };
-        groups.entrances(&group)[0].parent().unwrap().to_path_buf()
+        groups.cgroup_files(&group)[0].parent().unwrap().to_path_buf()
     }
 }
 
@@ -71,7 +71,7 @@ fn version_2_group_gets_limits_and_its_usage_is_the_difference() {
     assert_eq!(text(path.parent().unwrap().join("cpu.weight")), "200");
     fill(&path);
     let group = groups.take(CAPS, 500).unwrap();
-    assert_eq!(groups.entrances(&group), [path.join("cgroup.procs")]);
+    assert_eq!(groups.cgroup_files(&group), [path.join("cgroup.procs")]);
     for (name, expected) in [
         ("memory.max", "67108864"),
         ("memory.swap.max", "0"),

@@ -10,7 +10,7 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, Stat};
 use rustix::process::{Gid, Uid};
 
 use super::Failure;
-use crate::cgroup::handles::Entrances;
+use crate::cgroup::handles::CgroupHandles;
 use crate::directory::{HANDED_OVER, OUT, TEMPORARY, WORK};
 use crate::os::system::SingleThread;
 use crate::protocol::plan::{Plan, Stage};
@@ -42,7 +42,7 @@ pub(crate) fn try_out(
     confinement: &Confinement,
     network: Option<&Network>,
 ) -> Result<(), Failure> {
-    let entered = namespace::enter(thread, confinement, network, &Entrances::default());
+    let entered = namespace::enter(thread, confinement, network, &CgroupHandles::default());
     entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     private_root::enter(thread, directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let allowed = rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
@@ -60,7 +60,7 @@ pub(crate) fn enter(
     thread: &SingleThread,
     plan: &Plan,
     confinement: &Confinement,
-    entrances: &Entrances,
+    cgroups: &CgroupHandles,
     streams: [&OwnedFd; 2],
     copy: impl FnOnce(File, File) -> io::Result<()>,
 ) -> Result<(File, Option<Started>), Failure> {
@@ -74,7 +74,7 @@ pub(crate) fn enter(
     if let Some(user) = confinement.user {
         hand_over(plan, user, streams).map_err(Failure::at(Stage::Fence))?;
     }
-    let entered = namespace::enter(thread, confinement, plan.network.as_ref(), entrances);
+    let entered = namespace::enter(thread, confinement, plan.network.as_ref(), cgroups);
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
     enter_root(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let opened = match &plan.stdin {

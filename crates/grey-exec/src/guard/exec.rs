@@ -129,16 +129,11 @@ impl<'a> Programs<'a> {
             }
         }
         let [stdin, stdout, stderr] = streams;
-        let entrances = self.opened.entrances.try_clone();
-        let opened = Opened {
-            stdin: stdin.into(),
-            stdout,
-            stderr,
-            entrances: entrances.map_err(failed)?,
-            is_terminal,
-        };
+        let cgroups = self.opened.cgroups.try_clone();
+        let opened =
+            Opened { stdin: stdin.into(), stdout, stderr, cgroups: cgroups.map_err(failed)?, is_terminal };
         let (verdict, answer) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(refused)?;
-        let main = opened.entrances.run_until_exec(self.thread, |is_inside| {
+        let main = opened.cgroups.run_until_exec(self.thread, |is_inside| {
             program::run(self.thread, &plan, &opened, is_inside, &answer)
         });
         let main = main.map_err(failed)?;

@@ -23,7 +23,7 @@ use rustix::mount::{MountFlags, MountPropagationFlags};
 use rustix::process::{Gid, Pid, Signal, Uid};
 use rustix::thread::UnshareFlags;
 
-use crate::cgroup::handles::Entrances;
+use crate::cgroup::handles::CgroupHandles;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, PlannedInput, Report, Stage};
@@ -94,7 +94,7 @@ pub(crate) struct Opened {
     pub(crate) stdin: File,
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
-    pub(crate) entrances: Entrances,
+    pub(crate) cgroups: CgroupHandles,
     /// Whether standard input is a terminal that becomes the one of the process.
     pub(crate) is_terminal: bool,
 }
@@ -147,8 +147,8 @@ fn guard(
     let _lock =
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
     lay_inputs(channel, &plan)?;
-    let paths = plan.enclosure.as_ref().map_or(&[][..], |enclosure| &enclosure.entrances);
-    let entrances = Entrances::open(paths).map_err(Failure::at(Stage::Process))?;
+    let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
+    let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
     let (stdin, gateway) = match &plan.confinement {
         None => {
             let stdin = open_stdin(&plan).map_err(Failure::at(Stage::Stdin))?;
@@ -168,7 +168,7 @@ fn guard(
             thread,
             &plan,
             confinement,
-            &entrances,
+            &cgroups,
             [&stdout, &stderr],
             |source, target| copy(channel, source, target),
         )?,
@@ -183,7 +183,7 @@ fn guard(
         thread,
         lease,
         &plan,
-        &Opened { stdin, stdout, stderr, entrances, is_terminal: false },
+        &Opened { stdin, stdout, stderr, cgroups, is_terminal: false },
         gateway,
         channel,
     )

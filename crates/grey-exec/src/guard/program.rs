@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, Signal};
 
 use super::{Opened, enter_sandbox};
 use crate::os::system::{self, SingleThread};
-use crate::protocol::plan::{Enclosure, NotStarted, Plan, Stage};
+use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, Stage};
 use crate::sandbox::privileges::NotGivenUp;
 use crate::sandbox::spec::Entry;
 
@@ -97,13 +97,13 @@ fn lower(resource: Resource, most: u64) -> io::Result<()> {
     Ok(rustix::process::setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) })?)
 }
 
-fn lower_limits(enclosure: &Enclosure, plan: &Plan) -> io::Result<()> {
+fn lower_limits(resource_caps: &ResourceCaps, plan: &Plan) -> io::Result<()> {
     // This limit also holds for files in a mount, which the cap does not count. Measurements alone enforce it then.
     let mut entries = plan.confinement.iter().flat_map(|confinement| &confinement.entries);
     if !entries.any(Entry::is_writable_mount) {
-        lower(Resource::Fsize, enclosure.disk_bytes)?;
+        lower(Resource::Fsize, resource_caps.disk_bytes)?;
     }
-    enclosure.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))
+    resource_caps.open_files.map_or(Ok(()), |most| lower(Resource::Nofile, most))
 }
 
 fn prepare(
@@ -114,7 +114,7 @@ fn prepare(
     answer: &OwnedFd,
 ) -> Result<(), StartError> {
     if !is_inside {
-        opened.entrances.enter().map_err(failed(Stage::Fence))?;
+        opened.cgroups.enter().map_err(failed(Stage::Fence))?;
     }
     system::become_standard(opened.stdin.as_fd(), 0).map_err(failed(Stage::Stdin))?;
     for (stream, number) in [(&opened.stdout, 1), (&opened.stderr, 2)] {
@@ -134,7 +134,8 @@ fn prepare(
     // An image chooses this path, so only the task's own rights may follow it.
     std::env::set_current_dir(plan.start()).map_err(failed(Stage::WorkDirectory))?;
     // The steps above need more descriptors than the lowest cap on open files.
-    let lowered = plan.enclosure.as_ref().map_or(Ok(()), |enclosure| lower_limits(enclosure, plan));
+    let lowered =
+        plan.resource_caps.as_ref().map_or(Ok(()), |resource_caps| lower_limits(resource_caps, plan));
     lowered.map_err(failed(Stage::Fence))
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn supervise(
     let isolated = plan.fence != Fence::Subreaper;
     let main = if isolated {
         let run = |is_inside| program::run(thread, plan, opened, is_inside, &answer);
-        opened.entrances.run_until_exec(thread, run).map_err(process())?
+        opened.cgroups.run_until_exec(thread, run).map_err(process())?
     } else {
         // Without a namespace, only this process can end the attempt, so it must not block while the program is loaded.
         match system::fork(thread).map_err(process())? {

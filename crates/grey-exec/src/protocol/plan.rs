@@ -62,9 +62,9 @@ impl fmt::Debug for PlannedSecret {
 
 /// The limits of an attempt. They follow a plan, and shims that do not list [`crate::protocol::message::LIMITS_TAG`] refuse them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Enclosure {
+pub(crate) struct ResourceCaps {
     /// The files to which the first process writes `0` to enter its control groups.
-    pub(crate) entrances: Vec<PathBuf>,
+    pub(crate) cgroup_files: Vec<PathBuf>,
     /// The most open files of a process; without it, the worker's limit for tasks.
     pub(crate) open_files: Option<u64>,
     /// The most bytes of the attempt's files, and so of each of them.
@@ -73,11 +73,11 @@ pub(crate) struct Enclosure {
     pub(crate) group: Group,
 }
 
-impl Enclosure {
+impl ResourceCaps {
     fn encode(&self, bytes: &mut Vec<u8>) {
-        let Enclosure { entrances, open_files, disk_bytes, group } = self;
-        put_length(bytes, entrances.len());
-        entrances.iter().for_each(|entrance| put(bytes, entrance.as_os_str().as_bytes()));
+        let ResourceCaps { cgroup_files, open_files, disk_bytes, group } = self;
+        put_length(bytes, cgroup_files.len());
+        cgroup_files.iter().for_each(|cgroup_file| put(bytes, cgroup_file.as_os_str().as_bytes()));
         let Group { number, caps, before } = group;
         for amount in [
             open_files.unwrap_or(0),
@@ -93,14 +93,14 @@ impl Enclosure {
         }
     }
 
-    fn decode(rest: &mut &[u8]) -> Option<Enclosure> {
-        let entrances = take_list(rest, |rest| take(rest).map(path))?;
+    fn decode(rest: &mut &[u8]) -> Option<ResourceCaps> {
+        let cgroup_files = take_list(rest, |rest| take(rest).map(path))?;
         let mut next = || take_u64(rest);
         let some = |amount: u64| Some(amount).filter(|amount| *amount > 0);
         let (open_files, disk_bytes, number) = (some(next()?), next()?, next()?);
         let caps = Caps { cpu_millicores: some(next()?), memory_bytes: next()?, processes: next()? };
         let before = Counters { cpu_time_us: next()?, memory_kills: next()? };
-        Some(Enclosure { entrances, open_files, disk_bytes, group: Group { number, caps, before } })
+        Some(ResourceCaps { cgroup_files, open_files, disk_bytes, group: Group { number, caps, before } })
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) struct Plan {
     /// The files with secrets. Shims that do not list [`crate::protocol::message::SECRETS_TAG`] refuse them.
     pub(crate) secrets: Vec<PlannedSecret>,
     /// The limits of the isolation level `limits`. A plan without them ends before.
-    pub(crate) enclosure: Option<Enclosure>,
+    pub(crate) resource_caps: Option<ResourceCaps>,
     /// The private surroundings of the isolation level `full`, only after limits. A plan without them ends before.
     pub(crate) confinement: Option<Confinement>,
     /// The network, only after private surroundings. A plan without one ends before.
@@ -155,8 +155,8 @@ impl Plan {
                 put(&mut bytes, &secret.value);
             }
         }
-        if let Some(enclosure) = &self.enclosure {
-            enclosure.encode(&mut bytes);
+        if let Some(resource_caps) = &self.resource_caps {
+            resource_caps.encode(&mut bytes);
             if let Some(confinement) = &self.confinement {
                 confinement.encode(&mut bytes);
                 self.network.iter().for_each(|network| network.encode(&mut bytes));
@@ -196,7 +196,7 @@ impl Plan {
                 Some(secrets).filter(|secrets| !secrets.is_empty())?
             }
         };
-        let enclosure = if rest.is_empty() { None } else { Some(Enclosure::decode(&mut rest)?) };
+        let resource_caps = if rest.is_empty() { None } else { Some(ResourceCaps::decode(&mut rest)?) };
         let confinement = if rest.is_empty() { None } else { Some(Confinement::decode(&mut rest)?) };
         let network = if rest.is_empty() { None } else { Some(Network::decode(&mut rest)?) };
         rest.is_empty().then_some(Plan {
@@ -208,7 +208,7 @@ impl Plan {
             command,
             environment,
             secrets,
-            enclosure,
+            resource_caps,
             confinement,
             network,
         })
@@ -378,7 +378,7 @@ mod tests {
             command: vec![b"sh".to_vec(), b"\xff".to_vec()],
             environment: vec![b"A=".to_vec()],
             secrets: Vec::new(),
-            enclosure: None,
+            resource_caps: None,
             confinement: None,
             network: None,
         }
@@ -404,13 +404,13 @@ mod tests {
             caps: Caps { cpu_millicores: Some(500), memory_bytes: 4, processes: 5 },
             before: Counters { cpu_time_us: 6, memory_kills: 7 },
         };
-        let enclosure = Enclosure {
-            entrances: vec![PathBuf::from("/g/cgroup.procs")],
+        let resource_caps = ResourceCaps {
+            cgroup_files: vec![PathBuf::from("/g/cgroup.procs")],
             open_files: Some(1),
             disk_bytes: 2,
             group,
         };
-        let limited = Plan { enclosure: Some(enclosure), ..plan() };
+        let limited = Plan { resource_caps: Some(resource_caps), ..plan() };
         let bytes = limited.encode();
         assert_eq!(Plan::decode(&bytes[4..]).as_ref(), Some(&limited));
         let mut expected = vec![1, 0, 0, 0, 15, 0, 0, 0];
@@ -441,7 +441,7 @@ mod tests {
         for end in plain.len() + 1..bytes.len() {
             assert_eq!(Plan::decode(&bytes[4..end]), None, "{end} bytes were taken");
         }
-        let limited = Plan { enclosure: Some(Enclosure::default()), ..with };
+        let limited = Plan { resource_caps: Some(ResourceCaps::default()), ..with };
         assert_eq!(Plan::decode(&limited.encode()[4..]).as_ref(), Some(&limited));
         assert!(!format!("{limited:?}").contains("98, 99"));
     }

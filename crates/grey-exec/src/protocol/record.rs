@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::MemfdFlags;
 
-use super::plan::{Enclosure, LENGTH_BYTES, PLAN_BYTES, Plan};
+use super::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, ResourceCaps};
 use crate::sandbox::spec::Confinement;
 
 /// The most bytes of a record.
@@ -32,7 +32,7 @@ pub(crate) fn of_bytes(bytes: &[u8]) -> io::Result<OwnedFd> {
 /// The part of the file that the next worker reads.
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(crate) struct Kept {
-    pub(crate) enclosure: Option<Enclosure>,
+    pub(crate) resource_caps: Option<ResourceCaps>,
     pub(crate) confinement: Option<Confinement>,
     pub(crate) record: Vec<u8>,
 }
@@ -50,9 +50,9 @@ pub(crate) fn read(file: OwnedFd) -> io::Result<Kept> {
     file.read_exact_at(&mut record, begin as u64)?;
     let mut bytes = vec![0; plan];
     file.read_exact_at(&mut bytes, LENGTH_BYTES as u64)?;
-    let (enclosure, confinement) =
-        Plan::decode(&bytes).map_or((None, None), |plan| (plan.enclosure, plan.confinement));
-    Ok(Kept { enclosure, confinement, record })
+    let (resource_caps, confinement) =
+        Plan::decode(&bytes).map_or((None, None), |plan| (plan.resource_caps, plan.confinement));
+    Ok(Kept { resource_caps, confinement, record })
 }
 
 #[cfg(test)]

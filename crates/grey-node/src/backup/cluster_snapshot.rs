@@ -28,7 +28,7 @@ pub(crate) struct ClusterSnapshots {
     /// The number of this server.
     pub(crate) server: u64,
     pub(crate) blobs: Arc<Blobs>,
-    pub(crate) keeping: Arc<RetentionState>,
+    pub(crate) retention: Arc<RetentionState>,
     pub(crate) records: Records,
 }
 
@@ -53,7 +53,7 @@ fn write(
     let mut gathered = Gathered::default();
     writer.frozen(frozen, |key: RecordKey, bytes: &[u8]| gathered.add(key, bytes)).map_err(text)?;
     let live = needed(frozen)?;
-    let mut required = required_blobs(&gathered, &snapshots.keeping.applied.view(), wall_ms());
+    let mut required = required_blobs(&gathered, &snapshots.retention.applied.view(), wall_ms());
     required.extend(&live.blobs);
     let mut missing = 0;
     for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
@@ -109,8 +109,8 @@ fn named(
     let Needed { blobs: mut named, mut lists, tasks, .. } = live;
     let needed =
         snapshots.records.jobs_of(&tasks, || Ok(())).map_err(|error: StoreError| error.to_string())?;
-    let cutoffs = snapshots.keeping.cutoffs_at(wall_ms()).past_horizon(&snapshots.records);
-    let view = snapshots.keeping.applied.view();
+    let cutoffs = snapshots.retention.cutoffs_at(wall_ms()).past_horizon(&snapshots.records);
+    let view = snapshots.retention.applied.view();
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
         named.insert(kept.blob.digest);
         lists.extend((kept.role == Role::List).then_some(kept.blob.digest));

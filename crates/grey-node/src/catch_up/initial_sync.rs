@@ -34,16 +34,16 @@ pub(crate) fn note(directory: &Path) -> Result<(), NodeError> {
 /// Fetches a snapshot from another server, if the initial sync is not complete.
 pub(crate) async fn begin(
     disk: &Arc<dyn Disk>,
-    papers: &NodeCredentials,
+    credentials: &NodeCredentials,
     servers: &Servers,
 ) -> Result<(), NodeError> {
     if !is_entering(disk.as_ref())? {
         return Ok(());
     }
     let begun = Instant::now();
-    let own = papers.number();
+    let own = credentials.number();
     loop {
-        for place in papers.servers().into_iter().filter(|place| place.number != own) {
+        for place in credentials.servers().into_iter().filter(|place| place.number != own) {
             // Data of a failed attempt must not mix with the new snapshot.
             clear(disk)?;
             let into = disk.clone();

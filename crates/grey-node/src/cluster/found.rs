@@ -135,14 +135,18 @@ impl FirstServer {
 }
 
 /// Refuses a name or an address that contradicts the founded server. The default name contradicts nothing.
-fn must_agree(config: &ServerConfig, class: RootClass, papers: &NodeCredentials) -> Result<(), NodeError> {
+fn must_agree(
+    config: &ServerConfig,
+    class: RootClass,
+    credentials: &NodeCredentials,
+) -> Result<(), NodeError> {
     let directory = config.data_dir.as_path();
     let founder = Founding::read(directory)?.map(|founding| founding.node);
     // A server that was restored from a backup has no founding file.
     let address = match &founder {
         Some(founder) => Some(founder.address.clone()),
         None => {
-            let own = papers.servers().into_iter().find(|place| place.number == papers.number());
+            let own = credentials.servers().into_iter().find(|place| place.number == credentials.number());
             own.map(|own| own.address)
         }
     };
@@ -150,7 +154,7 @@ fn must_agree(config: &ServerConfig, class: RootClass, papers: &NodeCredentials)
     for (what, founded, asked) in [
         ("name", name, config.name.clone()),
         ("address", address, config.advertise.to_string()),
-        ("class", Some(papers.class().name().to_owned()), class.name().to_owned()),
+        ("class", Some(credentials.class().name().to_owned()), class.name().to_owned()),
     ] {
         if let Some(founded) = founded.filter(|founded| *founded != asked) {
             let directory = directory.display().to_string();
@@ -163,9 +167,9 @@ fn must_agree(config: &ServerConfig, class: RootClass, papers: &NodeCredentials)
 /// The cluster that was founded in this directory before, if there is one.
 fn founded_before(config: &ServerConfig, class: RootClass) -> Result<Option<Founded>, NodeError> {
     let directory = config.data_dir.as_path();
-    let Some(papers) = NodeCredentials::open(directory, NodeRole::Server)? else { return Ok(None) };
-    must_agree(config, class, &papers)?;
-    Ok(Some(Founded::in_directory(directory, papers.cluster(), true)))
+    let Some(credentials) = NodeCredentials::open(directory, NodeRole::Server)? else { return Ok(None) };
+    must_agree(config, class, &credentials)?;
+    Ok(Some(Founded::in_directory(directory, credentials.cluster(), true)))
 }
 
 /// Founds a cluster with its first server in this directory. A repetition changes nothing. Only a cluster of the class

@@ -76,12 +76,16 @@ fn look(threads: &ServerThreads) -> Result<Found, NodeError> {
 }
 
 /// Applies the whole log, and writes a checkpoint.
-fn apply_all(directory: &Path, disk: &Arc<dyn Disk>, papers: &NodeCredentials) -> Result<Found, NodeError> {
+fn apply_all(
+    directory: &Path,
+    disk: &Arc<dyn Disk>,
+    credentials: &NodeCredentials,
+) -> Result<Found, NodeError> {
     let (dial, _nobody) = unbounded_channel();
-    let own = papers.number();
+    let own = credentials.number();
     let options = ServerThreadsOptions {
         server: own,
-        cluster: papers.cluster(),
+        cluster: credentials.cluster(),
         checkpoint_bytes: CHECKPOINT_BYTES,
         version: own_version(None),
         behaviour: ServerOptions::default(),
@@ -137,12 +141,13 @@ pub fn recover(directory: &Path, accepts_gap: bool) -> Result<Recovery, NodeErro
     let _lock = DirectoryLock::take(directory)?;
     check_format(directory)?;
     must_not_have_diverged(directory)?;
-    let papers = NodeCredentials::open(directory, NodeRole::Server)?.ok_or_else(|| NodeError::NoCluster {
-        directory: directory.display().to_string(),
-        hint: "give the data directory of a server of the cluster to recover",
-    })?;
-    let own = papers.number();
-    for place in papers.servers().into_iter().filter(|place| place.number != own) {
+    let credentials =
+        NodeCredentials::open(directory, NodeRole::Server)?.ok_or_else(|| NodeError::NoCluster {
+            directory: directory.display().to_string(),
+            hint: "give the data directory of a server of the cluster to recover",
+        })?;
+    let own = credentials.number();
+    for place in credentials.servers().into_iter().filter(|place| place.number != own) {
         let addresses = place.address.to_socket_addrs().into_iter().flatten();
         for address in addresses {
             if TcpStream::connect_timeout(&address, ANSWER_TIMEOUT).is_ok() {
@@ -158,22 +163,22 @@ pub fn recover(directory: &Path, accepts_gap: bool) -> Result<Recovery, NodeErro
     if is_entering(disk.as_ref())? {
         return Err(NodeError::NoSurvivor("it had not received the cluster's state"));
     }
-    let found = apply_all(directory, &disk, &papers)?;
+    let found = apply_all(directory, &disk, &credentials)?;
     if found.voters == [own] {
         return Err(NodeError::Alone { directory: directory.display().to_string() });
     }
-    let survivor = papers.proof_key().verifying_key().id();
+    let survivor = credentials.proof_key().verifying_key().id();
     let encode = |command| Entry { time_ms: found.time_ms, command }.encode();
     let entries: Result<_, _> = commands(&found, survivor, accepts_gap)?.into_iter().map(encode).collect();
     let entries = entries.map_err(|error| NodeError::Config(error.to_string()))?;
     Storage::go_on_alone(disk, &StorageOptions::default(), own, entries)?;
-    let mut papers = papers;
-    let places = papers.servers();
+    let mut credentials = credentials;
+    let places = credentials.servers();
     let left: Vec<_> = places.into_iter().filter(|place| place.number == own).collect();
-    papers.know(&left)?;
+    credentials.know(&left)?;
     let others = found.nodes.into_iter().filter(|(node, ..)| *node != survivor);
     Ok(Recovery {
-        cluster: papers.cluster(),
+        cluster: credentials.cluster(),
         server: own,
         index: found.applied,
         term: found.term,

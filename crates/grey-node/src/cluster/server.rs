@@ -117,22 +117,24 @@ fn enter(
 }
 
 /// The credentials of a node. A node without credentials joins the cluster first.
-pub(super) fn papers(
+pub(super) fn open_or_join(
     runtime: &tokio::runtime::Runtime,
     directory: &Path,
     joining: &Joining,
     join: Option<&Join>,
 ) -> Result<NodeCredentials, NodeError> {
-    if let Some(papers) = NodeCredentials::open(directory, joining.role)? {
+    if let Some(credentials) = NodeCredentials::open(directory, joining.role)? {
         let token = join.and_then(|join| join.token.as_ref()?.read().ok()?.parse::<JoinToken>().ok());
-        if let Some(other) = token.map(|token| token.cluster()).filter(|other| *other != papers.cluster()) {
+        if let Some(other) =
+            token.map(|token| token.cluster()).filter(|other| *other != credentials.cluster())
+        {
             tracing::warn!(
-                cluster = %papers.cluster(),
+                cluster = %credentials.cluster(),
                 %other,
                 "the join token is of another cluster, and this node stays in its own; empty its data directory to join"
             );
         }
-        return Ok(papers);
+        return Ok(credentials);
     }
     let missing = |hint| NodeError::NoCluster { directory: directory.display().to_string(), hint };
     let join = join.ok_or_else(|| {
@@ -176,17 +178,17 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     // A server that joins before it can listen would count as lost.
     must_be_free(config.listen, "--listen")?;
     config.metrics_listen.map_or(Ok(()), |address| must_be_free(address, "--metrics-listen"))?;
-    let papers = papers(&runtime, directory, &joining, config.join.as_ref())?;
+    let credentials = open_or_join(&runtime, directory, &joining, config.join.as_ref())?;
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
     let (dial, asked) = unbounded_channel();
     let (blobs_to_fetch, copied) = tokio::sync::mpsc::channel(COPIES_WAITING);
     let (wanted, snapshots) = unbounded_channel();
-    let own = papers.number();
+    let own = credentials.number();
     let seed = crate::random::seed()?;
     let options = ServerThreadsOptions {
         server: own,
-        cluster: papers.cluster(),
+        cluster: credentials.cluster(),
         checkpoint_bytes: config.checkpoint_bytes,
         version: own_version(config.feature_level_limit),
         behaviour: ServerOptions {
@@ -196,17 +198,17 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
             replace_lost_after_ms: Some(config.replace_lost_after_ms),
         },
         worker_key: None,
-        peers: Some(Peers::new(own, dial, papers.servers())),
+        peers: Some(Peers::new(own, dial, credentials.servers())),
         blobs_to_fetch: Some(blobs_to_fetch),
         snapshots: Some(wanted),
         commits_entire_log: false,
     };
-    runtime.block_on(begin(&disk, &papers))?;
+    runtime.block_on(begin(&disk, &credentials))?;
     let mut threads = start_server_threads(disk.clone(), directory, options)?;
     let orders = Orders { dial: asked, copies: copied, snapshots, disk };
     let connections = Connections::new();
     let served =
-        runtime.block_on(serve(config, papers, joining, orders, &connections, &mut threads, on_ready));
+        runtime.block_on(serve(config, credentials, joining, orders, &connections, &mut threads, on_ready));
     let ended = end(threads);
     // Forwarded requests need no thread of this server, and their changes take effect at the leader.
     drop(runtime.block_on(async { tokio::time::timeout(SHUTDOWN_GRACE, connections.closed()).await }));
@@ -215,14 +217,14 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
 }
 
 /// Runs the initial sync of a server that joins.
-pub(crate) async fn begin(disk: &Arc<dyn Disk>, papers: &NodeCredentials) -> Result<(), NodeError> {
-    let known = papers.servers();
-    let trust = Trust::of_cluster(papers.cluster());
+pub(crate) async fn begin(disk: &Arc<dyn Disk>, credentials: &NodeCredentials) -> Result<(), NodeError> {
+    let known = credentials.servers();
+    let trust = Trust::of_cluster(credentials.cluster());
     trust.pin(known.iter().map(|place| place.tls_key));
-    let handle = IdentityHandle::new(&papers.tls)?;
+    let handle = IdentityHandle::new(&credentials.tls)?;
     let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
     let (_places, known) = watch::channel(known);
-    initial_sync::begin(disk, papers, &Servers::new(dialler, known)).await
+    initial_sync::begin(disk, credentials, &Servers::new(dialler, known)).await
 }
 
 /// Follows the servers in the state, from `known` on, and pins the TLS keys of the nodes.
@@ -280,16 +282,16 @@ struct Orders {
 
 async fn serve(
     config: &ServerConfig,
-    papers: NodeCredentials,
+    credentials: NodeCredentials,
     joining: Joining,
     orders: Orders,
     connections: &Connections,
     threads: &mut ServerThreads,
     on_ready: impl FnOnce(&ServerReady),
 ) -> Result<(), NodeError> {
-    let (cluster, own, known) = (papers.cluster(), papers.number(), papers.servers());
+    let (cluster, own, known) = (credentials.cluster(), credentials.number(), credentials.servers());
     let trust = Trust::of_cluster(cluster);
-    let handle = IdentityHandle::new(&papers.tls)?;
+    let handle = IdentityHandle::new(&credentials.tls)?;
     let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
     let listener = TcpListener::bind(config.listen).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::AddrInUse => {
@@ -319,7 +321,7 @@ async fn serve(
     let blobs = Arc::new(Blobs::among(local.clone(), servers, Some(own)));
     spawn_task("copy", copy(blobs.clone(), orders.copies));
     let issuing = Servers::new(dialler.clone(), places.clone());
-    let issuing = Arc::new(Issuing::open(&papers, threads.directory.clone(), issuing)?);
+    let issuing = Arc::new(Issuing::open(&credentials, threads.directory.clone(), issuing)?);
     let admission = Arc::new(Admission::new(
         cluster,
         threads.control.clone(),
@@ -327,11 +329,11 @@ async fn serve(
         threads.role.clone(),
         issuing.clone(),
         threads.refusals.clone(),
-        papers.class(),
+        credentials.class(),
     ));
     let snapshots = SnapshotSource::new(threads.control.clone(), threads.side.clone());
     let (streams, worker_versions) = (Arc::new(RemoteLogs::default()), WorkerVersions::default());
-    let signing = Arc::new(papers.signing()?);
+    let signing = Arc::new(credentials.signing()?);
     let others = Servers::new(dialler.clone(), places.clone());
     let key_file = config.secrets_key_file.clone();
     let keyring =
@@ -370,8 +372,8 @@ async fn serve(
         .max_decoding_message_size(MESSAGE_BYTES)
         .max_encoding_message_size(MESSAGE_BYTES);
     let node_plane = tonic::service::Routes::new(node_plane).into_axum_router();
-    let keeping = Arc::new(RetentionState::new(config.retention, threads.retention.clone()));
-    start_collector(threads, &local, &keeping, config.retention, Some(blobs.clone()))?;
+    let retention = Arc::new(RetentionState::new(config.retention, threads.retention.clone()));
+    start_collector(threads, &local, &retention, config.retention, Some(blobs.clone()))?;
     let client_trust = grey_api::Trust::from_pem(pem(issuing.root()).as_bytes());
     let client_trust = client_trust.map_err(|error| NodeError::Damaged {
         file: config.data_dir.join("tls.chain").display().to_string(),
@@ -389,7 +391,7 @@ async fn serve(
         snapshots,
         backups: backups.clone(),
         blobs,
-        keeping,
+        retention,
         items: Arc::default(),
         process: None,
         streams: Some(streams),
@@ -419,21 +421,21 @@ async fn serve(
         }
     };
     // The renewal task holds the node weakly: the server's threads end only after the last strong reference is dropped.
-    let id = papers.proof_key().verifying_key().id();
-    let (papers, vouched) = (Arc::new(Mutex::new(papers)), Arc::downgrade(&node));
+    let id = credentials.proof_key().verifying_key().id();
+    let (credentials, vouched) = (Arc::new(Mutex::new(credentials)), Arc::downgrade(&node));
     let told = (places.clone(), follow_renewal_calls(threads.directory.clone(), id));
     spawn_task(
         "renew",
         renew(
-            papers,
+            credentials,
             handle.clone(),
             joining,
             dialler.clone(),
             told,
             None,
-            move |papers: &NodeCredentials| {
+            move |credentials: &NodeCredentials| {
                 if let Some(node) = vouched.upgrade() {
-                    node.signing.renewed(papers.certified());
+                    node.signing.renewed(credentials.certified());
                 }
             },
         ),

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::follow_addresses;
 use super::incarnation::next_incarnation;
-use super::server::{must_be_free, papers};
+use super::server::{must_be_free, open_or_join};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
 use crate::blobs::Blobs;
@@ -96,8 +96,8 @@ pub fn run_worker(
     config.metrics_listen.map_or(Ok(()), |address| must_be_free(address, "--metrics-listen"))?;
     let join = || Join { servers: config.servers.clone(), token: config.token.clone() };
     let join = (!config.servers.is_empty()).then(join);
-    let papers = papers(&runtime, directory, &joining, join.as_ref())?;
-    let served = runtime.block_on(work(config, papers, joining, launcher, labels, devices, on_ready));
+    let credentials = open_or_join(&runtime, directory, &joining, join.as_ref())?;
+    let served = runtime.block_on(work(config, credentials, joining, launcher, labels, devices, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     served
 }
@@ -109,7 +109,7 @@ fn tier_of(certificate: &Envelope) -> &'static str {
 
 async fn work(
     config: &WorkerConfig,
-    papers: NodeCredentials,
+    credentials: NodeCredentials,
     joining: Joining,
     launcher: PathBuf,
     labels: Vec<(String, String)>,
@@ -119,18 +119,18 @@ async fn work(
     let directory = config.data_dir.as_path();
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
-    let (cluster, key) = (papers.cluster(), papers.proof_key());
+    let (cluster, key) = (credentials.cluster(), credentials.proof_key());
     let signer = Signer {
         cluster,
         node: key.verifying_key().id(),
-        certificate: certificate_id(papers.certificate())?,
-        tier: tier_of(papers.certificate()),
+        certificate: certificate_id(credentials.certificate())?,
+        tier: tier_of(credentials.certificate()),
     };
     let trust = Trust::of_cluster(cluster);
-    trust.pin(papers.servers().iter().map(|place| place.tls_key));
-    let handle = IdentityHandle::new(&papers.tls)?;
+    trust.pin(credentials.servers().iter().map(|place| place.tls_key));
+    let handle = IdentityHandle::new(&credentials.tls)?;
     let dialler = Dialler::new(Arc::new(client_config(&trust, Some(&handle))?));
-    let (found, places) = watch::channel(papers.servers());
+    let (found, places) = watch::channel(credentials.servers());
     let (itself, messages) = channel();
     let sink_to = itself.clone();
     let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
@@ -235,18 +235,24 @@ async fn work(
     spawn_task("find-servers", find_servers(configured, dialler.clone(), found.clone(), has_registered));
     spawn_task("link", link_to_leader(link.clone(), cluster, found, said, here, seed));
     spawn_task("follow-renewal-calls", follow_renewal_calls(link, tells));
-    let (papers, agent) = (Arc::new(Mutex::new(papers)), itself.clone());
+    let (credentials, agent) = (Arc::new(Mutex::new(credentials)), itself.clone());
     spawn_task(
         "renew",
-        renew(papers, handle, joining, dialler, (places, call), first, move |papers: &NodeCredentials| {
-            match certificate_id(papers.certificate()) {
+        renew(
+            credentials,
+            handle,
+            joining,
+            dialler,
+            (places, call),
+            first,
+            move |credentials: &NodeCredentials| match certificate_id(credentials.certificate()) {
                 Ok(certificate) => {
-                    let tier = tier_of(papers.certificate());
+                    let tier = tier_of(credentials.certificate());
                     drop(agent.send(WorkerMessage::Certified(certificate, tier)));
                 }
                 Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
-            }
-        }),
+            },
+        ),
     );
     let _metrics = match config.metrics_listen {
         None => None,

@@ -95,12 +95,12 @@ pub(crate) fn kept(envelope: &Envelope) -> Result<Kept, NodeError> {
 impl Issuing {
     /// Opens the issuing keys in this server's directory.
     pub(crate) fn open(
-        papers: &NodeCredentials,
+        credentials: &NodeCredentials,
         directory: watch::Receiver<Arc<MembershipView>>,
         servers: Servers,
     ) -> Result<Issuing, NodeError> {
-        let key = papers.authority()?.map(Key::new).transpose()?;
-        let next = match papers.next_authority() {
+        let key = credentials.authority()?.map(Key::new).transpose()?;
+        let next = match credentials.next_authority() {
             Ok(next) => next.map(Key::new).transpose()?,
             Err(error) => {
                 // If it is the current key, another server has it too.
@@ -109,10 +109,10 @@ impl Issuing {
             }
         };
         Ok(Issuing {
-            cluster: papers.cluster(),
-            data_dir: papers.directory().to_path_buf(),
-            root: papers.tls.root().unwrap_or_default().to_vec(),
-            own: papers.number(),
+            cluster: credentials.cluster(),
+            data_dir: credentials.directory().to_path_buf(),
+            root: credentials.tls.root().unwrap_or_default().to_vec(),
+            own: credentials.number(),
             directory,
             held: RwLock::new(Held { key, next, asked: None }),
             changed: watch::channel(()).0,
@@ -483,12 +483,12 @@ mod tests {
         let mut configuration: crate::config::Configuration = CONFIG.parse().unwrap();
         configuration.set(&["server", "data_dir"], directory.to_str().unwrap());
         crate::cluster::found(&configuration.server().unwrap(), grey_proof::RootClass::Production).unwrap();
-        let papers = NodeCredentials::open(directory, grey_core::NodeRole::Server).unwrap().unwrap();
-        let trust = grey_trust::Trust::of_cluster(papers.cluster());
+        let credentials = NodeCredentials::open(directory, grey_core::NodeRole::Server).unwrap().unwrap();
+        let trust = grey_trust::Trust::of_cluster(credentials.cluster());
         let dialler =
             crate::node_client::Dialler::new(Arc::new(grey_trust::client_config(&trust, None).unwrap()));
         let servers = Servers::new(dialler, watch::channel(Vec::new()).1);
-        let issuing = Issuing::open(&papers, watch::channel(Arc::default()).1, servers).unwrap();
+        let issuing = Issuing::open(&credentials, watch::channel(Arc::default()).1, servers).unwrap();
         let root_key = crate::files::secret_in(&directory.join("root.key")).unwrap();
         (issuing, SigningKey::from_seed(root_key))
     }

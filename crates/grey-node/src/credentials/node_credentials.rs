@@ -128,9 +128,9 @@ impl NodeCredentials {
         role: NodeRole,
         accept: &Accept,
     ) -> Result<NodeCredentials, NodeError> {
-        let papers = NodeCredentials::of(directory, role, node_secret(directory)?, accept)?;
-        papers.write()?;
-        Ok(papers)
+        let credentials = NodeCredentials::of(directory, role, node_secret(directory)?, accept)?;
+        credentials.write()?;
+        Ok(credentials)
     }
 
     /// The credentials from an accept message. They are not on the disk yet.

@@ -52,7 +52,7 @@ impl Asked {
 
 /// Renews a node's certificate whenever that is due, until the node ends.
 pub(crate) async fn renew(
-    papers: Arc<Mutex<NodeCredentials>>,
+    credentials: Arc<Mutex<NodeCredentials>>,
     handle: IdentityHandle,
     joining: Joining,
     dialler: Dialler,
@@ -78,18 +78,18 @@ pub(crate) async fn renew(
         }
         let current = *call.borrow();
         let known = places.borrow().clone();
-        let looked = on_disk(&papers, {
+        let looked = on_disk(&credentials, {
             let known = known.clone();
-            move |papers| {
+            move |credentials| {
                 if !known.is_empty()
-                    && known != papers.servers()
-                    && let Err(error) = papers.know(&known)
+                    && known != credentials.servers()
+                    && let Err(error) = credentials.know(&known)
                 {
                     tracing::warn!(%error, "the addresses of the servers could not be stored; a restart uses the previous ones");
                 }
-                let is_kept = is_kept || keep(papers);
-                let is_other = current.issuer.is_some_and(|issuer| papers.issuer().ok() != Some(issuer));
-                (is_kept, papers.cluster(), papers.tls.needs_renewal(wall_ms()) || is_other)
+                let is_kept = is_kept || keep(credentials);
+                let is_other = current.issuer.is_some_and(|issuer| credentials.issuer().ok() != Some(issuer));
+                (is_kept, credentials.cluster(), credentials.tls.needs_renewal(wall_ms()) || is_other)
             }
         });
         let Some((now_kept, cluster, wanted)) = looked.await else { return };
@@ -114,21 +114,21 @@ pub(crate) async fn renew(
             match answered {
                 Ok(Answered::Accepted(accept)) => {
                     asked = Some(Asked::now(current, false));
-                    let taken = on_disk(&papers, move |papers| {
-                        let renewed = papers.renewed(&accept);
-                        renewed.map(|()| keep(papers))
+                    let taken = on_disk(&credentials, move |credentials| {
+                        let renewed = credentials.renewed(&accept);
+                        renewed.map(|()| keep(credentials))
                     });
                     let Some(taken) = taken.await else { return };
-                    let papers = papers.lock().unwrap_or_else(PoisonError::into_inner);
+                    let credentials = credentials.lock().unwrap_or_else(PoisonError::into_inner);
                     let shown = taken.and_then(|kept| {
                         is_kept = kept;
-                        Ok(handle.replace(&papers.tls)?)
+                        Ok(handle.replace(&credentials.tls)?)
                     });
                     match shown {
                         // Used even if it could not be stored: the previous one expires, and the cluster counts on this
                         // one.
                         Ok(()) => {
-                            renewed(&papers);
+                            renewed(&credentials);
                             tracing::info!("certificate renewed");
                         }
                         Err(error) => tracing::error!(%error, "the renewed certificate is not usable"),
@@ -157,18 +157,19 @@ pub(crate) async fn renew(
 /// Runs an operation on the credentials on a blocking thread, because it may wait for the disk, and the runtime's
 /// threads serve all other requests. None if the node ends meanwhile.
 async fn on_disk<Kept: Send + 'static, T: Send + 'static>(
-    papers: &Arc<Mutex<Kept>>,
+    credentials: &Arc<Mutex<Kept>>,
     act: impl FnOnce(&mut Kept) -> T + Send + 'static,
 ) -> Option<T> {
-    let papers = papers.clone();
-    let acting =
-        tokio::task::spawn_blocking(move || act(&mut papers.lock().unwrap_or_else(PoisonError::into_inner)));
+    let credentials = credentials.clone();
+    let acting = tokio::task::spawn_blocking(move || {
+        act(&mut credentials.lock().unwrap_or_else(PoisonError::into_inner))
+    });
     acting.await.ok()
 }
 
 /// Writes the credentials to the disk. Returns whether that worked; [`renew`] retries at every check.
-fn keep(papers: &NodeCredentials) -> bool {
-    let kept = papers.write();
+fn keep(credentials: &NodeCredentials) -> bool {
+    let kept = credentials.write();
     if let Err(error) = &kept {
         tracing::error!(%error, "the renewed certificate is in use but could not be stored; a restart uses the previous one");
     }
@@ -190,13 +191,13 @@ mod tests {
     #[tokio::test]
     async fn disk_write_does_not_block_async_runtime() {
         let (disk, written) = std::sync::mpsc::channel();
-        let papers = Arc::new(Mutex::new(0));
+        let credentials = Arc::new(Mutex::new(0));
         // The runtime has 1 thread, which must not block for this test to end.
-        let acting = on_disk(&papers, move |papers| {
-            *papers += 1;
+        let acting = on_disk(&credentials, move |credentials| {
+            *credentials += 1;
             written.recv_timeout(Duration::from_secs(30)).is_ok()
         });
         let (kept, others) = tokio::join!(acting, async { disk.send(()) });
-        assert_eq!((kept, others.is_ok(), *papers.lock().unwrap()), (Some(true), true, 1));
+        assert_eq!((kept, others.is_ok(), *credentials.lock().unwrap()), (Some(true), true, 1));
     }
 }

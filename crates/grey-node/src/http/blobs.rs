@@ -43,7 +43,7 @@ pub(crate) async fn create(
     request: Request,
 ) -> Result<Response, Refusal> {
     let _place = node.admit_upload(principal.scope()).await?;
-    let until = node.keeping.promised_until();
+    let until = node.retention.promised_until();
     let (digest, size_bytes) = received(&node.blobs.local, request.into_body(), NEXT_PIECE, until).await?;
     // A majority of the servers stores the blob before the response, so the loss of any one is harmless.
     node.blobs.spread(&digest).await.map_err(|error| {
@@ -80,7 +80,7 @@ pub(crate) async fn missing(
     let digests = query.digests.iter().map(|digest| value("digests", digest));
     let digests = digests.collect::<Result<Vec<Digest>, Refusal>>()?;
     // The client does not send blobs that are present, so they must stay until a submission refers to them.
-    let until = node.keeping.promised_until();
+    let until = node.retention.promised_until();
     let mut missing = Vec::new();
     for digest in digests {
         // A blob that only other tenants have sent counts as missing.

@@ -212,7 +212,7 @@ fn expose_node(node: &Node, exposition: &mut Exposition) {
         "Free space below which the server accepts no new work",
         node.disk.floor_bytes(),
     );
-    let kept = node.keeping.status(&node.records);
+    let kept = node.retention.status(&node.records);
     exposition.bytes("history", "Size of the stored history", kept.history_bytes);
     exposition.bytes("blobs", "Size of the blobs at the last scan", kept.blob_bytes.unwrap_or(0));
 }

@@ -182,7 +182,7 @@ async fn serve(
     };
     let blobs = BlobStore::open(&options.data_dir.join("blobs"))?;
     let blobs = Arc::new(blobs.leaving(threads.room.least_free_bytes()));
-    let keeping = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
+    let retention = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
     let items = Arc::new(ItemLists::default());
     let (cluster, node) = (identity.cluster(), identity.signer.node);
     let teller = SpanSource { cluster, node, name: None, role: "local" };
@@ -194,7 +194,7 @@ async fn serve(
     let vault = Vault { cluster, control, keyring: keyring.clone() };
     let (capabilities, process) =
         start_worker(options, &identity, disk, threads, (&blobs, &items, vault), traces.clone()).await?;
-    start_collector(threads, &blobs, &keeping, options.retention, None)?;
+    start_collector(threads, &blobs, &retention, options.retention, None)?;
     let cluster = identity.cluster().to_string();
     let (ask_for_loopback, requests) = mpsc::channel(1);
     let parts = NodeParts {
@@ -204,7 +204,7 @@ async fn serve(
         snapshots: SnapshotSource::new(threads.control.clone(), threads.side.clone()),
         backups: None,
         blobs: Arc::new(Blobs::alone(blobs)),
-        keeping,
+        retention,
         items,
         process: Some(process),
         streams: None,

@@ -67,7 +67,7 @@ const LOWEST_PRIORITY: i32 = 19;
 pub(crate) struct CollectorWiring {
     pub(crate) history: HistoryCollector,
     pub(crate) blobs: Arc<BlobStore>,
-    pub(crate) keeping: Arc<RetentionState>,
+    pub(crate) retention: Arc<RetentionState>,
     pub(crate) references: LiveReferences,
     /// Blobs of other servers, if there are any.
     pub(crate) among_others: Option<Arc<Blobs>>,
@@ -130,7 +130,7 @@ pub(crate) fn collector_thread(
     spawn("collector", move || {
         // This sets the priority of this thread only. If it fails, the rests alone limit the thread.
         let _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
-        let records = Records::new(wiring.history.reader().clone(), wiring.keeping.applied.clone());
+        let records = Records::new(wiring.history.reader().clone(), wiring.retention.applied.clone());
         let collector = Collector {
             wiring,
             records,
@@ -216,7 +216,7 @@ impl Collector {
 
     /// With other servers, a missing copy of a blob has to be found soon.
     fn pause(&self) -> Duration {
-        let pause = self.wiring.keeping.policy().pause();
+        let pause = self.wiring.retention.policy().pause();
         if self.wiring.among_others.is_some() { pause.min(COPY_TIMEOUT) } else { pause }
     }
 
@@ -245,7 +245,7 @@ impl Collector {
         self.wiring.agreement.release(wall_ms())?;
         self.lacked_history = self.lacks_history();
         let mut sweep = self.wiring.blobs.begin_sweep();
-        let cutoffs = self.wiring.keeping.announce(wall_ms()).past_horizon(&self.records);
+        let cutoffs = self.wiring.retention.announce(wall_ms()).past_horizon(&self.records);
         let begun = SystemTime::now();
         let (marks, over, oldest_started_ms) = loop {
             let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), BTreeSet::new());
@@ -279,7 +279,7 @@ impl Collector {
                 warned("removing expired output from history failed", redacted)?;
             }
         }
-        self.wiring.keeping.looked(wall_ms(), &sweep.swept, segments);
+        self.wiring.retention.looked(wall_ms(), &sweep.swept, segments);
         Ok(())
     }
 
@@ -357,7 +357,7 @@ impl Collector {
         lists: &mut BTreeSet<Digest>,
     ) -> Result<ExpiredHistory, Stop> {
         let (mut over, mut wants_checkpoint) = (ExpiredHistory::default(), false);
-        let applied = self.wiring.keeping.applied.view();
+        let applied = self.wiring.retention.applied.view();
         self.deleted_blobs.clear();
         let segments = self.wiring.history.segments();
         let exists = |number: &u32| segments.iter().any(|segment| segment.number == *number);
@@ -379,7 +379,7 @@ impl Collector {
             }
             // Each removal of content writes the whole segment, so it happens only a few times per retention time.
             let since_ms = self.redacted_before_ms.get(&segment.number).copied().or(note.first_end_ms);
-            let policy = self.wiring.keeping.policy();
+            let policy = self.wiring.retention.policy();
             let was_raised = cutoff_ms > wall_ms().saturating_sub(policy.history_ms);
             let due_ms = cutoff_ms.saturating_sub(if was_raised { 0 } else { policy.open_ms() });
             if since_ms.is_some_and(|since_ms| since_ms <= due_ms) {
@@ -387,7 +387,7 @@ impl Collector {
                 over.kept.push((segment.number, unused.collect()));
             }
             let oldest_ms = note.first_end_ms.map_or(0, |end_ms| wall_ms().saturating_sub(end_ms));
-            if !segment.sealed && oldest_ms > self.wiring.keeping.policy().open_ms() {
+            if !segment.sealed && oldest_ms > self.wiring.retention.policy().open_ms() {
                 let seal = HistoryRequest::Seal(segment.number);
                 self.wiring.side.send(seal).map_err(|_| Stop::Ended)?;
                 wants_checkpoint = true;
@@ -505,7 +505,7 @@ impl Collector {
     }
 
     fn remove_audit_records(&mut self) -> Result<(), Stop> {
-        let (audit, retain_ms) = (self.wiring.audit.clone(), self.wiring.keeping.policy().audit_ms);
+        let (audit, retain_ms) = (self.wiring.audit.clone(), self.wiring.retention.policy().audit_ms);
         let expired = remove_expired(&audit, retain_ms, wall_ms(), || self.rest())?;
         if let Some(number) = expired.seal {
             self.wiring.side.send(HistoryRequest::SealAudit(number)).map_err(|_| Stop::Ended)?;

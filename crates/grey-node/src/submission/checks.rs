@@ -65,7 +65,7 @@ const CONCURRENT_FETCHES: usize = 8;
 
 /// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
 /// of items. The arguments are those of [`propose`].
-pub(crate) async fn must_be_valid(
+pub(crate) async fn validate_and_measure(
     node: &Node,
     scope: Scope,
     submission: &mut Submit,
@@ -91,7 +91,7 @@ pub(crate) async fn must_be_valid(
             }
         }
     }
-    let listed_bytes = lists(node, scope, submission, at, again).await?;
+    let listed_bytes = check_item_lists(node, scope, submission, at, again).await?;
     if listed_bytes > 0
         && feature_level(node).await? >= LISTED_FILES_LEVEL
         && let Some(first) = submission.groups.first_mut()
@@ -102,7 +102,7 @@ pub(crate) async fn must_be_valid(
 }
 
 /// Checks the lists of items of a submission's arrays. Returns the size of the files that only they name.
-async fn lists(
+async fn check_item_lists(
     node: &Node,
     scope: Scope,
     submission: &Submit,
@@ -117,7 +117,7 @@ async fn lists(
         let field = format!("tasks[{}].items", at(first));
         check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
         let used = UsedLines::of(submission.groups.get(first..group).unwrap_or_default());
-        let until = node.keeping.promised_until();
+        let until = node.retention.promised_until();
         if again.is_some() {
             // Only a majority of the servers has each file, and nobody can send it again.
             let missing =
@@ -184,7 +184,7 @@ pub(crate) async fn check_blob(
     size_bytes: u64,
     again: Option<JobId>,
 ) -> Result<(), Problem> {
-    let until = node.keeping.promised_until();
+    let until = node.retention.promised_until();
     // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
     drop(node.blobs.ensure(digest).await);
     let found = node.blobs.local.count_on(digest, until).await.map_err(|error| blob_refused(&error))?;
@@ -197,7 +197,7 @@ pub(crate) async fn check_blob(
         return Ok(());
     }
     if let (Some(job), None) = (again, found) {
-        return Err(node.keeping.not_retained(format!("an input of job {job}"), Class::Inputs));
+        return Err(node.retention.not_retained(format!("an input of job {job}"), Class::Inputs));
     }
     let detail = match found {
         None => format!("`{field}` names content {digest}, which was not sent"),

@@ -14,13 +14,13 @@ use grey_api::{ErrorCode, JobCreated, Problem};
 use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_replica::Replica;
-use grey_request::{Heading, Run, Usual, placed, rejected, submission};
+use grey_request::{JobFields, TaskGroup, TenantSettings, placed, rejected, submission};
 
-use crate::auth::{Behalf, Scope};
+use crate::auth::{Scope, Submitter};
 use crate::clock::wall_ms;
 use crate::node::Node;
-use checks::must_be_valid;
-use source_tasks::{earlier, have_output, may_be_named};
+use checks::validate_and_measure;
+use source_tasks::{check_outputs_retained, check_source_tasks, earlier};
 
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
@@ -33,20 +33,20 @@ pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobC
 /// admission control.
 pub(crate) async fn submit(
     node: &Node,
-    behalf: &Behalf,
+    submitter: &Submitter,
     key: Option<IdempotencyKey>,
-    heading: Heading,
-    runs: Vec<Run>,
+    fields: JobFields,
+    groups: Vec<TaskGroup>,
 ) -> Result<(JobCreated, Level), Problem> {
-    let (mut submission, positions) = prepared(node, behalf, key, heading, runs).await?;
+    let (mut submission, positions) = prepared(node, submitter, key, fields, groups).await?;
     if submission.after_jobs().is_empty() {
-        return propose(node, behalf.scope, submission, &positions, None).await;
+        return propose(node, submitter.scope, submission, &positions, None).await;
     }
     let mut tries = 0;
     loop {
         tries += 1;
-        after_jobs::add_results(node, behalf.id, &mut submission).await?;
-        match propose(node, behalf.scope, submission.clone(), &positions, None).await {
+        after_jobs::add_results(node, submitter.id, &mut submission).await?;
+        match propose(node, submitter.scope, submission.clone(), &positions, None).await {
             Err(problem) if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
             other => return other,
         }
@@ -57,24 +57,27 @@ pub(crate) async fn submit(
 /// request.
 pub(crate) async fn prepared(
     node: &Node,
-    behalf: &Behalf,
+    submitter: &Submitter,
     key: Option<IdempotencyKey>,
-    heading: Heading,
-    runs: Vec<Run>,
+    fields: JobFields,
+    groups: Vec<TaskGroup>,
 ) -> Result<(Submit, Vec<usize>), Problem> {
-    if heading.listed > limits::BATCH_TASKS {
+    if fields.listed > limits::BATCH_TASKS {
         let detail = format!("more than {} tasks are listed", limits::BATCH_TASKS);
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("tasks");
         return Err(problem
             .limit(limits::BATCH_TASKS as u64)
             .hint("send several submissions, or one task with a `count`"));
     }
-    let positions: Vec<usize> = runs.iter().map(|run| run.position).collect();
-    let usual =
-        Usual { tenant: &behalf.tenant, defaults: &behalf.defaults, least_isolation: behalf.least_isolation };
-    let mut submission = submission(behalf.id, &usual, key, heading, runs, wall_ms())?;
-    submission.submitter = behalf.submitter.clone();
-    have_output(node, behalf.scope, &submission).await?;
+    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
+    let settings = TenantSettings {
+        tenant: &submitter.tenant,
+        defaults: &submitter.defaults,
+        least_isolation: submitter.least_isolation,
+    };
+    let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
+    submission.submitter = submitter.name.clone();
+    check_source_tasks(node, submitter.scope, &submission).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {
             let field = format!("tasks[{}].verify", positions.get(number).copied().unwrap_or(number));
@@ -106,7 +109,7 @@ pub(crate) async fn propose_as(
     again: Option<JobId>,
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Problem> {
-    if let Err(problem) = must_be_valid(node, scope, &mut submission, positions, again).await {
+    if let Err(problem) = validate_and_measure(node, scope, &mut submission, positions, again).await {
         // A new leader does not know the uploads of a submission that its predecessor has accepted.
         return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
     }
@@ -114,9 +117,9 @@ pub(crate) async fn propose_as(
     // The lock keeps the collector from removing these output files until the new job refers to them.
     let _naming = match earlier.is_empty() {
         true => None,
-        false => Some(node.keeping.name_earlier().await),
+        false => Some(node.retention.name_earlier().await),
     };
-    may_be_named(node, earlier).await?;
+    check_outputs_retained(node, earlier).await?;
     node.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;

@@ -28,11 +28,11 @@ pub(crate) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
     };
     let (facts, attempt) = views::ended_attempt(node, task, Some(epoch.0)).await?;
     // The file is on the disk until the next sweep.
-    node.keeping.must_not_be_deleted(facts.job, format_args!("the output file of task {task}"))?;
+    node.retention.must_not_be_deleted(facts.job, format_args!("the output file of task {task}"))?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     match file.map(|file| &file.content) {
         Some(Content::Inline(bytes)) => {
-            let until = node.keeping.promised_until();
+            let until = node.retention.promised_until();
             let stored = node.blobs.local.put(Bytes::copy_from_slice(bytes), Some(until)).await;
             stored.map_err(|error| {
                 tracing::error!(%error, "storing an output file as a blob failed");

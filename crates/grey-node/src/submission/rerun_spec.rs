@@ -52,7 +52,7 @@ pub(crate) async fn alone(
                     if node.blobs.local.size_bytes(&list.digest).await.is_ok_and(|size| size.is_none()) =>
                 {
                     let what = format!("the list of items of task {}", facts.task);
-                    return Err(node.keeping.not_retained(what, Class::Inputs));
+                    return Err(node.retention.not_retained(what, Class::Inputs));
                 }
                 Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string())),
             };

@@ -15,7 +15,11 @@ use crate::views;
 const EARLIER_TASKS: usize = 1_000;
 
 /// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
-pub(super) async fn have_output(node: &Node, scope: Scope, submission: &Submit) -> Result<(), Problem> {
+pub(super) async fn check_source_tasks(
+    node: &Node,
+    scope: Scope,
+    submission: &Submit,
+) -> Result<(), Problem> {
     let Some(tasks) = task_ranges::at_most(earlier(submission), EARLIER_TASKS) else {
         let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
@@ -52,12 +56,13 @@ pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
 
 /// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
 /// record can have megabytes.
-pub(super) async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Problem> {
+pub(super) async fn check_outputs_retained(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Problem> {
     let (mut job_end, mut ended_at_ms) = (TaskId(0), None);
     for range in ranges {
         let mut first = range.first;
         while first < range.end() {
-            let expired = || node.keeping.not_retained(format!("the output of task {first}"), Class::Results);
+            let expired =
+                || node.retention.not_retained(format!("the output of task {first}"), Class::Results);
             if first >= job_end {
                 (job_end, ended_at_ms) = job_of(node, first).await?.ok_or_else(expired)?;
             }
@@ -66,7 +71,7 @@ pub(super) async fn may_be_named(node: &Node, ranges: Vec<TaskRange>) -> Result<
                 TaskRange { first, count: u32::try_from(end.0.saturating_sub(first.0)).unwrap_or(u32::MAX) };
             let are_kept = |are_small| {
                 ended_at_ms.is_none_or(|ended_at_ms| {
-                    node.keeping.may_be_named(&node.records, ended_at_ms, are_small)
+                    node.retention.may_be_named(&node.records, ended_at_ms, are_small)
                 })
             };
             if !(are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?)) {

@@ -41,7 +41,7 @@ pub(crate) fn job_status(
         tasks: info.tasks.count,
         created_at_ms: info.created_at_ms,
         ended_at_ms,
-        content_deleted: ended_at_ms.is_some() && node.keeping.applied.is_deleted(id),
+        content_deleted: ended_at_ms.is_some() && node.retention.applied.is_deleted(id),
         verification: None,
         webhook: None,
     }
@@ -68,7 +68,7 @@ pub(super) async fn without_record(node: &Node, what: &str, number: u64, id: Str
     };
     let given = if what == "job" { jobs } else { tasks };
     if (1..=given).contains(&number) && node.records.incomplete_until_ms() > 0 {
-        return node.keeping.not_retained(format!("{what} {id}"), Class::History);
+        return node.retention.not_retained(format!("{what} {id}"), Class::History);
     }
     no_such(what, id)
 }

@@ -20,7 +20,7 @@ fn attempts(node: &Node, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem
     let horizon_ms = node.records.horizons().history_ms;
     match facts.ended_at_ms {
         Some(ended_at_ms) if ended_at_ms <= horizon_ms => {
-            Err(node.keeping.not_retained(format!("task {}", facts.task), Class::History))
+            Err(node.retention.not_retained(format!("task {}", facts.task), Class::History))
         }
         _ => Ok(attempts),
     }

@@ -14,8 +14,8 @@ pub(crate) struct TaskItems(Option<(JobId, Option<Flow>)>);
 impl TaskItems {
     /// A status must not wait for other servers, so a list that this one lacks gives no item.
     pub(crate) async fn of(&mut self, node: &Node, facts: &TaskFacts) -> Option<String> {
-        node.keeping.must_not_be_deleted(facts.job, "the item").ok()?;
-        let kept_ms = node.keeping.policy().inputs_ms;
+        node.retention.must_not_be_deleted(facts.job, "the item").ok()?;
+        let kept_ms = node.retention.policy().inputs_ms;
         if facts.ended_at_ms.is_some_and(|at_ms| wall_ms().saturating_sub(at_ms) > kept_ms) {
             return None;
         }

@@ -288,9 +288,9 @@ impl Worker {
                 self.storing.insert(attempt, is_cancelled.clone());
                 self.wiring.runtime.spawn(async move {
                     let mut hold = blobs.local.hold();
-                    let keeping = keep(&blobs, &mut hold, *executed, &is_cancelled);
+                    let retention = keep(&blobs, &mut hold, *executed, &is_cancelled);
                     let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
-                    let result = keeping.instrument(span).await;
+                    let result = retention.instrument(span).await;
                     drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
                     // From here on, the agent lists these blobs as in use.
                     drop(hold);

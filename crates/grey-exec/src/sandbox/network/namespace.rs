@@ -11,7 +11,7 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 use super::gateway::{self, DEVICE_MTU, Started};
 use super::netlink::Netlink;
 use super::spec::{Gateway, Network, PREFIX_V4, PREFIX_V6, TASK_V4, TASK_V6};
-use crate::cgroup::handles::Entrances;
+use crate::cgroup::handles::CgroupHandles;
 use crate::os::system::{self, SingleThread};
 use crate::sandbox::spec::Confinement;
 
@@ -21,17 +21,17 @@ const DEVICES: &str = "/dev/net/tun";
 const DEVICE: &str = "grey0";
 const LOOPBACK: &str = "lo";
 
-/// Enters the network namespace of a task. `entrances` are those of its control groups. Returns its gateway, if it
+/// Enters the network namespace of a task. `cgroups` are those of its control groups. Returns its gateway, if it
 /// has one.
 pub(crate) fn enter(
     thread: &SingleThread,
     confinement: &Confinement,
     network: Option<&Network>,
-    entrances: &Entrances,
+    cgroups: &CgroupHandles,
 ) -> io::Result<Option<Started>> {
     match (network, &confinement.network) {
         (Some(Network::Host), _) => Ok(None),
-        (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, entrances).map(Some),
+        (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, cgroups).map(Some),
         (None, Some(file)) => file.enter(LinkNameSpaceType::Network).map(|()| None),
         (None, None) => system::unshare(thread, UnshareFlags::NEWNET).map(|()| None),
     }
@@ -48,9 +48,9 @@ fn connect(
     thread: &SingleThread,
     user: Option<u32>,
     plan: &Gateway,
-    entrances: &Entrances,
+    cgroups: &CgroupHandles,
 ) -> io::Result<Started> {
-    let gateway = gateway::start(thread, user, plan, entrances)?;
+    let gateway = gateway::start(thread, user, plan, cgroups)?;
     system::unshare(thread, UnshareFlags::NEWNET)?;
     // The device belongs to the namespace in which the file was opened.
     let packets = open_devices()?;

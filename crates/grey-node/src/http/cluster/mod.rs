@@ -53,7 +53,7 @@ pub(crate) async fn show(
     let identity = (node.signing.cluster, node.signing.root.class.name());
     let data_dir = node.data_dir.display().to_string();
     let refusing = node.disk.refusal().map(|problem| problem.detail);
-    let (retention, server) = (node.keeping.status(&node.records), node.server);
+    let (retention, server) = (node.retention.status(&node.records), node.server);
     let (ended, pressure) = (node.rate.in_last_minute(), node.pressure.level().name().to_owned());
     let issuing = node.issuing.clone();
     let commit_times = node.meters.commit_times();

@@ -14,7 +14,7 @@ use crate::node::Node;
 
 /// `GET /v1/cluster/retention`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let times = node.keeping.policy();
+    let times = node.retention.policy();
     json(&RetentionTimes {
         logs_ms: Some(times.logs_ms),
         results_ms: Some(times.results_ms),

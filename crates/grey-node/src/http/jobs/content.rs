@@ -56,7 +56,7 @@ async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusa
     }
     let record = views::ended_job(node, job).await?;
     let (info, ended_at_ms) = (record.info.clone(), record.ended_at_ms);
-    if node.keeping.applied.is_deleted(job) {
+    if node.retention.applied.is_deleted(job) {
         return Ok((info, 0));
     }
     let flow = views::flow(node, job).await?;

@@ -14,7 +14,7 @@ use grey_core::{
 use grey_proof::Digest;
 
 use super::rerun_selection::{PAGE_TASKS, Which, count, select};
-use super::submit::{created, given_key, key, keyed_behalf};
+use super::submit::{created, given_key, key, keyed_submitter};
 use crate::auth::{Principal, Scope};
 use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, value};
@@ -47,13 +47,13 @@ pub(crate) async fn rerun(
     selection.sort_unstable();
     let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
-    let behalf = keyed_behalf(&node, &principal, named, given_key(&headers)?).await?;
+    let submitter = keyed_submitter(&node, &principal, named, given_key(&headers)?).await?;
     let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
     let submit = async |again: Result<Again, Refusal>| {
         let (info, groups, flow) = again?;
         let submission = Submit {
             tenant: info.tenant,
-            submitter: behalf.submitter.clone(),
+            submitter: submitter.name.clone(),
             name: job.name.clone(),
             labels: info.labels.clone(),
             key: key.clone(),
@@ -62,7 +62,7 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
-        propose(&node, behalf.scope, submission, &[], Some(id)).await.map_err(Refusal)
+        propose(&node, submitter.scope, submission, &[], Some(id)).await.map_err(Refusal)
     };
     let proposed = match &selected {
         None => submit(whole(&node, id).await).await,

@@ -13,9 +13,9 @@ use grey_core::{IdempotencyKey, Submit, TaskDefaults, TenantId, limits, validate
 use grey_health::Level;
 use grey_proof::{Digest, DigestBuilder};
 use grey_replica::Replica;
-use grey_request::{Heading, Run, Usual, listed, push, submission};
+use grey_request::{JobFields, TaskGroup, TenantSettings, listed, push, submission};
 
-use crate::auth::{self, Behalf, Principal};
+use crate::auth::{self, Principal, Submitter};
 use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, json, parse, whole, with_level};
 use crate::node::Node;
@@ -33,13 +33,14 @@ pub(crate) async fn job(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let body = whole(body)?;
-    let (heading, runs) = job_request(&body)?;
-    let behalf = keyed_behalf(&node, &principal, heading.tenant.as_deref(), given_key(&headers)?).await?;
-    let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
-    created(&node, &headers, submit(&node, &behalf, key, heading, runs).await?)
+    let (fields, groups) = job_request(&body)?;
+    let submitter =
+        keyed_submitter(&node, &principal, fields.tenant.as_deref(), given_key(&headers)?).await?;
+    let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
+    created(&node, &headers, submit(&node, &submitter, key, fields, groups).await?)
 }
 
-fn job_request(body: &[u8]) -> Result<(Heading, Vec<Run>), Refusal> {
+fn job_request(body: &[u8]) -> Result<(JobFields, Vec<TaskGroup>), Refusal> {
     Ok(listed(parse(body, "the job")?)?)
 }
 
@@ -63,23 +64,23 @@ pub(crate) async fn tasks(
 ) -> Result<Response, Refusal> {
     let body = whole(body)?;
     let media_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let (runs, listed) = if media_type.is_some_and(|text| text.starts_with("application/x-ndjson")) {
+    let (groups, listed) = if media_type.is_some_and(|text| text.starts_with("application/x-ndjson")) {
         lines(&body)?
     } else {
         document(&body)?
     };
-    let behalf =
-        keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), given_key(&headers)?)
+    let submitter =
+        keyed_submitter(&node, &principal, query.get("tenant").map(String::as_str), given_key(&headers)?)
             .await?;
     let name = query.remove("name").unwrap_or_default();
-    let heading = Heading { name, listed, ..Heading::default() };
-    let key = key(&headers, &behalf.tenant, &heading.name, &body)?;
-    created(&node, &headers, submit(&node, &behalf, key, heading, runs).await?)
+    let fields = JobFields { name, listed, ..JobFields::default() };
+    let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
+    created(&node, &headers, submit(&node, &submitter, key, fields, groups).await?)
 }
 
 /// Parses one task a line. Consecutive equal lines are parsed once.
-pub(crate) fn lines(body: &[u8]) -> Result<(Vec<Run>, usize), Refusal> {
-    let mut runs: Vec<Run> = Vec::new();
+pub(crate) fn lines(body: &[u8]) -> Result<(Vec<TaskGroup>, usize), Refusal> {
+    let mut groups: Vec<TaskGroup> = Vec::new();
     let (mut listed, mut last): (usize, Option<&[u8]>) = (0, None);
     for (number, line) in body.split(|byte| *byte == b'\n').enumerate() {
         if line.iter().all(u8::is_ascii_whitespace) {
@@ -89,57 +90,57 @@ pub(crate) fn lines(body: &[u8]) -> Result<(Vec<Run>, usize), Refusal> {
         if listed > limits::BATCH_TASKS {
             break;
         }
-        match (last == Some(line), runs.last_mut()) {
-            (true, Some(run)) if run.is_open() => run.count += 1,
-            _ => push(&mut runs, parse(line, &format!("line {}", number + 1))?, listed - 1)?,
+        match (last == Some(line), groups.last_mut()) {
+            (true, Some(group)) if group.is_open() => group.count += 1,
+            _ => push(&mut groups, parse(line, &format!("line {}", number + 1))?, listed - 1)?,
         }
         last = Some(line);
     }
-    Ok((runs, listed))
+    Ok((groups, listed))
 }
 
-fn document(body: &[u8]) -> Result<(Vec<Run>, usize), Refusal> {
-    let mut runs = Vec::new();
+fn document(body: &[u8]) -> Result<(Vec<TaskGroup>, usize), Refusal> {
+    let mut groups = Vec::new();
     let is_array = body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
     let requests: Vec<TaskRequest> =
         if is_array { parse(body, "the array")? } else { vec![parse(body, "the task")?] };
     let listed = requests.len();
     for (position, request) in requests.into_iter().enumerate() {
-        push(&mut runs, request, position)?;
+        push(&mut groups, request, position)?;
     }
-    Ok((runs, listed))
+    Ok((groups, listed))
 }
 
 /// For the fuzz targets: the valid submissions that the endpoints make of a body.
 pub(crate) fn submissions(body: &[u8], defaults: &TaskDefaults) -> Vec<Submit> {
     let of_job = || {
-        let (heading, runs) = job_request(body)?;
-        Ok(submission(TenantId(2), &Usual::free(defaults), None, heading, runs, wall_ms())?)
+        let (fields, groups) = job_request(body)?;
+        Ok(submission(TenantId(2), &TenantSettings::free(defaults), None, fields, groups, wall_ms())?)
     };
-    let of_tasks = |(runs, listed): (Vec<Run>, usize)| {
-        let heading = Heading { listed, ..Heading::default() };
-        Ok(submission(TenantId(2), &Usual::free(defaults), None, heading, runs, wall_ms())?)
+    let of_tasks = |(groups, listed): (Vec<TaskGroup>, usize)| {
+        let fields = JobFields { listed, ..JobFields::default() };
+        Ok(submission(TenantId(2), &TenantSettings::free(defaults), None, fields, groups, wall_ms())?)
     };
     let found = [of_job(), document(body).and_then(of_tasks), lines(body).and_then(of_tasks)];
     found.into_iter().filter_map(Result::ok).filter(|found| validate::submission(found).is_ok()).collect()
 }
 
-/// Like [`auth::behalf`]. A suspended tenant may repeat an accepted submission, because its client may lack the answer.
-pub(crate) async fn keyed_behalf(
+/// Like [`auth::submitter_of`]. A suspended tenant may repeat an accepted submission, because its client may lack the answer.
+pub(crate) async fn keyed_submitter(
     node: &Node,
     principal: &Principal,
     named: Option<&str>,
     key: Option<String>,
-) -> Result<Behalf, Refusal> {
-    let (behalf, is_suspended) = auth::behalf_and_suspension(&node.directory(), principal, named)?;
+) -> Result<Submitter, Refusal> {
+    let (submitter, is_suspended) = auth::submitter_and_suspension(&node.directory(), principal, named)?;
     if !is_suspended {
-        return Ok(behalf);
+        return Ok(submitter);
     }
-    let tenant = behalf.id;
+    let tenant = submitter.id;
     let is_known = move |replica: &Replica| key.is_some_and(|key| replica.state().knows_key(tenant, &key));
     match node.control.read_linearizable(is_known).await? {
-        true => Ok(behalf),
-        false => Err(Refusal(auth::suspended(&behalf.tenant))),
+        true => Ok(submitter),
+        false => Err(Refusal(auth::suspended(&submitter.tenant))),
     }
 }
 

@@ -21,13 +21,13 @@ use grey_core::{IdempotencyKey, RateLimit, TenantId, limits};
 use grey_health::{Advice, Backpressure};
 use grey_proof::Digest;
 use grey_replica::Replica;
-use grey_request::{Heading, Run};
+use grey_request::{JobFields, TaskGroup};
 use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::submit::{body_digest, given_key, keyed_behalf, lines};
-use crate::auth::{Behalf, Principal};
+use super::submit::{body_digest, given_key, keyed_submitter, lines};
+use crate::auth::{Principal, Submitter};
 use crate::http::body_timeout::paced;
 use crate::http::objects;
 use crate::http::open_stream::Session;
@@ -248,10 +248,10 @@ pub(crate) fn batches(text: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, S
 }
 
 /// Submits the jobs of one stream, one after another.
-struct Submitter {
+struct StreamedJobs {
     node: Arc<Node>,
     session: Session,
-    behalf: Behalf,
+    submitter: Submitter,
     name: String,
     key: Option<String>,
     end: StreamEnd,
@@ -281,10 +281,10 @@ fn most_tasks(state: &grey_core::State, tenant: TenantId, configured: Option<Rat
     queued.min(burst).min(limits::ARRAY_TASKS.into())
 }
 
-impl Submitter {
+impl StreamedJobs {
     /// The end of the next batch.
     async fn cut(&self) -> Result<Cut, Problem> {
-        let (tenant, key, rate) = (self.behalf.id, self.job_key(), self.node.configured_rate);
+        let (tenant, key, rate) = (self.submitter.id, self.job_key(), self.node.configured_rate);
         let needs_agreement = key.is_some();
         let cut = move |replica: &Replica| {
             let earlier = key.and_then(|key| replica.state().tasks_of_key(tenant, &key));
@@ -354,22 +354,22 @@ impl Submitter {
     async fn submit(&mut self, batch: &Batch) -> Result<StreamedJob, Problem> {
         self.session.check()?;
         let before = self.end.lines;
-        let (runs, listed) = lines(&batch.bytes).map_err(|refusal| moved(refusal.0, before))?;
-        if let Some(run) = runs.iter().find(|run| is_linked(run)) {
-            let number = before + batch.line_of(run.position);
+        let (groups, listed) = lines(&batch.bytes).map_err(|refusal| moved(refusal.0, before))?;
+        if let Some(group) = groups.iter().find(|group| is_linked(group)) {
+            let number = before + batch.line_of(group.position);
             let detail =
                 format!("line {number} waits for other tasks, and tasks of a stream cannot wait for others");
             return Err(Problem::new(ErrorCode::InvalidRequest, detail)
                 .hint("submit tasks with `after` or `inputs_from` as one job, such as a task file"));
         }
-        let heading = Heading { name: self.name.clone(), listed, ..Heading::default() };
+        let fields = JobFields { name: self.name.clone(), listed, ..JobFields::default() };
         let key = self.job_key().map(|key| IdempotencyKey {
             key,
-            body: body_digest(&self.behalf.tenant, &heading.name, batch.core()),
+            body: body_digest(&self.submitter.tenant, &fields.name, batch.core()),
         });
         let begun = Instant::now();
         let (created, level) =
-            submit(&self.node, &self.behalf, key, heading, runs).await.map_err(|mut problem| {
+            submit(&self.node, &self.submitter, key, fields, groups).await.map_err(|mut problem| {
                 let field = problem.field.as_deref().and_then(|field| field.strip_prefix("tasks["));
                 let position = field.and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
                 problem.detail = match position {
@@ -431,8 +431,8 @@ fn before(query: &HashMap<String, String>, has_key: bool) -> Result<(u64, u64), 
     }
 }
 
-fn is_linked(run: &Run) -> bool {
-    !run.request.after.is_empty() || !run.request.inputs_from.is_empty()
+fn is_linked(group: &TaskGroup) -> bool {
+    !group.request.after.is_empty() || !group.request.inputs_from.is_empty()
 }
 
 /// Converts the line number in an error from the batch's to the stream's.
@@ -465,16 +465,18 @@ pub(crate) async fn stream(
     let name = query.remove("name").unwrap_or_default();
     let (lines, jobs) = before(&query, key.is_some()).map_err(Refusal)?;
     let first_key = key.as_deref().map(|key| key_of_job(key, jobs));
-    let behalf = keyed_behalf(&node, &principal, query.get("tenant").map(String::as_str), first_key).await?;
+    let submitter =
+        keyed_submitter(&node, &principal, query.get("tenant").map(String::as_str), first_key).await?;
     let session = Session::open(&node, principal).await?;
     let end = StreamEnd { lines, jobs, tasks: 0, problem: None };
     let headers = request.headers().clone();
-    let mut submitter = Submitter { node, session, behalf, name, key, end, headers, pause: Duration::ZERO };
+    let mut streamed =
+        StreamedJobs { node, session, submitter, name, key, end, headers, pause: Duration::ZERO };
     let mut batches = Batches::new(paced(request.into_body(), MAX_SENDERS_PAUSE));
     // If the first job is refused, the whole request is: nothing was accepted before it.
-    let Some(created) = submitter.next_job(&mut batches).await? else {
+    let Some(created) = streamed.next_job(&mut batches).await? else {
         if jobs > 0 {
-            return Ok(typed("application/x-ndjson", line(&submitter.end)));
+            return Ok(typed("application/x-ndjson", line(&streamed.end)));
         }
         let problem = Problem::new(ErrorCode::InvalidRequest, "the stream has no tasks");
         return Err(Refusal(problem.hint("send one a line")));
@@ -488,22 +490,22 @@ pub(crate) async fn stream(
                 return;
             }
             let next = tokio::select! {
-                next = submitter.next_job(&mut batches) => next,
+                next = streamed.next_job(&mut batches) => next,
                 () = answers.closed() => return,
             };
             match next {
                 Ok(Some(created)) => answer = line(&created),
                 Ok(None) => break,
                 Err(problem) => {
-                    submitter.end.problem = Some(problem);
+                    streamed.end.problem = Some(problem);
                     break;
                 }
             }
         }
-        if let Some(problem) = &submitter.end.problem {
-            submitter.node.meters.refused(problem.code);
+        if let Some(problem) = &streamed.end.problem {
+            streamed.node.meters.refused(problem.code);
         }
-        drop(answers.send(Ok(line(&submitter.end))).await);
+        drop(answers.send(Ok(line(&streamed.end))).await);
     });
     Ok(typed("application/x-ndjson", Body::from_stream(ReceiverStream::new(body))))
 }

@@ -157,7 +157,7 @@ pub(super) async fn serve(
     const MISSING_BLOB: &str = "no server that answers has it; if all servers run, a disk or a restored backup has lost \
                                 it, and `grey job rerun --task` runs the task again";
     let what = if class == Class::Logs { "the log" } else { "the output file" };
-    node.keeping.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
+    node.retention.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
     match content {
         Content::Inline(bytes) => {
             let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -165,7 +165,7 @@ pub(super) async fn serve(
         }
         // The file may stay for longer, for example if an upload has promised it to another client.
         Content::Blob(_) if has_expired(node, facts, class) => {
-            Err(Refusal(node.keeping.not_retained(format!("{what} of task {}", facts.task), class)))
+            Err(Refusal(node.retention.not_retained(format!("{what} of task {}", facts.task), class)))
         }
         Content::Blob(blob) => {
             // Another server may have the blob. If no server has it, opening it fails below.
@@ -202,7 +202,7 @@ pub(super) async fn serve(
 
 /// Whether the retention time of a class of the task's job is over.
 fn has_expired(node: &Node, facts: &views::TaskFacts, class: Class) -> bool {
-    let (horizons, policy) = (node.records.horizons(), node.keeping.policy());
+    let (horizons, policy) = (node.records.horizons(), node.retention.policy());
     let (horizon_ms, kept_ms) = match class {
         Class::Logs => (horizons.logs_ms, policy.logs_ms),
         _ => (horizons.results_ms, policy.results_ms),

@@ -24,7 +24,7 @@ use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
 use crate::schedules::next_run_ms;
-use crate::submission::checks::must_be_valid;
+use crate::submission::checks::validate_and_measure;
 use crate::submission::{prepared, trace_job};
 
 /// The due times that the status of a schedule has.
@@ -171,14 +171,14 @@ pub(crate) async fn set(
     let calendar = Calendar::of(&request.cron, request.zone.as_deref().unwrap_or("UTC"))?;
     let overlap = named("overlap", request.overlap, &Overlap::ALL, Overlap::name)?;
     let missed = named("missed", request.missed, &MissedRuns::ALL, MissedRuns::name)?;
-    let (heading, runs) = listed(request.job)?;
-    let behalf = auth::behalf(&node.directory(), &principal, heading.tenant.as_deref())?;
-    let (tenant, name) = (behalf.id, request.name);
-    let (mut submission, positions) = prepared(&node, &behalf, None, heading, runs).await?;
+    let (fields, groups) = listed(request.job)?;
+    let submitter = auth::submitter_of(&node.directory(), &principal, fields.tenant.as_deref())?;
+    let (tenant, name) = (submitter.id, request.name);
+    let (mut submission, positions) = prepared(&node, &submitter, None, fields, groups).await?;
     if !submission.after_jobs().is_empty() {
         return Err(Refusal(refuse("after", "the job of a schedule cannot wait for other jobs")));
     }
-    must_be_valid(&node, behalf.scope, &mut submission, &positions, None).await?;
+    validate_and_measure(&node, submitter.scope, &mut submission, &positions, None).await?;
     let now_ms = wall_ms();
     let job = Entry { time_ms: 0, command: Command::Submit(submission) }.encode();
     let definition = ScheduleDefinition {
@@ -187,7 +187,7 @@ pub(crate) async fn set(
         overlap: overlap.unwrap_or(Overlap::Skip),
         missed: missed.unwrap_or(MissedRuns::Once),
         job: job.map_err(|error| Problem::new(ErrorCode::OutOfBounds, error.to_string()).field("job"))?,
-        changed_by: behalf.submitter,
+        changed_by: submitter.name,
         changed_wall_ms: now_ms,
     };
     let (replaces, mut before) = (request.replace, stored(&node, tenant, &name).await?);

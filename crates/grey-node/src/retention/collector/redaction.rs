@@ -19,13 +19,13 @@ use crate::retention::stop::Stop;
 impl Collector {
     /// Whether history may have content of deleted jobs.
     pub(super) fn has_deleted_content(&self) -> bool {
-        !self.wiring.keeping.applied.view().deleted.is_subset(&self.redacted)
+        !self.wiring.retention.applied.view().deleted.is_subset(&self.redacted)
     }
 
     /// Removes the content of deleted jobs from the records of their reports. It does not rest, because a user waits for
     /// the removal.
     pub(super) fn redact_deleted(&mut self) -> Result<(), Stop> {
-        let deleted = self.wiring.keeping.applied.view().deleted.clone();
+        let deleted = self.wiring.retention.applied.view().deleted.clone();
         self.redacted.retain(|job| deleted.contains(job));
         let new: BTreeSet<JobId> = deleted.difference(&self.redacted).copied().collect();
         if new.is_empty() || self.lacks_history() {

@@ -28,7 +28,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::Pid;
 
 use super::spec::Gateway;
-use crate::cgroup::handles::Entrances;
+use crate::cgroup::handles::CgroupHandles;
 use crate::os::clock::{monotonic_ns, timespec};
 use crate::os::datagram::{self, Got, Sent};
 use crate::os::system::{self, Forked, SingleThread};
@@ -58,19 +58,19 @@ pub(crate) struct Started {
     socket: OwnedFd,
 }
 
-/// Forks the gateway, which stays in the present namespaces. `entrances` are those of the task's control groups.
+/// Forks the gateway, which stays in the present namespaces. `cgroups` are those of the task's control groups.
 pub(crate) fn start(
     thread: &SingleThread,
     user: Option<u32>,
     plan: &Gateway,
-    entrances: &Entrances,
+    cgroups: &CgroupHandles,
 ) -> io::Result<Started> {
     let (ours, theirs) =
         rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
     match system::fork(thread)? {
         Forked::Parent(pid) => Ok(Started { pid, socket: ours }),
         Forked::Child => {
-            let served = AssertUnwindSafe(|| attend(thread, user, plan, entrances, &theirs));
+            let served = AssertUnwindSafe(|| attend(thread, user, plan, cgroups, &theirs));
             system::exit_now(if matches!(catch_unwind(served), Ok(Ok(()))) { 0 } else { FAILED })
         }
     }
@@ -114,10 +114,10 @@ fn attend(
     thread: &SingleThread,
     user: Option<u32>,
     plan: &Gateway,
-    entrances: &Entrances,
+    cgroups: &CgroupHandles,
     socket: &OwnedFd,
 ) -> io::Result<()> {
-    entrances.enter()?;
+    cgroups.enter()?;
     system::close_all_but(thread, &[socket.as_fd()])?;
     system::raise_descriptors();
     let mut seed = [0; 8];
