@@ -1,6 +1,12 @@
-//! Rules of the workspace: allowed imports between crates, the length of files, and no leftovers.
+//! Rules of the workspace: allowed imports between crates and folders, the length of files, and no leftovers.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+#[path = "tidy/folder_tests.rs"]
+mod folder_tests;
+#[path = "tidy/folders.rs"]
+mod folders;
+#[path = "tidy/imports.rs"]
+mod imports;
 #[path = "tidy/shells.rs"]
 mod shells;
 
@@ -67,7 +73,7 @@ const IMPURE: [&str; 12] = [
 /// normal tail, and the crate `libm` computes it in software, to the same bits on every platform.
 const COMPUTES_WITH_FLOATS: &str = "crates/grey-health/src/phi_value.rs";
 
-/// The longest a source file may be, in lines.
+/// The longest a source file may be, in lines. A file has one job: split it by job, long before it reaches this limit.
 const MAX_FILE_LINES: usize = 800;
 
 /// Files of a kind, with those in folders below.
@@ -164,65 +170,6 @@ fn client_only_build_has_no_crates_of_servers_or_other_systems() {
             CLUSTER.iter().chain(foreign).filter(|name| crates.contains(**name)).collect();
         assert!(wrong.is_empty(), "the client-only build for {target} has {wrong:?}");
     }
-}
-
-/// The modules that the code of a file imports, as the names after `crate::`.
-fn imported_modules(code: &str) -> BTreeSet<&str> {
-    let name = |text: &'_ str| text.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
-    let mut found = BTreeSet::new();
-    for (_, rest) in code.match_indices("crate::").map(|(at, path)| (at, &code[at + path.len()..])) {
-        let Some(list) = rest.strip_prefix('{') else {
-            found.insert(&rest[..name(rest).unwrap_or(rest.len())]);
-            continue;
-        };
-        let (mut depth, mut begins) = (0, true);
-        for (at, letter) in list.char_indices() {
-            match letter {
-                '{' => depth += 1,
-                '}' if depth == 0 => break,
-                '}' => depth -= 1,
-                ',' if depth == 0 => begins = true,
-                letter if begins && letter.is_alphabetic() => {
-                    let rest = &list[at..];
-                    found.insert(&rest[..name(rest).unwrap_or(rest.len())]);
-                    begins = false;
-                }
-                _ => {}
-            }
-        }
-    }
-    found
-}
-
-#[test]
-fn modules_of_the_node_import_each_other_without_cycles() {
-    let source = root().join("crates/grey-node/src");
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for path in sources(&source) {
-        let below = path.strip_prefix(&source).unwrap();
-        let module = below.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
-        let text = fs::read_to_string(&path).unwrap();
-        let code = text.split("#[cfg(test)]\nmod tests").next().unwrap();
-        let code: String =
-            code.lines().map(|line| line.split("//").next().unwrap()).collect::<Vec<_>>().join("\n");
-        let found = imported_modules(&code).into_iter().filter(|other| *other != module).map(str::to_owned);
-        imports.entry(module.to_owned()).or_default().extend(found);
-    }
-    imports.remove("lib");
-    assert!(
-        imports.len() > 20 && imports["http"].contains("node"),
-        "the imports were not found: {imports:?}"
-    );
-    // Remove modules without imports until nothing changes. The rest imports itself in a circle.
-    while let Some(leaf) =
-        imports.iter().find(|(_, others)| others.is_empty()).map(|(module, _)| module.clone())
-    {
-        imports.remove(&leaf);
-        for others in imports.values_mut() {
-            others.remove(&leaf);
-        }
-    }
-    assert!(imports.is_empty(), "these modules of grey-node depend on a cycle of imports: {imports:#?}");
 }
 
 #[test]
