@@ -4,19 +4,6 @@
 //! latency of submissions.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a bench fails by panicking")]
 
-#[path = "support/figures.rs"]
-mod figures;
-#[path = "../tests/cluster/machine.rs"]
-mod machine;
-#[path = "../tests/cluster/network.rs"]
-mod network;
-#[path = "../tests/support/mod.rs"]
-mod support;
-#[path = "../tests/cluster/switch.rs"]
-mod switch;
-#[path = "../tests/cluster/test_cluster.rs"]
-mod test_cluster;
-
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -24,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use grey_api::{Address, Client, ClusterStatus, JobCreated, Trust};
-use support::{runtime, wait_until};
-use test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{runtime, wait_until};
 
 /// Tasks of the throughput figure, and tasks per request.
 const TASKS: usize = 200_000;
@@ -134,7 +121,7 @@ async fn paced(what: &str, client: impl Fn() -> Client, path: &'static str, body
 
 async fn commits(house: &TestCluster) {
     let p99 = paced("a submission", || client(house), "/v1/tasks", "{\"executor\":\"noop\"}").await;
-    figures::note("consensus_p99_ms", p99.as_secs_f64() * 1_000.0);
+    grey_testkit::figures::note("consensus_p99_ms", p99.as_secs_f64() * 1_000.0);
 }
 
 /// 3 members of etcd on the same disk, if this machine has etcd, to compare the cost of a write. The client

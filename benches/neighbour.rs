@@ -5,26 +5,13 @@
 //! for its end. The loud one has a quota of 10 tasks a second, and sends 1,000. Phases with and without it alternate.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a bench fails by panicking")]
 
-#[path = "support/figures.rs"]
-mod figures;
-#[path = "../tests/cluster/machine.rs"]
-mod machine;
-#[path = "../tests/cluster/network.rs"]
-mod network;
-#[path = "../tests/support/mod.rs"]
-mod support;
-#[path = "../tests/cluster/switch.rs"]
-mod switch;
-#[path = "../tests/cluster/test_cluster.rs"]
-mod test_cluster;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobCreated, JobStatus, Trust};
-use support::{runtime, wait_until};
-use test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{runtime, wait_until};
 
 const PAIRS: usize = 10;
 /// Tasks of the quiet tenant in a phase.
@@ -129,5 +116,5 @@ fn main() {
         "the median rises by {:.0} %, the p99 to {p99:.2} times (medians of the pairs)",
         (p50 - 1.0) * 100.0
     );
-    figures::note("neighbour_p50_ratio", p50);
+    grey_testkit::figures::note("neighbour_p50_ratio", p50);
 }

@@ -6,9 +6,6 @@
 //! with the same key.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
-#[path = "support/figures.rs"]
-mod figures;
-
 use grey_sim::{LoadOptions, Scenario, ScenarioOptions, links};
 
 /// In microseconds.
@@ -70,5 +67,5 @@ fn main() {
         );
         slowest_ms = slowest_ms.max(at(999));
     }
-    figures::note("network_p999_ms", slowest_ms as f64);
+    grey_testkit::figures::note("network_p999_ms", slowest_ms as f64);
 }

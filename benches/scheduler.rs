@@ -13,9 +13,6 @@
 //! before and after tasks were submitted singly, and before and after an array.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 
-#[path = "support/figures.rs"]
-mod figures;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -286,5 +283,5 @@ fn main() {
     ] {
         lowest = lowest.min(measure(workers, tenants, pending, false));
     }
-    figures::note("scheduler_placements_per_s", lowest);
+    grey_testkit::figures::note("scheduler_placements_per_s", lowest);
 }

@@ -2,27 +2,11 @@
 //! acknowledged job is lost, no task is done twice, and all servers reach the same state. `cargo xtask chaos`
 //! adds sustained load: one tenant with a backlog, and one whose tasks must start soon all the same. With `--waiting`,
 //! many other tenants have more tasks than the workers can run.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "cluster/crowd.rs"]
 mod crowd;
-#[path = "cluster/load.rs"]
 mod load;
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/metrics_check.rs"]
 mod metrics_check;
-#[path = "cluster/network.rs"]
-mod network;
-#[path = "cluster/restored.rs"]
 mod restored;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/tenant.rs"]
-mod tenant;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,14 +15,14 @@ use std::time::{Duration, Instant};
 
 use crowd::Crowd;
 use grey_core::NEWEST_FEATURE_LEVEL;
+use grey_testkit::cluster::{ON_SMALL_DISK, TestCluster};
+use grey_testkit::network::Network;
+use grey_testkit::switch::Weather;
+use grey_testkit::tenant::{EndsWithMe, agree, done, settle, submit};
+use grey_testkit::{EARLIER_VERSION, STATE_MIB, grey_binary, kill, wait_until};
 use load::Load;
 use metrics_check::metrics_are_true;
-use network::Network;
 use restored::restore_from_snapshot;
-use support::{BINARY, EARLIER_VERSION, STATE_MIB, kill, wait_until};
-use switch::Weather;
-use tenant::{EndsWithMe, agree, done, settle, submit};
-use test_cluster::{ON_SMALL_DISK, TestCluster};
 
 /// Minutes of faults under sustained load (`cargo xtask chaos --minutes 10`). If it is not set, one round without load.
 const MINUTES: &str = "GREY_CHAOS_MINUTES";
@@ -246,7 +230,7 @@ impl Chaos {
                     println!("no server has an earlier version");
                     return;
                 };
-                for version in [BINARY.as_ref(), Path::new(&earlier), BINARY.as_ref()] {
+                for version in [grey_binary().as_ref(), Path::new(&earlier), grey_binary().as_ref()] {
                     self.cluster.install(version, None);
                     self.restart_all();
                 }
@@ -345,7 +329,8 @@ impl Chaos {
                 elections += now - term;
                 (term + 1..=now).for_each(|term| println!("no fault, and yet:\n{}", self.election(term)));
                 let acknowledged = std::thread::scope(|scope| {
-                    let tenant = scope.spawn(|| submit(&self.cluster, &[BINARY.as_ref()], &ends, keys));
+                    let tenant =
+                        scope.spawn(|| submit(&self.cluster, &[grey_binary().as_ref()], &ends, keys));
                     let end = EndsWithMe(&ends);
                     self.strike(fault);
                     drop(end);
@@ -450,10 +435,9 @@ fn process_and_link_faults_lose_or_repeat_no_acknowledged_work() {
 #[test]
 fn cable_faults_lose_or_repeat_no_acknowledged_work() {
     let faults = chosen(&CABLE_FAULTS);
-    match Network::lay() {
-        Ok(network) if !faults.is_empty() => torment(TestCluster::of_three_on(network), &faults),
-        Ok(_) => {}
-        // The switch of the other test covers the same faults, except for stalled connections.
-        Err(reason) => println!("this machine allows no network namespaces: {reason}"),
+    if !faults.is_empty()
+        && let Some(network) = Network::lay()
+    {
+        torment(TestCluster::of_three_on(network), &faults);
     }
 }

@@ -1,90 +1,46 @@
 //! A cluster of several processes: servers that create and join it, workers, and its state after some of them
 //! were killed.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "cluster/admission.rs"]
 mod admission;
-#[path = "cluster/backup.rs"]
 mod backup;
-#[path = "cluster/bombs.rs"]
 mod bombs;
-#[path = "cluster/browser.rs"]
 mod browser;
-#[path = "cluster/client_certificate.rs"]
 mod client_certificate;
-#[path = "cluster/copied_disks.rs"]
 mod copied_disks;
-#[path = "cluster/cosign.rs"]
 mod cosign;
-#[path = "cluster/damaged_blobs.rs"]
 mod damaged_blobs;
-#[path = "cluster/deletion.rs"]
 mod deletion;
-#[path = "cluster/exec.rs"]
 mod exec;
-#[path = "cluster/expired_certificates.rs"]
 mod expired_certificates;
-#[path = "cluster/falsify.rs"]
-mod falsify;
-#[path = "cluster/follow.rs"]
 mod follow;
-#[path = "cluster/hung_servers.rs"]
 mod hung_servers;
-#[path = "cluster/lag.rs"]
 mod lag;
-#[path = "cluster/leadership_change.rs"]
 mod leadership_change;
-#[path = "cluster/login.rs"]
 mod login;
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/maintenance.rs"]
 mod maintenance;
-#[path = "cluster/mounts.rs"]
 mod mounts;
-#[path = "cluster/network.rs"]
-mod network;
-#[path = "cluster/no_quorum.rs"]
 mod no_quorum;
-#[path = "cluster/quarantine.rs"]
 mod quarantine;
-#[path = "cluster/rekey.rs"]
 mod rekey;
-#[path = "cluster/schedules.rs"]
 mod schedules;
-#[path = "cluster/secrets.rs"]
 mod secrets;
-#[path = "cluster/servers.rs"]
 mod servers;
-#[path = "cluster/shortage.rs"]
 mod shortage;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
-#[path = "cluster/token_renewal.rs"]
 mod token_renewal;
-#[path = "cluster/traces.rs"]
 mod traces;
-#[path = "cluster/unplaceable_tasks.rs"]
 mod unplaceable_tasks;
-#[path = "cluster/upgrade.rs"]
 mod upgrade;
-#[path = "cluster/verification.rs"]
 mod verification;
-#[path = "cluster/waiting_times.rs"]
 mod waiting_times;
-#[path = "cluster/webhooks.rs"]
 mod webhooks;
-#[path = "cluster/weights.rs"]
 mod weights;
 
-use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
-use support::metrics::{exposed, free_port, listed, scrape};
-use support::{Ran, is_alive, kill, wait_until};
-use test_cluster::TestCluster;
+
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::metrics::{exposed, free_port, listed, scrape};
+use grey_testkit::{Ran, is_alive, kill, wait_until};
+use serde_json::Value;
 
 /// Name of the leader, if the node list has it.
 fn leader(cluster: &TestCluster) -> Option<String> {
@@ -374,9 +330,9 @@ fn joined_server_has_earlier_history_and_can_replace_old_server() {
     assert_eq!((ran.status, ran.text.as_str()), (0, "on\n"), "{}", ran.errors);
 }
 
-fn recover(cluster: &TestCluster, name: &str, more: &[&str]) -> support::Ran {
+fn recover(cluster: &TestCluster, name: &str, more: &[&str]) -> Ran {
     let mut command = cluster.command(&[&["cluster", "recover"], more].concat());
-    support::Ran::of(command.env("GREY_DATA", cluster.path(name)).output().unwrap())
+    Ran::of(command.env("GREY_DATA", cluster.path(name)).output().unwrap())
 }
 
 #[test]
@@ -472,7 +428,7 @@ fn snapshot_restores_whole_cluster_on_new_server() {
         let mut command = cluster.command(&arguments);
         let listen = cluster.address(4).trim_start_matches("https://").to_owned();
         command.env("GREY_DATA", cluster.path(name)).env("GREY_LISTEN", listen);
-        support::Ran::of(command.output().unwrap())
+        Ran::of(command.output().unwrap())
     };
     // `restore` writes nothing for a damaged backup, another cluster's root key or a directory in use.
     let mut bytes = std::fs::read(cluster.path("all.snapshot")).unwrap();
@@ -509,7 +465,7 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     assert_eq!(cluster.grey(&["job", "cancel", waits["job"].as_str().unwrap()]).status, 0);
     cluster.start_worker("w2");
     let mut command = cluster.command(&["run", "--", "echo", "hers"]);
-    let ran = support::Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
+    let ran = Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
     assert_eq!((ran.status, ran.text.as_str()), (0, "hers\n"), "{}", ran.errors);
     let made =
         cluster.command(&["job", "list"]).env("GREY_TOKEN", restored_token(&cluster)).output().unwrap();
@@ -532,15 +488,15 @@ fn tenant_token_runs_tasks_on_every_server_and_lists_no_nodes() {
     for number in 1..=3 {
         let mut command = cluster.command(&["run", "--", "echo", "hers"]);
         command.env("GREY_TOKEN", token).env("GREY_ADDR", cluster.address(number));
-        let ran = support::Ran::of(command.output().unwrap());
+        let ran = Ran::of(command.output().unwrap());
         assert_eq!((ran.status, ran.text.as_str()), (0, "hers\n"), "{}", ran.errors);
         let mut command = cluster.command(&["node", "list"]);
         command.env("GREY_TOKEN", token).env("GREY_ADDR", cluster.address(number));
-        let ran = support::Ran::of(command.output().unwrap());
+        let ran = Ran::of(command.output().unwrap());
         assert_eq!(ran.status, 3, "{}", ran.errors);
         let mut command = cluster.command(&["job", "list"]);
         command.env("GREY_TOKEN", "grey-token-1.AAAA").env("GREY_ADDR", cluster.address(number));
-        assert_eq!(support::Ran::of(command.output().unwrap()).status, 3);
+        assert_eq!(Ran::of(command.output().unwrap()).status, 3);
     }
 }
 
@@ -614,7 +570,7 @@ fn client_refuses_data_directory_of_a_server_as_local_cluster() {
     let cluster = TestCluster::founded(1);
     let directory = cluster.data_seen("s1");
     std::fs::remove_file(directory.join("root.key")).unwrap();
-    let home = support::Home::new();
+    let home = grey_testkit::Home::new();
     for command in [&["cluster", "status"][..], &["dev"]] {
         let ran = home.grey(&[command, &["--data-dir", directory.to_str().unwrap()]].concat());
         assert!(ran.status != 0 && ran.errors.contains("of a server or worker"), "{}", ran.errors);

@@ -1,16 +1,9 @@
 //! Compatibility with revision 4d711f0: data that it stored, proofs that it signed and input that it accepted
 //! still work. They are below `tests/compat/4d711f0`.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "compat/interfaces.rs"]
 mod interfaces;
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "compat/schema.rs"]
 mod schema;
-#[path = "compat/stored.rs"]
 mod stored;
-mod support;
 
 use std::path::PathBuf;
 

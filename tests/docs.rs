@@ -1,5 +1,4 @@
 //! Checks of the documentation: every error code has its page, every page a valid example, and every link a target.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::{Path, PathBuf};
 

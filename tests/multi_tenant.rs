@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod simulation;
-mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -15,9 +14,9 @@ use grey_core::{
     TaskDefaults, TaskId, TaskRange, TaskSpec, TenantId,
 };
 use grey_proof::Digest;
+use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::{Home, kill};
 use simulation::{Simulation, WALL_MS, task};
-use support::metrics::{free_port, scrape};
-use support::{Home, kill};
 
 /// The duration of every attempt, in milliseconds.
 const ATTEMPT_MS: u64 = 100;
@@ -302,7 +301,7 @@ fn test_observability_separation() {
     let as_red = |arguments: &[&str]| {
         let mut command = home.command(arguments);
         command.env("GREY_ADDR", said["address"].as_str().unwrap()).env("GREY_TOKEN", token.trim());
-        support::Ran::of(command.env_remove("GREY_DATA").output().unwrap())
+        grey_testkit::Ran::of(command.env_remove("GREY_DATA").output().unwrap())
     };
     assert_eq!(as_red(&["tenant", "list", "-o", "name"]).text, "red\n");
     assert_eq!(as_red(&["job", "list", "-o", "name"]).text.lines().count(), 3);
@@ -325,7 +324,7 @@ fn waiting_task_names_limit_of_its_tenant_and_larger_one_is_refused() {
     };
     file("job.json", "16MiB");
     assert_eq!(home.grey(&["submit", "-t", "red", "job.json"]).status, 0);
-    support::wait_until("a task runs", || {
+    grey_testkit::wait_until("a task runs", || {
         home.json(&["task", "status", "t1", "--json"])["state"] == "running"
     });
     let explained = home.json(&["task", "explain", "t2", "--json"]);

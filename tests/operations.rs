@@ -1,14 +1,11 @@
 //! Runs every command of docs/operations.md and docs/tenants.md, on machines that are directories of this one.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-
-mod support;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use support::{Home, Ran, wait_until};
+use grey_testkit::{Home, Ran, wait_until};
 
 /// A step of the page.
 enum Step {

@@ -1,98 +1,50 @@
 //! The real binary as users run it, also when something is killed, full, in use or damaged.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "process/admission.rs"]
 mod admission;
-#[path = "process/api_address.rs"]
 mod api_address;
-#[path = "process/api_clients.rs"]
 mod api_clients;
-#[path = "process/api_document.rs"]
 mod api_document;
-#[path = "process/api_events.rs"]
 mod api_events;
-#[path = "process/api_start.rs"]
 mod api_start;
-#[path = "process/api_tasks.rs"]
 mod api_tasks;
-#[path = "process/arguments.rs"]
 mod arguments;
-#[path = "process/audit.rs"]
 mod audit;
-#[path = "process/bench.rs"]
 mod bench;
-#[path = "process/client_only.rs"]
 mod client_only;
-#[path = "process/completions.rs"]
 mod completions;
-#[path = "process/contexts.rs"]
 mod contexts;
-#[path = "process/deletion.rs"]
 mod deletion;
-#[path = "process/fairness.rs"]
 mod fairness;
-#[path = "process/faults.rs"]
 mod faults;
-#[path = "process/flows.rs"]
 mod flows;
-#[path = "process/follow.rs"]
 mod follow;
-#[path = "process/formats.rs"]
 mod formats;
-#[path = "process/habits.rs"]
 mod habits;
-#[path = "process/http.rs"]
 mod http;
-#[path = "process/limits.rs"]
 mod limits;
-#[path = "process/metrics.rs"]
 mod metrics;
-#[path = "process/object_storage.rs"]
 mod object_storage;
-#[path = "process/old_kernel.rs"]
 mod old_kernel;
-#[path = "process/open_requests.rs"]
 mod open_requests;
-#[path = "process/package.rs"]
 mod package;
-#[path = "process/proxy.rs"]
 mod proxy;
-#[path = "process/retention.rs"]
 mod retention;
-#[path = "process/routes.rs"]
 mod routes;
-#[path = "process/run_files.rs"]
 mod run_files;
-#[path = "process/run_output.rs"]
 mod run_output;
-#[path = "process/schedules.rs"]
 mod schedules;
-#[path = "process/secrets.rs"]
 mod secrets;
-#[path = "process/short_forms.rs"]
 mod short_forms;
-mod support;
-#[path = "process/task_files.rs"]
 mod task_files;
-#[path = "process/task_options.rs"]
 mod task_options;
-#[path = "process/task_streams.rs"]
 mod task_streams;
-#[path = "process/tenants.rs"]
 mod tenants;
-#[path = "process/terminal.rs"]
 mod terminal;
-#[path = "process/top.rs"]
 mod top;
-#[path = "process/traces.rs"]
 mod traces;
-#[path = "process/usage.rs"]
 mod usage;
-#[path = "process/watching.rs"]
 mod watching;
-#[path = "process/web_page.rs"]
 mod web_page;
-#[path = "process/webhooks.rs"]
 mod webhooks;
 
 use std::io::{Read, Write};
@@ -102,8 +54,8 @@ use std::process::{Command, Stdio};
 
 use grey_api::{ErrorCode, JobCreated, JobStatus};
 use grey_proof::StreamDigest;
+use grey_testkit::{Home, Ran, code, finish, is_alive, kill, processes_with, wait_until};
 use serde_json::Value;
-use support::{Home, Ran, code, finish, is_alive, kill, processes_with, wait_until};
 
 #[test]
 fn run_forwards_task_streams_and_status_and_reports_on_stderr() {
@@ -481,7 +433,7 @@ fn proof_verifies_elsewhere_with_exported_root_and_changes_are_refused() {
     assert!(ran.text.contains("The proof holds, under a local root."));
     assert!(!elsewhere.data().exists(), "checking starts nothing");
     let mut piped = Command::new("sh");
-    piped.args(["-c", "cat p.json | \"$0\" verify --root root.json /dev/stdin", support::BINARY]);
+    piped.args(["-c", "cat p.json | \"$0\" verify --root root.json /dev/stdin", grey_testkit::grey_binary()]);
     let ran = Ran::of(piped.current_dir(elsewhere.path("")).output().unwrap());
     assert!(ran.text.contains("The proof holds"), "{}{}", ran.text, ran.errors);
     // A pipe takes these bytes only if the command copies them. A kill leaves no copy.

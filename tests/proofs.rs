@@ -1,27 +1,16 @@
 //! Proofs of real clusters before 2 verifiers: `grey verify`, and `proofs/verifier.py`, which was written from the page
 //! `docs/proofs.md` alone. The page is sufficient as long as both say the same.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "proofs/alterations.rs"]
 mod alterations;
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/network.rs"]
-mod network;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use alterations::{Altered, alterations};
 use grey_proof::{Evidence, Proof, RootFile};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Home, Ran, require, wait_until};
 use serde_json::Value;
-use support::{Home, Ran, wait_until};
-use test_cluster::TestCluster;
 
 const VERIFIER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/verifier.py");
 /// A file name for the proof of a task with outputs, and one for the proof of a task between others.
@@ -33,13 +22,9 @@ struct Verifiers {
 }
 
 impl Verifiers {
-    /// `None`, and a message, without Python.
+    /// `None` without Python.
     fn new(root: &[u8]) -> Option<Verifiers> {
-        let python = "import sys; sys.exit(sys.version_info < (3, 10))";
-        if !Command::new("python3").args(["-c", python]).status().is_ok_and(|status| status.success()) {
-            eprintln!("the page of proofs was not tested: python3 from 3.10 on is missing");
-            return None;
-        }
+        require("python3").then_some(())?;
         let home = Home::new();
         std::fs::write(home.path("root.json"), root).unwrap();
         Some(Verifiers { home })

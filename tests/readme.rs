@@ -1,11 +1,8 @@
 //! Runs every command of the README.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-
-mod support;
 
 use std::process::{Command, Stdio};
 
-use support::{Home, Ran};
+use grey_testkit::{Home, Ran};
 
 #[test]
 fn readme_commands_work_in_empty_directory() {

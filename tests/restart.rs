@@ -1,23 +1,12 @@
 //! Workers that restart while tasks run: the tasks continue, count once, and never run twice at the same time.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/network.rs"]
-mod network;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
 
 use std::ops::Deref;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{is_alive, kill, wait_until};
 use serde_json::Value;
-use support::{is_alive, kill, wait_until};
-use test_cluster::TestCluster;
 
 /// Held by the running test. A worker has to restart within its lease of a few seconds, which may fail if all
 /// tests start theirs at once.
@@ -153,7 +142,7 @@ fn a_restarted_worker_does_not_read_its_whole_binary_again() {
     let counters = std::fs::read_to_string(format!("/proc/{}/io", cluster.process_id("w1"))).unwrap();
     let read = counters.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap();
     let read_bytes: u64 = read.parse().unwrap();
-    let binary_bytes = std::fs::metadata(support::BINARY).unwrap().len();
+    let binary_bytes = std::fs::metadata(grey_testkit::grey_binary()).unwrap().len();
     assert!(read_bytes < binary_bytes / 2, "it read {read_bytes} bytes; its binary has {binary_bytes}");
 }
 
@@ -327,7 +316,7 @@ fn terminated_worker_leaves_running_task_to_its_successor() {
     assert_eq!(waited.status, 0, "{}", waited.errors);
     assert_eq!(only_task(&cluster, &job)["attempt"], attempt);
     // A second worker on the same directory is refused, also while a shim is there.
-    let second = support::Ran::of(cluster.worker_command("w1", None).output().unwrap());
+    let second = grey_testkit::Ran::of(cluster.worker_command("w1", None).output().unwrap());
     assert!(second.status == 1 && second.errors.contains("is in use by process"), "{}", second.errors);
 }
 
@@ -360,7 +349,7 @@ fn assigned_task_with_inputs_says_that_its_worker_prepares_them() {
     let says_so = |number: usize| {
         wait_until("the worker is there", || cluster.workers() == 1);
         cluster.grey(&["node", "release", "w1"]);
-        support::kill(cluster.process_id("w1"), "STOP");
+        grey_testkit::kill(cluster.process_id("w1"), "STOP");
         assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
         let mut reason = Value::Null;
         wait_until("the task is assigned, or its worker is lost", || {
@@ -368,7 +357,7 @@ fn assigned_task_with_inputs_says_that_its_worker_prepares_them() {
             reason = task["reason"].clone();
             task["state"] == "assigned" || cluster.workers() == 0
         });
-        support::kill(cluster.process_id("w1"), "CONT");
+        grey_testkit::kill(cluster.process_id("w1"), "CONT");
         reason == "worker w1 (w1) prepares its inputs"
     };
     // On a busy machine, the silence of the worker can be noticed first.
@@ -453,6 +442,6 @@ fn task_that_is_lost_in_its_retry_does_not_end_with_its_earlier_failure() {
     assert!(cluster.grey(&["job", "wait", "j1"]).errors.contains("lost its worker"));
     let asked = serde_json::json!({ "tasks": ["t1"] });
     let ended: serde_json::Value =
-        support::runtime().block_on(cluster.client(1).post("/v1/tasks/ended", &asked, None)).unwrap();
+        grey_testkit::runtime().block_on(cluster.client(1).post("/v1/tasks/ended", &asked, None)).unwrap();
     assert!(ended["ended"][0]["state"] == "failed" && ended["ended"][0]["result"].is_null(), "{ended}");
 }

@@ -2,38 +2,22 @@
 //! quotes are signed under a root that the test makes, and go through the same verification.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "../crates/grey-attest/tests/tpm/authority.rs"]
-#[allow(dead_code, reason = "the tests of the crate use the rest")]
-mod authority;
-#[path = "security/enclave.rs"]
-mod enclave;
-#[path = "security/log_commands.rs"]
-mod log_commands;
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/network.rs"]
-mod network;
-#[path = "security/node_calls.rs"]
-mod node_calls;
-#[path = "../crates/grey-attest/tests/tpm/simulator.rs"]
-#[allow(dead_code, reason = "the tests of the crate use the rest")]
-mod simulator;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
+/// The files in `tests/security`.
+mod security {
+    pub mod enclave;
+    pub mod log_commands;
+    pub mod node_calls;
+}
 
-use authority::Authority;
-use enclave::{Behaviour, Enclave};
 use grey_api::{ENDPOINTS, Right};
 use grey_proof::{Certificate, Digest, ProofError, Role, SigningKey};
-use log_commands::{WAYS, Way};
-use node_calls::{Callers, calls, credentials, is_let_in};
+use grey_testkit::attest::{Authority, Simulator};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
+use security::enclave::{Behaviour, Enclave};
+use security::log_commands::{WAYS, Way};
+use security::node_calls::{Callers, calls, credentials, is_let_in};
 use serde_json::Value;
-use simulator::Simulator;
-use support::wait_until;
-use test_cluster::TestCluster;
 
 const HOUR_S: i64 = 3_600;
 /// The measurement of the laboratory's enclave.
@@ -411,7 +395,7 @@ fn every_call_between_nodes_is_refused_to_nodes_that_may_not_make_it() {
         let directory = cluster.path(kind);
         let identity = directory.exists().then(|| credentials(&directory));
         for (call, callers) in &calls {
-            let let_in = support::runtime().block_on(is_let_in(server, identity.as_ref(), call));
+            let let_in = grey_testkit::runtime().block_on(is_let_in(server, identity.as_ref(), call));
             assert_eq!(let_in, is_of(*callers, kind), "{kind} calls {call}");
         }
     }
@@ -454,7 +438,7 @@ fn every_command_of_the_log_has_a_restricted_way_into_it() {
 
 #[test]
 fn offline_appraisal_applies_the_minimum_tier() {
-    let home = support::Home::new();
+    let home = grey_testkit::Home::new();
     let enclave = Enclave::start(&home.path("enclave"));
     let (quote, collateral) = enclave.recorded_degraded();
     std::fs::write(home.path("quote"), quote).unwrap();

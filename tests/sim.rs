@@ -1,5 +1,4 @@
 //! `grey sim` as users run it: a seed gives the same run in every process, and a failure has a command to repeat it.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::process::{Command, Output};
 

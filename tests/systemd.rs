@@ -1,9 +1,5 @@
 //! Tests the units of deploy/systemd as docs/operations.md describes them, under a systemd in namespaces of its
-//! own. They need root, systemd and the tools that `tests/systemd/boot.sh` looks for. Elsewhere, they print
-//! what is missing, and check nothing.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
-
-mod support;
+//! own. They need root, systemd and the tools that `tests/systemd/boot.sh` looks for.
 
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
@@ -12,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use support::{BINARY, Ran, wait_until};
+use grey_testkit::{Ran, grey_binary, missing, require, wait_until};
 
 /// Held by the running test. A crashed worker has to restart within its lease of a few seconds.
 static TURN: Mutex<()> = Mutex::new(());
@@ -43,24 +39,13 @@ struct Machine {
 impl Machine {
     /// Boots a machine; `None` if this one does not allow it.
     fn boot() -> Option<Machine> {
-        let says_why = |why: &str| eprintln!("not shown here: {}", why.trim());
-        if !rustix::process::geteuid().is_root() {
-            says_why("only root may start a systemd of its own");
-            return None;
-        }
-        let alone = |command: &[&str]| {
-            let mut unshare = Command::new("unshare");
-            unshare.arg("--mount").args(command);
-            unshare
-        };
-        if !alone(&["true"]).output().is_ok_and(|ran| ran.status.success()) {
-            says_why("`unshare --mount` makes no namespace");
-            return None;
-        }
+        (require("root") && require("systemd")).then_some(())?;
         let here = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
         let place = tempfile::tempdir().unwrap();
-        let mut boot = alone(&[here.join("tests/systemd/boot.sh").to_str().unwrap()])
-            .args([place.path(), BINARY.as_ref(), &here.join("deploy/systemd")])
+        let mut boot = Command::new("unshare")
+            .arg("--mount")
+            .arg(here.join("tests/systemd/boot.sh"))
+            .args([place.path(), grey_binary().as_ref(), &here.join("deploy/systemd")])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -74,7 +59,7 @@ impl Machine {
             let mut why = String::new();
             boot.stderr.take().unwrap().read_to_string(&mut why).unwrap();
             assert_eq!(boot.wait().unwrap().code(), Some(CANNOT), "{why}");
-            says_why(&why);
+            missing("systemd", &why);
             return None;
         };
         let machine = Machine { boot, systemd, environment: Vec::new(), _place: place };

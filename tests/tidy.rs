@@ -1,13 +1,8 @@
 //! Rules of the workspace: allowed imports between crates and folders, the length of files, and no leftovers.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "tidy/folder_tests.rs"]
 mod folder_tests;
-#[path = "tidy/folders.rs"]
 mod folders;
-#[path = "tidy/imports.rs"]
 mod imports;
-#[path = "tidy/shells.rs"]
 mod shells;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 19] = [
+const MAY_IMPORT: [(&str, &[&str]); 20] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -34,6 +29,7 @@ const MAY_IMPORT: [(&str, &[&str]); 19] = [
     ("tree", &["proof"]),
     ("attest", &["core", "proof"]),
     ("wire", &["proof", "core"]),
+    ("testkit", &["api", "attest", "replica", "store"]),
     (
         "node",
         &[
@@ -159,7 +155,7 @@ fn client_only_build_has_no_crates_of_servers_or_other_systems() {
         let tree = tree.args(["--prefix", "none", "--target", target]).current_dir(root()).output().unwrap();
         let errors = String::from_utf8_lossy(&tree.stderr);
         if errors.contains("failed to download") {
-            eprintln!("the crates for {target} were not checked: they cannot be downloaded");
+            grey_testkit::missing("crates.io", &format!("the crates for {target} cannot be downloaded"));
             continue;
         }
         assert!(tree.status.success(), "{errors}");

@@ -2,18 +2,6 @@
 //! REVISION` builds the earlier one and runs this; there is nothing to run without it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "cluster/machine.rs"]
-mod machine;
-#[path = "cluster/network.rs"]
-mod network;
-mod support;
-#[path = "cluster/switch.rs"]
-mod switch;
-#[path = "cluster/tenant.rs"]
-mod tenant;
-#[path = "cluster/test_cluster.rs"]
-mod test_cluster;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,9 +9,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use grey_core::NEWEST_FEATURE_LEVEL;
-use support::{BINARY, Ran, finish, wait_until};
-use tenant::{EndsWithMe, TASKS, settle, submit, submit_one};
-use test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::tenant::{EndsWithMe, TASKS, settle, submit, submit_one};
+use grey_testkit::{Ran, finish, grey_binary, wait_until};
 
 /// Variable with the path of the earlier binary.
 const FROM: &str = "GREY_UPGRADE_FROM";
@@ -47,13 +35,13 @@ enum Version {
 
 impl Upgrade {
     fn binaries(&self) -> [&Path; 2] {
-        [&self.earlier, Path::new(BINARY)]
+        [&self.earlier, Path::new(grey_binary())]
     }
 
     fn install(&self, version: Version) {
         match version {
             Version::Earlier => self.cluster.install(&self.earlier, Some(EARLIER_LIMIT)),
-            Version::New => self.cluster.install(Path::new(BINARY), None),
+            Version::New => self.cluster.install(Path::new(grey_binary()), None),
         }
     }
 
@@ -86,7 +74,11 @@ impl Upgrade {
         let begun = Instant::now();
         let (long, go) = (self.next_key, self.cluster.path(&format!("go{}", self.next_key)));
         let script = format!("until test -e '{}'; do sleep 0.02; done", go.display());
-        assert!(submit_one(&self.cluster, Path::new(BINARY), long, &script), "{}", self.cluster.said("s1"));
+        assert!(
+            submit_one(&self.cluster, Path::new(grey_binary()), long, &script),
+            "{}",
+            self.cluster.said("s1")
+        );
         self.acknowledged.insert(long);
         let job = self.job(long);
         wait_until("the long tasks run", || {
@@ -233,7 +225,7 @@ impl Upgrade {
 
 fn earlier() -> PathBuf {
     let path = std::env::var(FROM).expect("`cargo xtask upgrade --from REVISION` runs this");
-    let (earlier, new) = (std::fs::read(&path).unwrap(), std::fs::read(BINARY).unwrap());
+    let (earlier, new) = (std::fs::read(&path).unwrap(), std::fs::read(grey_binary()).unwrap());
     assert!(earlier != new, "{path} is the very binary that is upgraded to");
     PathBuf::from(path)
 }

@@ -60,6 +60,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: test
+          tests: true
       - run: cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

@@ -40,6 +40,12 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: test
+          tests: true
+      - run: .ci/client
+        if: matrix.suite == 'process'
+      - name: Install cargo-deny
+        run: cargo xtask security --only licenses
+        if: matrix.suite == 'pipelines'
       - run: cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}
@@ -65,6 +71,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: clients
+          tests: true
       - run: cargo xtask test --client "$CLIENT"
         env:
           CLIENT: ${{ matrix.client }}
@@ -84,6 +91,8 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: coverage
+          tests: true
+      - run: .ci/client
       - run: cargo xtask coverage
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         if: always()
@@ -111,6 +120,7 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: test
+          tests: true
       - run: cargo xtask nightly "$PART"
         env:
           PART: ${{ matrix.part }}

@@ -1,4 +1,4 @@
-//! Cost of each part for 1,000 tasks. Run it with `cargo bench --bench parts`.
+//! Cost of each part for 1,000 tasks. Run it with `cargo bench -p grey-microbench --bench parts`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a benchmark fails by panicking")]
 
 use std::sync::{Arc, LazyLock};
@@ -15,14 +15,6 @@ use grey_core::{
 use grey_proof::{Digest, ReportHeader, SigningKey, derive_seed, merkle_root};
 use grey_replica::{HardState, LogEntry, LogEntryKind, PersistBatch};
 use grey_store::{DirectoryDisk, Storage, StorageOptions};
-
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "a server also checks roles and its log, and the module has tests"
-)]
-#[path = "../crates/grey-replica/src/invariants.rs"]
-mod invariants;
 
 const TASKS: u32 = 1_000;
 
@@ -223,7 +215,7 @@ fn core(criterion: &mut Criterion) {
             let index = state.applied_index();
             group.bench_function(format!("invariants of a {entry}/{name}"), |bencher| {
                 bencher.iter(|| {
-                    let mut invariants = invariants::Invariants::new(1, (index - 1, 1));
+                    let mut invariants = grey_replica::Invariants::new(1, (index - 1, 1));
                     invariants.applied(index, 1, &state, &applied);
                     assert_eq!(invariants.count(), 0);
                 });

@@ -1,5 +1,5 @@
 //! Statements per second that become leaves of a report, for both versions in turn. Run it with
-//! `cargo bench -p grey-proof`.
+//! `cargo bench -p grey-microbench --bench statements`.
 #![allow(clippy::unwrap_used, reason = "a benchmark fails by panicking")]
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{WAITING, wait_until};
 use serde_json::{Value, json};
 
-use crate::load::Load;
-use crate::support::{WAITING, wait_until};
-use crate::test_cluster::TestCluster;
+use super::load::Load;
 
 /// Number of tenants (`--tenants 1000`).
 const TENANTS: &str = "GREY_CHAOS_TENANTS";

@@ -7,11 +7,10 @@ use std::sync::{Mutex, RwLock};
 use std::thread::Scope;
 use std::time::{Duration, Instant, SystemTime};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::tenant::EndsWithMe;
+use grey_testkit::{WAITING, wait_until};
 use serde_json::{Value, json};
-
-use crate::support::{WAITING, wait_until};
-use crate::tenant::EndsWithMe;
-use crate::test_cluster::TestCluster;
 
 /// Keeps a backlog.
 const BUSY: &str = "busy";

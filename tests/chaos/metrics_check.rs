@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::metrics::scrape;
+use grey_testkit::patience;
 use serde_json::Value;
-
-use crate::support::metrics::scrape;
-use crate::support::patience;
-use crate::test_cluster::TestCluster;
 
 /// How long a server returns the same metrics.
 const METRICS_CACHE: Duration = Duration::from_millis(250);

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use crate::support::metrics::free_port;
-use crate::support::{Ran, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::metrics::free_port;
+use grey_testkit::{Ran, wait_until};
 
 /// Name and data directory of the restored server.
 const NAME: &str = "restored";

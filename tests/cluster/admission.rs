@@ -1,6 +1,6 @@
 //! Refusals of submissions, as a user sees them.
 
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
 
 /// A client repeats a submission to a full queue for a minute. So this test begins before all others, by its name.
 #[test]

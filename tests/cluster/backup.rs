@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::cluster::{ON_SMALL_DISK, TestCluster};
+use grey_testkit::machine::SmallDisk;
+use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::{Ran, wait_until};
 use serde_json::Value;
 
-use crate::machine::SmallDisk;
-use crate::support::metrics::{free_port, scrape};
-use crate::support::{Ran, wait_until};
-use crate::test_cluster::{ON_SMALL_DISK, TestCluster};
-use crate::{check_large, leader, run_large};
+use super::{check_large, leader, run_large};
 
 /// A server with automatic backups.
 fn server(cluster: &TestCluster, name: &str, to: &Path, every: &str, keep: u32) -> Command {
@@ -322,7 +322,7 @@ fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
     let job = "version = 1\n[[task]]\ncommand = ['true']\ninputs = ['job.toml']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
     let job = cluster.json(&["submit", "job.toml"]).unwrap()["job"].as_str().unwrap().to_owned();
-    let (client, runtime, mut backup) = (cluster.client(1), crate::support::runtime(), Vec::new());
+    let (client, runtime, mut backup) = (cluster.client(1), grey_testkit::runtime(), Vec::new());
     let mut body = runtime.block_on(client.download("/v1/cluster/snapshot")).unwrap();
     // Paused downloads count against the limit of snapshots.
     let others = [(); 4].map(|()| runtime.block_on(client.download("/v1/cluster/snapshot")));

@@ -1,8 +1,8 @@
 //! Tasks that use all that they can get: processes, memory and disk. Their worker stays in touch with the servers, and its
 //! other tasks go on.
 
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{missing, wait_until};
 
 /// Tasks that each exceed a limit, with the limit.
 const BOMBS: [(&str, &str); 3] = [
@@ -18,8 +18,7 @@ fn bombs_delay_neither_heartbeats_of_their_worker_nor_other_tasks() {
     wait_until("the worker is there", || cluster.workers() == 1);
     let worker = || cluster.json(&["cluster", "status"]).unwrap()["workers"][0].clone();
     if worker()["sandbox"] != "limits" && worker()["sandbox"] != "full" {
-        println!("not checked, because this machine cannot enforce limits; see `grey doctor`");
-        return;
+        return missing("control-groups", &format!("the worker offers {}", worker()["sandbox"]));
     }
     assert_eq!(cluster.grey(&["cluster", "isolation", "limits"]).status, 0);
     let tasks = BOMBS.map(|(limit, script)| {

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Ran, wait_until, without_ed25519};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, require, wait_until, without_ed25519};
 
 /// Python that verifies as strictly as its version 3.13 does, and prints the status of an answer.
 const REQUEST: &str = "\
@@ -13,14 +13,6 @@ context = ssl.create_default_context(cafile=sys.argv[2])
 context.verify_flags |= ssl.VERIFY_X509_STRICT
 print(urllib.request.urlopen(sys.argv[1] + '/health/live', context=context, timeout=30).status)
 ";
-
-fn exists(program: &str) -> bool {
-    let is_there = Command::new(program).arg("--version").output().is_ok();
-    if !is_there {
-        eprintln!("{program} is missing: its view of the certificates was not tested");
-    }
-    is_there
-}
 
 /// The programs of this machine that get an answer from a server without Ed25519, and the errors of the others.
 fn satisfied(cluster: &TestCluster, server: usize, ca_file: &Path) -> (Vec<&'static str>, String) {
@@ -32,7 +24,7 @@ fn satisfied(cluster: &TestCluster, server: usize, ca_file: &Path) -> (Vec<&'sta
     curl.arg(format!("{address}/health/live"));
     let (mut satisfied, mut errors) = (Vec::new(), String::new());
     for (name, mut command) in [("python3", python), ("curl", curl)] {
-        if exists(name) {
+        if require(name) {
             without_ed25519(&mut command, &cluster.path(""));
             let ran = Ran::of(command.output().unwrap());
             if ran.status == 0 { satisfied.push(name) } else { errors += &ran.errors }
@@ -105,8 +97,7 @@ fn shown(home: &PathBuf, url: &str) -> Ran {
 
 #[test]
 fn chromium_shows_pages_of_server_without_certificate_warning() {
-    if !exists("chromium") || Command::new("certutil").arg("-H").output().is_err() {
-        eprintln!("chromium or certutil is missing: the certificate was not tested in a browser");
+    if !require("chromium") || !require("certutil") {
         return;
     }
     let cluster = TestCluster::founded(1);

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, require, wait_until};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
-
-use crate::support::{Ran, wait_until};
-use crate::test_cluster::TestCluster;
 
 /// Python that verifies as strictly as its version 3.13 does.
 const REQUEST: &str = "\
@@ -37,8 +36,7 @@ fn certificate(cluster: &TestCluster, days: u64) {
 
 #[test]
 fn strict_clients_accept_the_clusters_certificate_or_the_operators() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("python3 is missing: its view of the certificates was not tested");
+    if !require("python3") {
         return;
     }
     // Given: a server that shows the certificate of its cluster.

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::support::{BINARY, Ran, finish, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, finish, grey_binary, wait_until};
 
 /// A cluster of 3 servers, with a copy of the founder's first directory in `founding`.
 fn with_founding_files() -> TestCluster {
@@ -19,7 +19,7 @@ fn with_founding_files() -> TestCluster {
 /// The script with which a container prepares the directory of s1.
 fn join(cluster: &TestCluster) -> Command {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/image");
-    let binaries = Path::new(BINARY).parent().unwrap();
+    let binaries = Path::new(grey_binary()).parent().unwrap();
     let path = format!("{}:{}:{}", scripts.display(), binaries.display(), std::env::var("PATH").unwrap());
     let mut join = cluster.command_of(&scripts.join("grey-join"), &["server"]);
     join.env("PATH", path).env("GREY_NODE_NAME", "s1").env("GREY_FOUNDER", "s1");

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{kill, wait_until};
 use serde_json::Value;
 
-use crate::leader;
-use crate::support::{kill, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// Longer than a proof may wait for a server that does not answer, and shorter than a person would wait.
 const PROMPT: Duration = Duration::from_secs(30);

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 
 fn blob(cluster: &TestCluster, node: &str, content: &str) -> PathBuf {
     let digest = grey_proof::Digest::of(content.as_bytes()).to_string();
@@ -28,7 +28,7 @@ fn worker_and_server_replace_damaged_copies() {
     std::fs::write(blob(&cluster, "w1", &content), "y".repeat(100_000)).unwrap();
     run();
     assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
-    let leader = crate::leader(&cluster).unwrap();
+    let leader = super::leader(&cluster).unwrap();
     std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
     let followed = cluster.grey(&["task", "logs", "t1", "--follow"]);
     assert!(followed.status == 0 && followed.text == content, "{}", followed.errors);

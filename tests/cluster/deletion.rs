@@ -1,8 +1,9 @@
 //! Deleted content disappears from every server, also from one that was down. Copies disappear from workers.
 
-use crate::leader;
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
+
+use super::leader;
 
 /// The task prints it in capitals, because its record keeps the command.
 const SECRET: &str = "CORRECT-HORSE-BATTERY";
@@ -90,7 +91,7 @@ fn new_server_says_that_records_have_expired() {
     cluster.start_new_server(2, &cluster.token("server"));
     wait_until("it leads", || {
         cluster.grey(&["cluster", "transfer", "s2"]);
-        crate::leader(&cluster).as_deref() == Some("s2")
+        super::leader(&cluster).as_deref() == Some("s2")
     });
     // Then: it knows that records are missing.
     wait_until("it says so", || errors(&["job", "status", "j1"]).contains("no longer kept"));
@@ -107,7 +108,7 @@ fn upload_with_the_content_of_a_deleted_job_stays() {
     wait_until("its content is removed", || cluster.blobs("s1") == 1);
     let client = cluster.client(1);
     let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
-    let _: grey_api::BlobCreated = crate::support::runtime().block_on(upload).unwrap();
+    let _: grey_api::BlobCreated = grey_testkit::runtime().block_on(upload).unwrap();
     // When: another deletion causes a scan before a record names the upload.
     let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
     assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
@@ -129,7 +130,7 @@ fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
     // The server cannot tell this upload from that of the attempt, whose report is still to come.
     let client = cluster.client(1);
     let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
-    let _: grey_api::BlobCreated = crate::support::runtime().block_on(upload).unwrap();
+    let _: grey_api::BlobCreated = grey_testkit::runtime().block_on(upload).unwrap();
     assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
     let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
     wait_until("a scan has removed only the other stream", || looked() == Some(23_893));

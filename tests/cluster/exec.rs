@@ -3,10 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{finish, wait_until};
 use serde_json::Value;
-
-use crate::support::{finish, wait_until};
-use crate::test_cluster::TestCluster;
 
 /// Starts a task that runs until it is cancelled, and returns its id.
 fn begun(cluster: &TestCluster) -> String {

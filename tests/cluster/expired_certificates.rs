@@ -1,8 +1,9 @@
 //! A cluster that was off for so long that every certificate of its nodes has expired.
 
-use crate::only_task;
-use crate::support::{Ran, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, wait_until};
+
+use super::only_task;
 
 const MONTH_S: i64 = 35 * 24 * 3_600;
 const ALL: [&str; 4] = ["s1", "s2", "s3", "w1"];

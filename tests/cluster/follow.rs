@@ -2,9 +2,10 @@
 
 use std::fs::File;
 
-use crate::support::{finish, wait_until};
-use crate::test_cluster::TestCluster;
-use crate::{leader, only_task};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{finish, wait_until};
+
+use super::{leader, only_task};
 
 #[test]
 fn followed_log_continues_after_leader_loss_without_duplicates() {

@@ -5,10 +5,10 @@ use std::process::Stdio;
 
 use bytes::Bytes;
 use grey_api::ErrorCode;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{code, finish, kill, wait_until};
 
-use crate::leader;
-use crate::support::{code, finish, kill, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 #[test]
 fn task_keeps_running_when_the_leader_hangs() {

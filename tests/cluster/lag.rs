@@ -1,8 +1,9 @@
 //! A server that was down for so long that the others have dropped log entries that it lacks.
 
-use crate::leader;
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
+
+use super::leader;
 
 #[test]
 fn server_installing_snapshot_also_gets_history_of_ended_jobs() {

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use grey_api::{BlobCreated, Client, ErrorCode, Trust};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{finish, kill, wait_until};
 use tokio::sync::mpsc;
 
-use crate::leader;
-use crate::support::{finish, kill, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// Transfers leadership, and returns the previous leader.
 fn moved(cluster: &TestCluster) -> String {
@@ -434,7 +434,7 @@ fn blocked_server_is_not_ready() {
     let trust = Trust::from_pem(&std::fs::read(cluster.path("ca.pem")).unwrap()).unwrap();
     let is_ready = || {
         let client = Client::new(cluster.address(number).parse().unwrap(), None).with_trust(trust.clone());
-        crate::support::runtime().block_on(client.with_retries(None).get_bytes("/health/ready")).is_ok()
+        grey_testkit::runtime().block_on(client.with_retries(None).get_bytes("/health/ready")).is_ok()
     };
     wait_until("it is ready", is_ready);
     assert_eq!(cluster.grey(&["node", "block", &format!("s{number}")]).status, 0);

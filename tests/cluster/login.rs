@@ -5,13 +5,13 @@ use std::process::Stdio;
 
 use grey_api::{Address, Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated, Trust};
 use grey_proof::{Digest, SigningKey};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::provider::{CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, forged, now_s};
+use grey_testkit::{Ran, runtime, wait_until};
 use ring::hmac;
 use serde_json::{Value, json};
 
-use crate::leader;
-use crate::support::provider::{CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, forged, now_s};
-use crate::support::{Ran, runtime, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 struct Site {
     cluster: TestCluster,
@@ -238,10 +238,7 @@ fn browser_of_this_machine_logs_the_command_line_in() {
 #[test]
 fn id_tokens_that_prove_nothing_are_refused() {
     let mut keys = vec![("ed", Key::ed25519()), ("ec", Key::p256())];
-    match Key::rsa() {
-        Some(rsa) => keys.push(("rsa", rsa)),
-        None => eprintln!("RS256 is not tested: there is no openssl"),
-    }
+    keys.extend(Key::rsa().map(|rsa| ("rsa", rsa)));
     let names: Vec<&str> = keys.iter().map(|(name, _)| *name).collect();
     let site = Site::new(keys);
     let good = site.claims();

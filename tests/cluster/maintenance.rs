@@ -2,11 +2,11 @@
 
 use std::fs::File;
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, kill, wait_until};
 use serde_json::Value;
 
-use crate::leader;
-use crate::support::{Ran, kill, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 #[test]
 fn refused_node_exits_with_status_3_and_logs_reason_as_text_or_json() {

@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 
 /// The reason why a tenant's task with a directory does not start.
 fn reason(cluster: &TestCluster, tenant: &str, mounts: &str) -> String {

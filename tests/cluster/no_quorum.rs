@@ -7,13 +7,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, RetryOptions, Trust};
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, code, finish, kill, runtime, wait_until};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use serde_json::{Value, json};
 
-use crate::leader;
-use crate::support::{Ran, code, finish, kill, runtime, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// Longer than `grey cluster status` waits for anything, and on a slow machine.
 const A_FEW_SECONDS: Duration = Duration::from_secs(30);

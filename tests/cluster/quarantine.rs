@@ -1,7 +1,7 @@
 //! Quarantine of workers: after a single loss and on an operator's order, and not after a loss of all workers at once.
 
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 
 fn health(cluster: &TestCluster, worker: &str) -> Option<String> {
     Some(cluster.node(worker)?["health"].as_str()?.to_owned())

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 use serde_json::Value;
 
-use crate::leader;
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// The issuing key as the cluster's status has it.
 fn issuing_key(cluster: &TestCluster) -> Value {
@@ -37,7 +37,7 @@ fn wait_for_next(cluster: &TestCluster, names: &[&str], before: &Value) -> Value
     issuer(cluster, names[0])
 }
 
-fn rekey(cluster: &TestCluster, root_key: &Path) -> crate::support::Ran {
+fn rekey(cluster: &TestCluster, root_key: &Path) -> grey_testkit::Ran {
     cluster.grey(&["cluster", "rekey", "--root-key", root_key.to_str().unwrap(), "--json"])
 }
 
@@ -222,7 +222,7 @@ fn restored_cluster_has_new_issuing_key_and_proves_earlier_tasks() {
     ];
     let data = cluster.path("restored");
     let mut command = cluster.command(&[&arguments[..], &["--name", "s1"]].concat());
-    let restored = crate::support::Ran::of(command.env("GREY_DATA", &data).output().unwrap());
+    let restored = grey_testkit::Ran::of(command.env("GREY_DATA", &data).output().unwrap());
     assert_eq!(restored.status, 0, "{}", restored.errors);
     std::fs::copy(data.join("operator.token"), cluster.path("operator.token")).unwrap();
     let mut server = cluster.server_command(1, None);
@@ -280,7 +280,7 @@ fn unstorable_certificate_is_used_and_requested_only_once() {
 #[test]
 fn rekey_that_another_one_has_overtaken_says_so() {
     let cluster = TestCluster::founded(1);
-    let (client, runtime, nothing) = (cluster.client(1), crate::support::runtime(), serde_json::json!({}));
+    let (client, runtime, nothing) = (cluster.client(1), grey_testkit::runtime(), serde_json::json!({}));
     let asked = runtime.block_on(client.post("/v1/cluster/authority/request", &nothing, None)).unwrap();
     let certified = grey_node::certify(&cluster.path("root.key"), &asked).unwrap();
     rekeyed(&cluster, 2);

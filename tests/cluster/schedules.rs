@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::leader;
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
+
+use super::leader;
 
 /// The missed runs, one for each hour.
 const RUNS: usize = 30;

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::support::{finish, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{finish, wait_until};
 
 /// Distinctive texts, so that a search finds nothing else.
 const VALUE: &str = "c7d1f0a2-value-of-the-secret";

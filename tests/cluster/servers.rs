@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::falsify::falsify;
+use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::{Ran, wait_until};
 use serde_json::{Value, json};
 
-use crate::falsify::falsify;
-use crate::leader;
-use crate::support::metrics::{free_port, scrape};
-use crate::support::{Ran, wait_until};
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// A few seconds, on a slow machine.
 const SECONDS: Duration = Duration::from_secs(15);

@@ -1,16 +1,14 @@
 //! A worker whose machine lacks something that tasks need: they wait for it, and nothing fails.
 
-use crate::leader;
-use crate::machine::{SmallDisk, within};
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::machine::{SmallDisk, within};
+use grey_testkit::wait_until;
+
+use super::leader;
 
 /// Starts a worker on a small disk, where one can be mounted.
 fn on_small_disk(cluster: &TestCluster) -> Option<SmallDisk> {
-    let Some(disk) = SmallDisk::mount(&cluster.path("disk")) else {
-        println!("no disk of its own can be mounted here");
-        return None;
-    };
+    let disk = SmallDisk::mount(&cluster.path("disk"))?;
     let token = cluster.token("worker");
     let mut command = cluster.worker_command("w1", Some(&token));
     command.env("GREY_DATA", cluster.path("disk/data"));
@@ -21,10 +19,7 @@ fn on_small_disk(cluster: &TestCluster) -> Option<SmallDisk> {
 
 /// Starts the server s2 on a small disk, where one can be mounted, and makes it the leader.
 fn leader_on_small_disk(cluster: &TestCluster) -> Option<SmallDisk> {
-    let Some(disk) = SmallDisk::mount_of_size(&cluster.path("disk"), 64) else {
-        println!("no disk of its own can be mounted here");
-        return None;
-    };
+    let disk = SmallDisk::mount_of_size(&cluster.path("disk"), 64)?;
     let mut command = cluster.server_command(2, Some(&cluster.token("server")));
     command.env("GREY_DATA", cluster.path("disk/data"));
     cluster.spawn("s2", disk.enter(&command));
@@ -153,7 +148,7 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
     wait_until("all servers have the same state", || cluster.voters() == 3 && cluster.states_agree(3));
     wait_until("the new server is ready", || {
         let client = cluster.client(3).with_retries(None);
-        crate::support::runtime().block_on(client.get_bytes("/health/ready")).is_ok()
+        grey_testkit::runtime().block_on(client.get_bytes("/health/ready")).is_ok()
     });
     let led = || cluster.said("s2").matches("leads=true").count();
     let before = led();

@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use crate::support::{Ran, finish};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Ran, finish};
 
 /// A command that has only the default context.
 fn in_context(cluster: &TestCluster, arguments: &[&str]) -> Command {

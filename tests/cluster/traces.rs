@@ -2,10 +2,11 @@
 
 use std::process::Command;
 
-use crate::leader;
-use crate::support::collector::Collector;
-use crate::support::{finish, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::collector::Collector;
+use grey_testkit::{finish, require, wait_until};
+
+use super::leader;
 
 /// A trace that another program started.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
@@ -13,6 +14,9 @@ const PARENT: &str = "b7ad6b7169203331";
 
 #[test]
 fn forwarded_request_is_one_trace_and_worker_exports_attempt_span() {
+    if !require("curl") {
+        return;
+    }
     // Given: two servers and a worker that export their spans.
     let (collector, cluster) = (Collector::new(), TestCluster::new(2));
     let telling = |mut command: Command| {

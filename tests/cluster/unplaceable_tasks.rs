@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::process::Stdio;
 
-use crate::support::{finish, kill, wait_until};
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{finish, kill, wait_until};
 
 #[test]
 fn unplaceable_task_shows_reason_while_it_waits() {

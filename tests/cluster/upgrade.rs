@@ -1,9 +1,8 @@
 //! Two versions side by side. Servers simulate the earlier one with a limit for their feature level.
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 use serde_json::Value;
-
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
 
 const NEW: u64 = grey_core::NEWEST_FEATURE_LEVEL as u64;
 /// The feature level before that of quotas.

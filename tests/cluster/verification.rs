@@ -1,9 +1,8 @@
 //! Verification of tasks by re-execution on other workers.
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::{Home, wait_until};
 use serde_json::Value;
-
-use crate::support::{Home, wait_until};
-use crate::test_cluster::TestCluster;
 
 /// A server and 3 workers.
 fn cluster() -> TestCluster {
@@ -117,7 +116,7 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
     let ask = |task: &str| {
         let mut command = cluster.command(&["task", "verify", task, "--no-wait"]);
         let ran =
-            crate::Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
+            super::Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
         (ran.status, ran.text, ran.errors.replace(task, "TASK"))
     };
     let (foreign, missing) = (ask(&task), ask("t9999"));
@@ -160,7 +159,7 @@ fn verdict_after_the_end_of_a_job_does_not_keep_its_stream_open() {
     let cluster = cluster();
     let task = ended(&cluster, "always", &serde_json::json!({ "command": ["true"], "verify": "always" }));
     wait_until("the task is verified", || verification(&cluster, &task)["verdict"] == "reproduced");
-    let (client, runtime) = (cluster.client(1), crate::support::runtime());
+    let (client, runtime) = (cluster.client(1), grey_testkit::runtime());
     let events_after = |id: &str| {
         let (mut body, mut text) =
             (runtime.block_on(client.stream_after("/v1/jobs/j1/events", Some(id))).unwrap(), Vec::new());

@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::wait_until;
 use serde_json::json;
-
-use crate::support::metrics::{free_port, scrape};
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
 
 #[test]
 fn wait_counts_once_for_a_task_that_was_returned_or_retried() {
@@ -15,7 +14,7 @@ fn wait_counts_once_for_a_task_that_was_returned_or_retried() {
     let mut server = cluster.server_command(1, None);
     server.env("GREY_METRICS_LISTEN", port.to_string());
     cluster.spawn("s1", server);
-    wait_until("the server leads", || crate::leader(&cluster).is_some());
+    wait_until("the server leads", || super::leader(&cluster).is_some());
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     // Each task needs the whole worker, so that the second one is prefetched.

@@ -1,10 +1,11 @@
 //! Webhooks of a cluster: another leader sends what the killed one could not.
 
-use crate::leader;
-use crate::support::metrics::free_port;
-use crate::support::receiver::{Receiver, SECRET};
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::metrics::free_port;
+use grey_testkit::receiver::{Receiver, SECRET};
+use grey_testkit::wait_until;
+
+use super::leader;
 
 #[test]
 fn next_leader_delivers_the_webhooks_of_a_killed_one() {

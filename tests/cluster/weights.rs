@@ -1,10 +1,10 @@
 //! Fair shares of two tenants on a saturated cluster, measured by what their tasks used.
 
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
 use serde_json::Value;
 
-use crate::leader;
-use crate::support::wait_until;
-use crate::test_cluster::TestCluster;
+use super::leader;
 
 /// Processors that the tasks of each tenant reserved times their duration, in milliseconds.
 fn used(cluster: &TestCluster) -> Option<[u64; 2]> {

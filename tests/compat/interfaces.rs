@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::{Home, kill};
 use serde_json::Value;
 
-use crate::schema::{Document, Use};
-use crate::support::metrics::{free_port, scrape};
-use crate::support::{Home, kill};
-use crate::{kept_json, kept_path, kept_text};
+use super::schema::{Document, Use};
+use super::{kept_json, kept_path, kept_text};
 
 #[test]
 fn every_command_and_flag_is_still_accepted() {

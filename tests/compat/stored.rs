@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use grey_testkit::machine::{Clock, Namespaces};
+use grey_testkit::metrics::free_port;
+use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
 use serde_json::Value;
 
-use crate::machine::{Clock, Namespaces};
-use crate::support::metrics::free_port;
-use crate::support::{Home, Ran, kill, wait_until, without_ed25519};
-use crate::{kept_json, kept_path, kept_text};
+use super::{kept_json, kept_path, kept_text};
 
 /// 2 minutes after the data was written. A later clock lets records, contents and certificates expire.
 const NOW_S: i64 = 1_797_534_600;
@@ -175,7 +175,7 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
 fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
     let mut machine = Machine::with("cluster.tar.gz");
     // The worker knows one address, which another process of this machine may have: theirs is a loopback interface of their own.
-    machine.network = Namespaces::open(&["--net"], "ip link set lo up");
+    machine.network = require("ip").then(|| Namespaces::open(&["--net"], "ip link set lo up")).flatten();
     machine.start("s1", &["server", "--name", "s1", "--listen", SERVER, "--advertise", SERVER]);
     machine.start("w1", &["worker", "--name", "w1", "--join", SERVER]);
     machine.operate("s1", SERVER);
@@ -186,6 +186,9 @@ fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
         machine.text(&["node", "list", "-o", "jsonl"]).contains("\"presence\":\"present\"")
     });
     assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+    if !require("curl") {
+        return;
+    }
     // Then: the server has a certificate for browsers, although its cluster was founded without one.
     let (ca_file, url) = (machine.home.path("s1").join("ca.pem"), format!("https://{SERVER}/health/live"));
     let ran = machine.like_browser("curl", &["-sS", "--fail", "--cacert", ca_file.to_str().unwrap(), &url]);

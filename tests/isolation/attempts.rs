@@ -7,10 +7,10 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 
+use grey_testkit::{Ran, wait_until};
 use libc::{c_int, c_long};
 
-use crate::machine::{Machine, Who, as_each_user};
-use crate::support::{Ran, wait_until};
+use super::machine::{Machine, Who, as_each_user};
 
 /// Set for the test binary inside of a task.
 const ROLE: &str = "TEST_ATTEMPTS";
@@ -216,17 +216,6 @@ fn status(name: &str) -> String {
     line.map_or("missing", str::trim).to_owned()
 }
 
-/// Makes the attempts if this process runs in a task, and otherwise does nothing.
-#[test]
-fn task_makes_its_attempts() {
-    if std::env::var_os(ROLE).is_none() {
-        return;
-    }
-    for (name, attempt, _) in ATTEMPTS {
-        println!("\nattempt {name}: {}", attempt());
-    }
-}
-
 /// Starts a task of another tenant that waits. Returns a file in its working directory.
 fn neighbour(machine: &Machine) -> String {
     machine.text(&["tenant", "create", "neighbour"]);
@@ -243,6 +232,10 @@ fn neighbour(machine: &Machine) -> String {
 
 #[test]
 fn every_attempt_fails_with_its_outcome() {
+    // The task is this test again.
+    if std::env::var_os(ROLE).is_some() {
+        return ATTEMPTS.iter().for_each(|(name, attempt, _)| println!("\nattempt {name}: {}", attempt()));
+    }
     as_each_user(|machine| {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let name = format!("grey-test-{}-{:?}", std::process::id(), machine.who());
@@ -262,7 +255,13 @@ fn every_attempt_fails_with_its_outcome() {
         ];
         let mut arguments = vec!["run", "--sandbox", "full", "--in", "attacker"];
         variables.iter().for_each(|variable| arguments.extend(["--env", variable]));
-        arguments.extend(["--", "./attacker", "--exact", "attempts::task_makes_its_attempts", "--nocapture"]);
+        arguments.extend([
+            "--",
+            "./attacker",
+            "--exact",
+            "isolation::attempts::every_attempt_fails_with_its_outcome",
+            "--nocapture",
+        ]);
         let ran: Ran = machine.grey(&arguments);
         assert_eq!(ran.status, 0, "{:?}: {}\n{}", machine.who(), ran.errors, ran.text);
         let outcome =

@@ -1,9 +1,9 @@
 //! Demands for the level by tasks, tenants and the cluster, and the messages where no worker enforces it.
 
 use grey_api::ClusterStatus;
+use grey_testkit::Home;
 
-use crate::machine::{Who, as_each_user};
-use crate::support::Home;
+use super::machine::{Who, as_each_user};
 
 #[test]
 fn cluster_tenant_and_task_can_demand_the_level() {

@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::machine::as_each_user;
-use crate::support::Ran;
+use grey_testkit::Ran;
+
+use super::machine::as_each_user;
 
 #[test]
 fn task_gets_the_nodes_and_files_of_its_own_devices() {

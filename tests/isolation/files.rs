@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::machine::as_each_user;
-use crate::support::{processes_with, wait_until};
+use grey_testkit::{processes_with, wait_until};
+
+use super::machine::as_each_user;
 
 #[test]
 fn outputs_that_lead_elsewhere_are_left_out_with_their_reason() {

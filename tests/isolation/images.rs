@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use tar::{Builder, Header};
 
-use crate::machine::{Machine, as_each_user};
+use super::machine::{Machine, as_each_user};
 
 /// Programs of the image, which come from this machine.
 const PROGRAMS: [&str; 8] = ["sh", "cat", "ls", "id", "env", "touch", "head", "sleep"];

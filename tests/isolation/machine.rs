@@ -7,9 +7,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use grey_api::ClusterStatus;
+use grey_testkit::{Home, Ran, grey_binary, missing, require};
 use rustix::process::{geteuid, getpid};
-
-use crate::support::{BINARY, Home, Ran};
 
 /// The ordinary user, who has no account.
 const ORDINARY: u32 = 64_999;
@@ -32,12 +31,8 @@ pub struct Machine {
 
 /// Runs a test for every user that this process can become.
 pub fn as_each_user(test: impl Fn(&Machine)) {
-    if geteuid().is_root() {
-        test(&Machine::new(Who::Root));
-    } else {
-        println!("not checked as root, because the tests run as another user");
-    }
-    test(&Machine::new(Who::Ordinary));
+    let users: &[Who] = if require("root") { &[Who::Root, Who::Ordinary] } else { &[Who::Ordinary] };
+    users.iter().filter_map(|who| Machine::new(*who)).for_each(|machine| test(&machine));
 }
 
 /// Control groups for a user, in every hierarchy that limits need.
@@ -76,28 +71,33 @@ fn remove(group: &Path) -> bool {
 }
 
 impl Machine {
-    fn new(who: Who) -> Machine {
+    /// `None` if the worker of this user does not offer the level.
+    fn new(who: Who) -> Option<Machine> {
         let (home, is_root) = (Home::new(), geteuid().is_root());
         let binary = home.path("grey");
         let groups = match who {
             Who::Ordinary if is_root => {
                 // The user cannot reach the directory of the tested binary.
-                if std::fs::hard_link(BINARY, &binary).is_err() {
-                    std::fs::copy(BINARY, &binary).unwrap();
+                if std::fs::hard_link(grey_binary(), &binary).is_err() {
+                    std::fs::copy(grey_binary(), &binary).unwrap();
                 }
                 chown(home.path(""), Some(ORDINARY), Some(ORDINARY)).unwrap();
                 delegate()
             }
             _ => Vec::new(),
         };
-        let binary = if groups.is_empty() { PathBuf::from(BINARY) } else { binary };
+        let binary = if groups.is_empty() { PathBuf::from(grey_binary()) } else { binary };
         let machine = Machine { home, who, binary, groups };
         assert_eq!(machine.grey(&["run", "--", "true"]).status, 0);
         let status: ClusterStatus =
             serde_json::from_str(&machine.text(&["cluster", "status", "--json"])).unwrap();
-        let doctor = machine.grey(&["doctor"]).text;
-        assert_eq!(status.workers[0].sandbox, "full", "{who:?}: {doctor}");
-        machine
+        if status.workers[0].sandbox != "full" {
+            let doctor = machine.grey(&["doctor"]).text;
+            let warnings: Vec<&str> = doctor.lines().filter(|line| line.contains("isolation")).collect();
+            missing("full-isolation", &format!("{who:?}: {}", warnings.join("; ")));
+            return None;
+        }
+        Some(machine)
     }
 
     pub fn who(&self) -> Who {
@@ -187,7 +187,7 @@ impl Drop for Machine {
         }
         self.grey(&["down", "--quiet"]);
         // The process that ends removes its own groups meanwhile.
-        crate::support::wait_until("its control groups are gone", || {
+        grey_testkit::wait_until("its control groups are gone", || {
             self.groups.iter().filter(|group| !remove(group)).count() == 0
         });
     }

@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use crate::machine::as_each_user;
-use crate::support::Ran;
+use grey_testkit::Ran;
+
+use super::machine::as_each_user;
 
 #[test]
 fn task_reads_and_writes_only_as_operator_and_task_allow() {

@@ -2,7 +2,7 @@
 
 use grey_api::TaskResult;
 
-use crate::machine::{Machine, as_each_user};
+use super::machine::{Machine, as_each_user};
 
 /// An attempt: its name, its limits, its script, its outcome, and a part of its message or standard error.
 struct Bomb {

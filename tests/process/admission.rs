@@ -6,9 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grey_api::{Address, Client, JobCreated, JobStatus, TaskStatus};
+use grey_testkit::{Home, Ran, runtime, wait_until};
 use serde_json::Value;
-
-use crate::support::{Home, Ran, runtime, wait_until};
 
 /// One submission as plain text over the socket: status, head and body.
 fn submit(socket: &Path, body: &str) -> (u16, String, Value) {
@@ -145,7 +144,7 @@ fn overloaded_node_sends_retry_time_and_waiting_clients_succeed() {
     assert_eq!(jobs.len(), 16);
     // A stream waits for room by itself.
     let lines = format!("{}\n", r#"{"command":["true"],"executor":"noop"}"#).repeat(20_000);
-    let stream = || home.lines("/v1/tasks/stream", crate::support::NDJSON, &lines, None).unwrap();
+    let stream = || home.lines("/v1/tasks/stream", grey_testkit::NDJSON, &lines, None).unwrap();
     std::thread::scope(|scope| {
         let streams: Vec<_> = (0..3).map(|_| scope.spawn(stream)).collect();
         for one in streams {

@@ -1,6 +1,6 @@
 //! The place at which a client finds the local cluster.
 
-use crate::support::{Home, Ran};
+use grey_testkit::{Home, Ran};
 
 #[test]
 fn relative_xdg_directory_is_ignored() {

@@ -5,9 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use grey_api::JobCreated;
+use grey_testkit::Home;
 use serde_json::Value;
-
-use crate::support::Home;
 
 /// A server-sent event.
 #[derive(Debug, Clone, PartialEq)]

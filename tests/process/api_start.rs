@@ -4,9 +4,8 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClusterStatus, ErrorCode, Trust};
-
-use crate::support::metrics::free_port;
-use crate::support::{Home, runtime};
+use grey_testkit::metrics::free_port;
+use grey_testkit::{Home, runtime};
 
 /// A server that ends with the test.
 struct Server(Child);

@@ -5,10 +5,10 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use grey_api::{EndedTasks, ErrorCode, JobCreated, JobList, JobStatus, StreamedJob, TaskResult};
+use grey_testkit::{Home, NDJSON, code};
 use serde_json::{Value, json};
 
-use crate::support::{Home, NDJSON, code};
-use crate::tenants::Site;
+use super::tenants::Site;
 
 const JSON: &str = "application/json";
 

@@ -2,9 +2,8 @@
 
 use std::process::Stdio;
 
+use grey_testkit::{Home, finish};
 use serde_json::{Value, json};
-
-use crate::support::{Home, finish};
 
 /// Each of these would create the file `pwned`, or disappear, in a shell.
 const WORDS: [&str; 14] = [

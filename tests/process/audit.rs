@@ -2,10 +2,10 @@
 
 use std::io::Read;
 
+use grey_testkit::{Home, wait_until};
 use serde_json::Value;
 
-use crate::support::{Home, wait_until};
-use crate::tenants::Site;
+use super::tenants::Site;
 
 /// Records that match, newest first.
 fn records(home: &Home, filters: &[&str]) -> Vec<Value> {
@@ -190,7 +190,7 @@ fn expired_audit_records_are_removed() {
     // Later records continue their numbers.
     assert_eq!(home.grey(&["tenant", "create", "b"]).status, 0);
     assert!(records(&home, &[])[0]["number"].as_u64().unwrap() > 1);
-    crate::support::kill(i32::try_from(node.id()).unwrap(), "INT");
+    grey_testkit::kill(i32::try_from(node.id()).unwrap(), "INT");
     assert!(node.wait().unwrap().success());
 }
 

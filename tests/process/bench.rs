@@ -4,8 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use grey_api::ClusterStatus;
-
-use crate::support::{Home, finish, kill};
+use grey_testkit::{Home, finish, kill};
 
 #[test]
 fn bench_measures_named_cluster_and_reports_its_address() {
@@ -81,7 +80,7 @@ fn bench_fails_if_its_tasks_are_cancelled() {
     let address = format!("unix:{}", home.data().join("grey.sock").display());
     let mut bench = home.command(&["bench", "--addr", &address, "--only", "processes", "--processes", "1"]);
     let bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    crate::support::wait_until("its job is cancelled", || home.grey(&["job", "cancel", "j2"]).status == 0);
+    grey_testkit::wait_until("its job is cancelled", || home.grey(&["job", "cancel", "j2"]).status == 0);
     let ran = finish(bench);
     assert!(ran.status != 0 && ran.errors.contains("job j2 did not complete"), "{ran:?}");
 }

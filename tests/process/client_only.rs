@@ -1,26 +1,17 @@
 //! The client-only build.
 
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use grey_testkit::{Home, Ran, kill, missing, target_directory};
 use serde_json::Value;
-
-use crate::support::{Home, Ran, kill};
-
-/// The client-only binary, which `.ci/client` builds.
-fn client() -> Option<PathBuf> {
-    // CARGO_TARGET_TMPDIR is a directory below the target directory.
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
-    Some(target.join("client/grey")).filter(|binary| binary.exists())
-}
 
 #[test]
 fn client_only_build_uses_a_named_cluster_and_starts_none() {
-    let Some(client) = client() else {
-        eprintln!("the client-only build was not tested: `.ci/client` makes it");
-        return;
-    };
+    let client = target_directory().join("client/grey");
+    if !client.exists() {
+        return missing("client-build", &format!("{} does not exist", client.display()));
+    }
     let home = Home::new();
     let mut node = home.command(&["dev", "--listen", "127.0.0.1:0", "-o", "jsonl"]);
     let mut node = node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();

@@ -1,9 +1,10 @@
 //! Completions in real shells. A shell that this machine does not have is not tested, and the test says so.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use super::support::{BINARY, Home, Ran};
+use grey_testkit::{Home, Ran, grey_binary, require};
+
 use super::terminal::Terminal;
 
 /// A local cluster with a task, a job and a context.
@@ -15,17 +16,13 @@ fn at_work() -> Home {
     home
 }
 
-/// A shell that finds the binary, if it is installed.
-fn shell(home: &Home, name: &str, arguments: &[&str]) -> Option<Command> {
-    if Command::new(name).arg("--version").stdout(Stdio::null()).status().is_err() {
-        eprintln!("{name} is missing: its completions were not tested");
-        return None;
-    }
+/// A shell that finds the binary.
+fn shell(home: &Home, name: &str, arguments: &[&str]) -> Command {
     let mut command = home.command_of(Path::new(name), arguments);
     let path = std::env::var("PATH").unwrap_or_default();
-    let binaries = Path::new(BINARY).parent().unwrap().display();
+    let binaries = Path::new(grey_binary()).parent().unwrap().display();
     command.env("PATH", format!("{binaries}:{path}")).env("HOME", home.path("")).env("TERM", "dumb");
-    Some(command)
+    command
 }
 
 /// Command lines before the cursor, and a word that must be offered there.
@@ -50,7 +47,7 @@ fn bash_offers_names_and_states_that_exist() {
         _grey_live grey "" "${COMP_WORDS[COMP_CWORD-1]}"
         printf '%s\n' "${COMPREPLY[@]}""#;
     for (line, offered) in OFFERS {
-        let Some(mut bash) = shell(&home, "bash", &["-c", script, "bash", line]) else { return };
+        let mut bash = shell(&home, "bash", &["-c", script, "bash", line]);
         let ran = Ran::of(bash.output().unwrap());
         assert!(ran.text.lines().any(|word| word == offered), "{line}: {ran:?}");
     }
@@ -58,10 +55,13 @@ fn bash_offers_names_and_states_that_exist() {
 
 #[test]
 fn fish_offers_names_and_states_that_exist() {
+    if !require("fish") {
+        return;
+    }
     let home = at_work();
     let script = "grey completions fish | source; complete -C $argv[1]";
     for (line, offered) in OFFERS {
-        let Some(mut fish) = shell(&home, "fish", &["--no-config", "-c", script, line]) else { return };
+        let mut fish = shell(&home, "fish", &["--no-config", "-c", script, line]);
         let ran = Ran::of(fish.output().unwrap());
         let mut words = ran.text.lines().filter_map(|line| line.split('\t').next());
         assert!(words.any(|word| word == offered), "{line}: {ran:?}");
@@ -71,12 +71,12 @@ fn fish_offers_names_and_states_that_exist() {
 
 #[test]
 fn zsh_offers_names_and_states_that_exist() {
-    let home = at_work();
-    if shell(&home, "zsh", &[]).is_none() {
+    if !require("zsh") {
         return;
     }
+    let home = at_work();
     // An interactive shell needs a controlling terminal.
-    let Some(zsh) = shell(&home, "setsid", &["--ctty", "zsh", "-f", "-i"]) else { return };
+    let zsh = shell(&home, "setsid", &["--ctty", "zsh", "-f", "-i"]);
     // As people install it: a file in a directory of functions.
     std::fs::create_dir(home.path("functions")).unwrap();
     std::fs::write(home.path("functions/_grey"), home.grey(&["completions", "zsh"]).stdout).unwrap();

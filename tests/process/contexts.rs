@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Home, Ran};
+use grey_testkit::{Home, Ran};
 
 /// An address of this machine without a listener.
 fn nobody() -> String {

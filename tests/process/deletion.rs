@@ -1,8 +1,7 @@
 //! Deletion of content on request, and quotas of stored content.
 
 use grey_api::{JobStatus, RetentionTimes, TenantStatus};
-
-use crate::support::{Home, kill, wait_until};
+use grey_testkit::{Home, kill, wait_until};
 
 const SECRET: &str = "correct-horse-battery";
 
@@ -133,7 +132,7 @@ fn retention_times_are_cluster_state_and_configuration_applies_at_start_of_local
 
 #[test]
 fn deleted_output_file_is_no_input_of_a_later_job() {
-    let site = crate::tenants::Site::new();
+    let site = super::tenants::Site::new();
     let red = site.token("red-ci", "submitter", Some("red"));
     let made = site.as_bearer(&red, &["run", "--out", "*", "--", "sh", "-c", "seq 4000 > $GREY_OUT/numbers"]);
     assert_eq!(made.status, 0, "{}", made.errors);

@@ -1,7 +1,7 @@
 //! Two tenants on one machine, through the real binary: the next task to start, and the reason that the others
 //! wait for.
 
-use super::support::{Home, wait_until};
+use grey_testkit::{Home, wait_until};
 
 /// Submits tasks that take the whole machine each; returns their job.
 fn submit_whole_machine_tasks(home: &Home, tenant: &str, script: &str, count: u32) -> String {

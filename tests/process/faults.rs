@@ -3,8 +3,7 @@
 use std::process::{Command, Stdio};
 
 use grey_api::{JobCreated, JobStatus, TaskList};
-
-use crate::support::{Home, NDJSON, Ran, batch, finish, processes_with, wait_until};
+use grey_testkit::{Home, NDJSON, Ran, batch, finish, processes_with, require, wait_until};
 
 #[test]
 fn killed_node_resumes_and_every_acknowledged_task_ends_once() {
@@ -338,16 +337,14 @@ fn directory_of_a_local_cluster_becomes_no_server() {
     assert!(home.grey(&["cluster", "root"]).text.contains("local"));
 }
 
-/// Runs a script that mounts a disk of its own, or exits with 77.
+/// Runs a script that mounts a disk of its own.
 fn succeeds_in_own_mounts(script: &str) {
+    if !require("user-namespaces") {
+        return;
+    }
     let mut unshare = Command::new("unshare");
     unshare.args(["--mount", "--map-root-user", "sh", "-c", script]).stdin(Stdio::null());
     let ran = Ran::of(unshare.output().unwrap());
-    if ran.status == 77 || ran.errors.contains("unshare failed") || ran.errors.contains("unshare: ") {
-        // If a machine does not allow this, only grey-store's tests cover a full disk, with a simulated one.
-        println!("no disk of its own can be mounted here: {}", ran.errors);
-        return;
-    }
     assert_eq!(ran.status, 0, "{}{}", ran.text, ran.errors);
 }
 

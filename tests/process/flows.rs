@@ -3,8 +3,7 @@
 use std::process::Stdio;
 
 use grey_api::{ErrorCode, JobCreated, JobStatus, TaskStatus};
-
-use super::support::{Home, Ran};
+use grey_testkit::{Home, Ran};
 
 /// The commands of the guide's worked examples.
 fn examples() -> Vec<String> {
@@ -237,7 +236,7 @@ fn job_events_are_streamed_until_job_ends() {
     let mut first = [0; 3];
     std::io::Read::read_exact(watching.stdout.as_mut().unwrap(), &mut first).unwrap();
     std::fs::write(&gate, "").unwrap();
-    let ran = super::support::finish(watching);
+    let ran = grey_testkit::finish(watching);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let told: Vec<&str> = ran.text.lines().collect();
     assert!(
@@ -255,7 +254,7 @@ fn explain_shows_queue_position_and_reason_of_waiting_task() {
         {"name": "last", "command": ["true"], "after": ["long"]}
     ]}"#;
     let _: JobCreated = home.post("/v1/jobs", "application/json", body, None).unwrap();
-    super::support::wait_until("the first runs", || {
+    grey_testkit::wait_until("the first runs", || {
         home.get::<TaskStatus>("/v1/tasks/t2").is_ok_and(|task| task.state == "running")
     });
     let middle = home.json(&["task", "explain", "t12", "--json"]);
@@ -285,7 +284,7 @@ fn wait_estimate_comes_from_run_times_of_tasks_of_same_job() {
     let _: JobCreated = home.post("/v1/jobs", "application/json", body, None).unwrap();
     let runs = |task: &str| {
         let status = || home.get::<TaskStatus>(&format!("/v1/tasks/{task}"));
-        super::support::wait_until("it runs", || status().is_ok_and(|found| found.state == "running"));
+        grey_testkit::wait_until("it runs", || status().is_ok_and(|found| found.state == "running"));
     };
     runs("t1");
     // Given: the first task of a job runs, and none has ended. The next one has no estimate yet, and later ones
@@ -293,7 +292,7 @@ fn wait_estimate_comes_from_run_times_of_tasks_of_same_job() {
     let next = home.json(&["task", "explain", "t2", "--json"]);
     assert_eq!(next.get("estimated_wait_ms"), None, "{next}");
     assert!(home.grey(&["task", "explain", "t2"]).text.contains("estimate  unknown"));
-    super::support::wait_until("it has run for a while", || {
+    grey_testkit::wait_until("it has run for a while", || {
         home.json(&["task", "explain", "t12", "--json"])["estimated_from"] == "running_times"
     });
     assert!(home.grey(&["task", "explain", "t12"]).text.contains("estimate  at least "));

@@ -4,8 +4,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};
 
 use grey_api::JobCreated;
-
-use super::support::{self, Home, wait_until};
+use grey_testkit::{Home, wait_until};
 
 /// A cluster with nothing to do.
 fn ready() -> Home {
@@ -134,7 +133,7 @@ fn followed_log_ends_when_nothing_reads_it() {
     let (child, mut stdout) = following(&home, &[&task]);
     assert_eq!(line(&mut stdout), "more\n");
     drop(stdout);
-    assert_eq!(support::finish(child).status, 0);
+    assert_eq!(grey_testkit::finish(child).status, 0);
 }
 
 #[test]
@@ -213,9 +212,9 @@ fn followed_job_log_obeys_an_interrupt_between_ended_tasks() {
     std::fs::write(go, "").unwrap();
     // The pipe holds less than one task's output, so the command is still at the first of them.
     assert_eq!(line(&mut printed), "1\n");
-    support::kill(child.id().try_into().unwrap(), "INT");
+    grey_testkit::kill(child.id().try_into().unwrap(), "INT");
     assert!(printed.lines().count() < 10 * 20_000);
-    assert_eq!(support::finish(child).status, 130);
+    assert_eq!(grey_testkit::finish(child).status, 130);
 }
 
 #[test]
@@ -225,7 +224,7 @@ fn followed_log_obeys_an_interrupt_behind_a_stalled_reader() {
     let (mut child, mut stdout) = following(&home, &[&task]);
     assert_eq!(line(&mut stdout), "1\n");
     wait_until("the pipe fills up", || rustix::io::ioctl_fionread(stdout.get_ref()).unwrap() >= 32 * 1024);
-    support::kill(child.id().try_into().unwrap(), "INT");
+    grey_testkit::kill(child.id().try_into().unwrap(), "INT");
     wait_until("the command has ended", || child.try_wait().unwrap().is_some());
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }

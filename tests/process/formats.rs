@@ -1,8 +1,7 @@
 //! How results are printed, and jobs that are run again, through the real binary.
 
+use grey_testkit::Home;
 use serde_json::Value;
-
-use super::support::Home;
 
 /// A home in which j1 has three tasks, the second of which failed, and j2 one that succeeded.
 fn with_two_jobs() -> Home {
@@ -203,7 +202,7 @@ fn row_of_a_task_has_no_exit_code_of_an_earlier_attempt() {
         let table = home.grey(&["task", "list", "--job", "j1"]).text;
         table.lines().last().unwrap().split_whitespace().skip(2).take(3).map(str::to_owned).collect()
     };
-    super::support::wait_until("the second attempt runs", || row()[..2] == ["running", "2"]);
+    grey_testkit::wait_until("the second attempt runs", || row()[..2] == ["running", "2"]);
     assert_eq!(row()[2], "sh");
 }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::process::Stdio;
 
-use super::support::{Home, Ran, finish, wait_until};
+use grey_testkit::{Home, Ran, finish, wait_until};
 
 /// Runs a command with a text at standard input.
 fn with_input(home: &Home, arguments: &[&str], text: &str) -> Ran {
@@ -132,8 +132,8 @@ fn local_cluster_does_not_hold_the_lock_of_its_first_command() {
 fn doctor_reports_a_local_cluster_that_hangs() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    crate::support::kill(home.process_id(), "STOP");
+    grey_testkit::kill(home.process_id(), "STOP");
     let ran = home.grey(&["doctor"]);
-    crate::support::kill(home.process_id(), "CONT");
+    grey_testkit::kill(home.process_id(), "CONT");
     assert!(ran.status == 1 && ran.text.contains("no answer within"), "{ran:?}");
 }

@@ -5,9 +5,8 @@ use std::net::TcpListener;
 use std::process::Stdio;
 
 use grey_api::{ClientError, ErrorCode, JobCreated};
+use grey_testkit::{Home, NDJSON, Ran, batch, code, kill};
 use serde_json::Value;
-
-use crate::support::{self, Home, NDJSON, Ran, batch, code, kill};
 
 /// One request as plain text; the response with its head.
 fn http(address: &str, request: &str) -> String {
@@ -136,7 +135,7 @@ fn documented_get_endpoints_exist_and_job_events_end_with_job() {
         }
     }
     let created: JobCreated = home.post("/v1/tasks", NDJSON, batch(3, "sleep 0.2"), None).unwrap();
-    let text = support::runtime().block_on(async {
+    let text = grey_testkit::runtime().block_on(async {
         let client = grey_api::Client::new(grey_api::Address::Unix(home.data().join("grey.sock")), None);
         let mut events = client.stream(&format!("/v1/jobs/{}/events", created.job)).await.unwrap();
         let mut text = String::new();

@@ -3,8 +3,7 @@
 //! A task that uses too much first checks that its group has the expected limit.
 
 use grey_api::{ClusterStatus, JobCreated, TaskExplanation, TaskResult};
-
-use super::support::{Home, wait_until};
+use grey_testkit::{Home, missing, wait_until};
 
 /// Doubles a text until it has 128 MiB, if the limit is 64 MiB.
 const BOMB: &str = r#"
@@ -22,7 +21,7 @@ fn limiting() -> Option<Home> {
     if ["limits", "full"].contains(&status.workers[0].sandbox.as_str()) {
         return Some(home);
     }
-    println!("not checked, because this machine cannot enforce limits; see `grey doctor`");
+    missing("control-groups", &format!("the worker offers {}", status.workers[0].sandbox));
     None
 }
 

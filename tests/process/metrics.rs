@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
-use crate::support::metrics::{ask, exposed, free_port, listed, scrape};
-use crate::support::{Home, Ran, kill, wait_until};
+use grey_testkit::metrics::{ask, exposed, free_port, listed, scrape};
+use grey_testkit::{Home, Ran, kill, wait_until};
 
 /// `grey dev` with metrics.
 struct Watched {

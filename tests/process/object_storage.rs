@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use crate::support::metrics::ask;
-use crate::support::python::{installed, python};
-use crate::support::{Home, Ran, finish, kill};
+use grey_testkit::metrics::ask;
+use grey_testkit::python::{installed, python};
+use grey_testkit::{Home, Ran, finish, kill};
 
 const PACKAGES: [&str; 3] = ["moto[s3]==5.2.5", "flask==3.1.3", "flask-cors==6.0.5"];
 
@@ -71,7 +71,7 @@ struct Storage {
 
 impl Storage {
     fn start() -> Option<Storage> {
-        let packages = installed("object storage", &PACKAGES)?;
+        let packages = installed(&PACKAGES)?;
         let mut server = without_proxy(python(&packages));
         server.env("AWS_EC2_METADATA_DISABLED", "true");
         let server = server.args(["-c", SERVER]).stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::{BINARY, Home, Ran};
+use grey_testkit::{Home, Ran, grey_binary, missing, require};
 
 /// Runs a program under a filter that answers like Linux 5.9 and 5.10: `close_range` does not know the flag
 /// `CLOSE_RANGE_CLOEXEC` there. Ends with status 77 if this machine has no such filters.
@@ -27,25 +27,23 @@ os.execv(sys.argv[1], sys.argv[1:])
 
 #[test]
 fn task_runs_with_standard_descriptors_only_on_linux_5_10() {
+    if !require("python3") {
+        return;
+    }
     let list = ["run", "--quiet", "--", "sh", "-c", "echo /proc/self/fd/*"];
     let (old, new) = (Home::new(), Home::new());
     let command = old.command(&list);
     let mut python = Command::new("python3");
-    python.args(["-c", LINUX_5_10, BINARY]).args(list);
+    python.args(["-c", LINUX_5_10, grey_binary()]).args(list);
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => python.env(name, value),
             None => python.env_remove(name),
         };
     }
-    let Ok(output) = python.current_dir(old.path("")).output() else {
-        eprintln!("python3 is missing: no old kernel was simulated");
-        return;
-    };
-    let ran = Ran::of(output);
+    let ran = Ran::of(python.current_dir(old.path("")).output().unwrap());
     if ran.status == 77 {
-        eprintln!("this machine has no filters of system calls: no old kernel was simulated");
-        return;
+        return missing("seccomp", "the kernel refuses a filter");
     }
     assert_eq!((ran.status, ran.text), (0, new.grey(&list).text), "{}", ran.errors);
 }

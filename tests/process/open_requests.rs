@@ -3,7 +3,8 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-use super::support::{Home, wait_until};
+use grey_testkit::{Home, wait_until};
+
 use super::tenants::Site;
 
 /// The head of an upload, and the first bytes of it.

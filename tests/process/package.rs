@@ -3,25 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{BINARY, Home, Ran};
-
-fn exists(tool: &str) -> bool {
-    Command::new(tool).arg("--version").output().is_ok_and(|ran| ran.status.success())
-}
+use grey_testkit::{Home, Ran, grey_binary, require};
 
 /// Packs the tested binary, and unpacks it into a root of its own.
 fn unpacked(home: &Home) -> PathBuf {
     let neighbour = home.path("package/grey");
     std::fs::create_dir_all(&neighbour).unwrap();
-    let mut xtask = Command::new(std::env::var_os("CARGO").unwrap());
-    xtask.current_dir(env!("CARGO_MANIFEST_DIR")).args(["xtask", "package", "--binary", BINARY, "--to"]);
     // Compression would take most of the time.
-    let packed = xtask.arg(home.path("package")).env("DPKG_DEB_COMPRESSOR_TYPE", "none").output();
-    let packed = Ran::of(packed.unwrap());
-    assert_eq!(packed.status, 0, "{}", packed.errors);
+    let environment = [("DPKG_DEB_COMPRESSOR_TYPE", "none".to_owned())];
+    let packed = xtask::package::pack(Path::new(grey_binary()), &home.path("package"), &environment).unwrap();
     assert!(neighbour.exists(), "a checkout may lie beside the package");
     let root = home.path("root");
-    let unpack = Command::new("dpkg").arg("-x").arg(packed.text.trim()).arg(&root).output();
+    let unpack = Command::new("dpkg").arg("-x").arg(packed).arg(&root).output();
     assert_eq!(Ran::of(unpack.unwrap()).status, 0);
     root
 }
@@ -36,8 +29,7 @@ fn complaints(root: &Path) -> Vec<String> {
 
 #[test]
 fn debian_package_runs_tasks_outside_of_checkout() {
-    if !exists("dpkg-deb") || !exists("strip") {
-        eprintln!("the package was not tested: dpkg-deb or strip is missing");
+    if !require("dpkg-deb") || !require("strip") {
         return;
     }
     let home = Home::new();
@@ -58,7 +50,7 @@ fn debian_package_runs_tasks_outside_of_checkout() {
     ] {
         assert!(root.join("usr").join(path).metadata().unwrap().len() > 0, "{path}");
     }
-    if exists("systemd-analyze") {
+    if require("systemd-analyze") {
         assert_eq!(complaints(&root), Vec::<String>::new());
     }
 }

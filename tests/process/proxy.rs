@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
-use crate::support::{Home, Ran, wait_until};
+use grey_testkit::{Home, Ran, wait_until};
 
 /// A local cluster whose task `t1` prints a line, and another one when the file `go` exists.
 fn with_waiting_task() -> Home {
@@ -104,7 +104,7 @@ fn long_poll_that_continues_on_a_new_connection_is_not_reported_as_slow() {
     let (sender, reports) = std::sync::mpsc::channel();
     let observer = grey_api::Observer::new(move |report| drop(sender.send(report.cloned())));
     let client = grey_api::Client::new(address.parse().unwrap(), None).with_observer(Some(observer));
-    crate::support::runtime().block_on(async {
+    grey_testkit::runtime().block_on(async {
         client.get_bytes("/v1/jobs/j1?wait_ms=60000").await.unwrap();
         client.get_bytes("/v1/jobs/j1?wait_ms=4000").await.unwrap();
     });

@@ -8,8 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use grey_api::{BlobsMissing, ClusterStatus, ErrorCode, FairnessReport, JobCreated, JobStatus};
 use grey_proof::Digest;
-
-use crate::support::{Home, Ran, code, wait_until};
+use grey_testkit::{Home, Ran, code, wait_until};
 
 /// Retention periods, as environment variables.
 type Kept = [(&'static str, &'static str)];

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use grey_api::{ENDPOINTS, Endpoint, Right, Role, Subject};
 
-use crate::tenants::Site;
+use super::tenants::Site;
 
 /// The most bytes of an answer that are read.
 const MAX_BYTES: u64 = 4_096;

@@ -3,7 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use super::support::{Home, Ran, kill};
+use grey_testkit::{Home, Ran, kill};
+
 use super::terminal::Terminal;
 
 fn script(home: &Home, name: &str, text: &str, mode: u32) {
@@ -207,7 +208,7 @@ fn completions_offer_ids_of_running_cluster_and_start_none() {
                   echo ${COMPREPLY[*]}; COMP_WORDS=(\"$0\" task list --state c); COMP_CWORD=4; \
                   _grey_live \"$0\" c --state; echo ${COMPREPLY[*]}";
     let mut bash = std::process::Command::new("bash");
-    bash.args(["-c", script, super::support::BINARY]).current_dir(home.path(""));
+    bash.args(["-c", script, grey_testkit::grey_binary()]).current_dir(home.path(""));
     let ran = Ran::of(bash.env("GREY_DATA", home.data()).output().unwrap());
     assert_eq!(ran.text, "j1 t1\ncompleted cancelled\n", "{}", ran.errors);
 }
@@ -274,7 +275,7 @@ fn second_fetch_removes_the_output_files_of_the_failed_attempt() {
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
     let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]);
     let out = home.path("saved/t1/out");
-    crate::support::wait_until("the failed attempt is saved", || {
+    grey_testkit::wait_until("the failed attempt is saved", || {
         fetch();
         out.join("part").exists()
     });
@@ -299,7 +300,7 @@ fn table_of_results_has_the_attempts_that_were_saved() {
     std::fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
     let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]).text;
-    crate::support::wait_until("all have completed", || {
+    grey_testkit::wait_until("all have completed", || {
         let table = fetch();
         let completed = table.lines().filter(|row| row.contains("completed"));
         let saved = completed.map(|row| home.path("saved").join(row.split(' ').next().unwrap()));
@@ -314,7 +315,7 @@ fn exec_passes_on_keys_that_were_typed_ahead() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
-    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let mut terminal = Terminal::with(home.command(&["task", "exec", "-it", "t1", "--", "sh"]));
     terminal.type_keys(b"exit 7\n");
     assert_eq!(terminal.finish().status, 7);
@@ -325,7 +326,7 @@ fn exec_behind_a_stalled_reader_restores_the_terminal_after_a_signal() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
-    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let (_unread, mut output) = std::io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&output, true).unwrap();
     while std::io::Write::write(&mut output, b"x").is_ok() {}
@@ -333,7 +334,7 @@ fn exec_behind_a_stalled_reader_restores_the_terminal_after_a_signal() {
     let script = "echo blocks; touch printed; sleep 600";
     let exec = home.command(&["task", "exec", "-it", "t1", "--", "sh", "-c", script]);
     let terminal = Terminal::with_output(exec, Some(output.into()));
-    crate::support::wait_until("it has printed", || {
+    grey_testkit::wait_until("it has printed", || {
         home.grey(&["task", "exec", "t1", "--", "test", "-e", "printed"]).status == 0
     });
     kill(terminal.process_id(), "TERM");
@@ -359,13 +360,13 @@ fn exec_takes_non_blocking_pipes_and_names_unreadable_input() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
     assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
-    crate::support::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
+    grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let exec = |script| home.command(&["task", "exec", "-i", "t1", "--", "sh", "-c", script]);
     let ((input, mut typed), (mut printed, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
     rustix::io::ioctl_fionbio(&input, true).unwrap();
     rustix::io::ioctl_fionbio(&output, true).unwrap();
     let mut child = exec("seq 200000; cat").stdin(input).stdout(output).spawn().unwrap();
-    crate::support::wait_until("output arrives", || rustix::io::ioctl_fionread(&printed).unwrap() > 16_384);
+    grey_testkit::wait_until("output arrives", || rustix::io::ioctl_fionread(&printed).unwrap() > 16_384);
     std::io::Write::write_all(&mut typed, b"late").unwrap();
     drop(typed);
     assert!(std::io::read_to_string(&mut printed).unwrap().ends_with("200000\nlate"));

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-use super::support::{Home, Ran, finish, kill, wait_until};
+use grey_testkit::{Home, Ran, finish, kill, wait_until};
+
 use super::terminal::Terminal;
 
 /// A script that waits until a file exists.

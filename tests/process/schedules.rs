@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use grey_api::{JobList, ScheduleStatus, TaskExplanation, TaskStatus};
+use grey_testkit::{Home, wait_until};
 
-use crate::support::{Home, wait_until};
-use crate::tenants::Site;
+use super::tenants::Site;
 
 fn shown(home: &Home, name: &str) -> ScheduleStatus {
     home.get(&format!("/v1/schedules/{name}")).unwrap()

@@ -1,6 +1,6 @@
 //! Short forms of frequent commands on the real binary.
 
-use crate::support::Home;
+use grey_testkit::Home;
 
 #[test]
 fn short_form_acts_like_its_long_form() {
@@ -72,6 +72,6 @@ fn refused_commands_say_what_to_write_instead() {
 fn empty_token_variable_is_named() {
     let home = Home::new();
     let mut list = home.command(&["--addr", "unix:absent.sock", "job", "list"]);
-    let ran = crate::support::Ran::of(list.env("GREY_TOKEN", "").output().unwrap());
+    let ran = grey_testkit::Ran::of(list.env("GREY_TOKEN", "").output().unwrap());
     assert!(ran.status == 2 && ran.errors.contains("GREY_TOKEN is empty"), "{}", ran.errors);
 }

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::process::Stdio;
 
-use super::support::{Home, finish, kill};
+use grey_testkit::{Home, finish, kill};
 
 /// The outputs of a job's tasks, in their order.
 fn outputs(home: &Home, job: &str) -> Vec<String> {

@@ -7,8 +7,7 @@ use grey_api::{
     BlobCreated, ClientError, ErrorCode, JobCreated, JobStatus, StreamEnd, StreamedJob, TaskExplanation,
     TimeoutChanged,
 };
-
-use super::support::{Home, Ran, wait_until};
+use grey_testkit::{Home, Ran, wait_until};
 
 /// A cluster whose worker is in zone a and has two GPUs.
 fn equipped(home: &Home) {

@@ -4,8 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 
 use grey_api::{StreamEnd, TenantStatus};
-
-use crate::support::{Home, wait_until};
+use grey_testkit::{Home, wait_until};
 
 const NOOP: &str = "{\"executor\":\"noop\"}\n";
 
@@ -74,7 +73,7 @@ fn idle_stream_ends_with_its_token() {
     let page = home.json(&["ui", "--json"]);
     let host = page["address"].as_str().unwrap().strip_prefix("http://").unwrap();
     let mut stream = std::net::TcpStream::connect(host).unwrap();
-    stream.set_read_timeout(Some(crate::support::patience())).unwrap();
+    stream.set_read_timeout(Some(grey_testkit::patience())).unwrap();
     let head =
         format!("POST /v1/tasks/stream HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {}", token.trim());
     write!(stream, "{head}\r\nTransfer-Encoding: chunked\r\n\r\n{:x}\r\n{NOOP}\r\n", NOOP.len()).unwrap();

@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use grey_testkit::{Home, Ran, kill};
 use serde_json::Value;
-
-use crate::support::{Home, Ran, kill};
 
 /// A node on the loopback interface, with tenants `red` and `blue`, a job of each, and tokens.
 pub(crate) struct Site {

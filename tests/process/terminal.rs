@@ -6,10 +6,9 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use grey_testkit::{Ran, finish};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
-
-use crate::support::{Ran, finish};
 
 /// The person's side of a terminal: the keyboard and the screen.
 pub struct Terminal {

@@ -6,11 +6,10 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use grey_testkit::{Home, finish, kill, wait_until};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use serde_json::Value;
-
-use crate::support::{Home, finish, kill, wait_until};
 
 #[test]
 fn top_prints_one_view_without_terminal_and_counted_json_documents() {

@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::collector::Collector;
-use crate::support::metrics::{ask, free_port, scrape};
-use crate::support::{Home, finish, kill, wait_until};
+use grey_testkit::collector::Collector;
+use grey_testkit::metrics::{ask, free_port, scrape};
+use grey_testkit::{Home, finish, kill, wait_until};
 
 /// A trace that another program started.
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";

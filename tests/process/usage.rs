@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use grey_testkit::{Home, kill, processes_with, wait_until};
 use serde_json::Value;
 
-use crate::support::{Home, kill, processes_with, wait_until};
-use crate::tenants::Site;
+use super::tenants::Site;
 
 const BURN: &str = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; echo done";
 

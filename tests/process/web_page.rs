@@ -4,9 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use grey_api::{Identity, JobList, JobStages, TaskList, TaskStatus};
+use grey_testkit::{Home, wait_until};
 use serde_json::json;
-
-use crate::support::{Home, wait_until};
 
 /// One request as plain text; the response with its head.
 fn answered(address: &str, request: &str, headers: &str, body: &str) -> String {

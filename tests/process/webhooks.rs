@@ -2,10 +2,9 @@
 
 use std::net::TcpListener;
 
+use grey_testkit::receiver::{Receiver, SECRET};
+use grey_testkit::{Home, Ran, wait_until};
 use serde_json::Value;
-
-use crate::support::receiver::{Receiver, SECRET};
-use crate::support::{Home, Ran, wait_until};
 
 /// Sets a secret to a value.
 fn set(home: &Home, name: &str, value: &str) {

@@ -37,6 +37,7 @@ fn files_with(directories: &[&str], texts: &[&str]) -> Vec<String> {
     let all = directories.iter().flat_map(|directory| sources(&root().join(directory)));
     let mut found: Vec<String> = all
         .filter(|path| !path.components().any(|part| part.as_os_str() == "tests"))
+        .filter(|path| !path.starts_with(root().join("crates/grey-testkit")))
         .filter(|path| texts.iter().any(|text| production(path).contains(text)))
         .map(|path| path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned())
         .collect();

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, root, run};
-use crate::tools::listed;
+use crate::tools::{listed, missing};
 
 type Stage = (&'static str, fn() -> Result<(), String>);
 
@@ -46,12 +46,7 @@ fn workflows() -> Result<(), String> {
         .and_then(|actionlint| Ok((actionlint, listed("workflows", "bin/zizmor")?)));
     let (actionlint, zizmor) = match installed {
         Ok(programs) => programs,
-        // A machine without PyPI can still judge everything else.
-        Err(error) if std::env::var_os("GITHUB_ACTIONS").is_none() => {
-            println!("the workflows were not checked: {error}");
-            return Ok(());
-        }
-        Err(error) => return Err(error),
+        Err(error) => return missing("pypi", "the check of the workflows", &error),
     };
     run(Command::new(actionlint).current_dir(root()))?;
     let mut audit = Command::new(zizmor);

@@ -9,10 +9,7 @@ mod image_scan;
 mod load;
 mod models;
 mod nightly;
-mod package;
 mod pipeline;
-mod process;
-mod profile;
 mod release;
 mod sbom;
 mod security;
@@ -28,7 +25,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use process::run_suite;
+use xtask::process::run_tests;
+use xtask::{package, process, profile};
 
 const USAGE: &str = "\
 Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
@@ -253,7 +251,7 @@ fn chaos(mut settings: Vec<(String, String)>, is_large: bool, from: Option<&str>
     }
     let environment: Vec<(&str, &str)> = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
     // Unoptimised servers are too slow to keep leadership with a large state.
-    run_suite("chaos", if is_large { profile::DIST } else { "test" }, &environment)
+    run_tests("e2e", "chaos::", if is_large { "release" } else { "test" }, &environment)
 }
 
 fn main() -> ExitCode {

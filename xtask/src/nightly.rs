@@ -26,7 +26,7 @@ pub struct Part {
     steps: &'static [Step],
 }
 
-const SEEDS: &[&str] = &["test", "--test", "seeds"];
+const SEEDS: &[&str] = &["test", "--test", "sim", "seeds::"];
 
 pub const PARTS: [Part; 13] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade", "--from", RELEASED])] },
@@ -37,7 +37,7 @@ pub const PARTS: [Part; 13] = [
             step(&["xtask", "chaos", "--minutes", "1", "--faults", "OutrunFollower", "--state-mib", "1024"]),
             Step {
                 environment: &[("GREY_TEST_STATE_MIB", "256")],
-                words: &["test", "--test", "cluster", "lag::"],
+                words: &["test", "--test", "e2e", "cluster::lag::"],
             },
         ],
     },
@@ -75,7 +75,7 @@ pub const PARTS: [Part; 13] = [
     },
     Part {
         name: "mutants",
-        steps: &[step(&["test", "--features", "grey-sim/mutants", "--test", "mutants"])],
+        steps: &[step(&["test", "--features", "grey-sim/mutants", "--test", "sim", "mutants::"])],
     },
     Part { name: "limits", steps: &[step(&[".ci/limits-v2"])] },
     Part {

@@ -7,7 +7,6 @@ use std::process::Command;
 
 use crate::process::{cargo, output_of, read, root, run, text_of};
 use crate::profile::DIST;
-use crate::release::binary::is_static;
 
 /// Scripts that dpkg runs.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
@@ -29,17 +28,22 @@ pub fn target_directory() -> Result<PathBuf, String> {
     found.map(|(path, _)| PathBuf::from(path)).ok_or_else(|| "cargo names no target directory".to_owned())
 }
 
+/// Whether a program needs no other file to start. Only its headers are read.
+pub fn is_static(binary: &Path) -> Result<bool, String> {
+    let mut readelf = Command::new("readelf");
+    let headers = text_of(readelf.env("LC_ALL", "C").args(["--program-headers", "--wide"]).arg(binary))?;
+    if !headers.contains("LOAD") {
+        return Err(format!("{} is no program for Linux", binary.display()));
+    }
+    Ok(!headers.contains("INTERP"))
+}
+
 /// The newest version of the C library whose functions the binary uses, such as 2.34.
-fn libc_version(binary: &[u8]) -> Option<String> {
-    const MARK: &[u8] = b"GLIBC_2.";
-    let minor = |rest: &[u8]| {
-        let digits: String =
-            rest.iter().take_while(|byte| byte.is_ascii_digit()).map(|byte| char::from(*byte)).collect();
-        digits.parse::<u32>().ok()
-    };
-    let marks = binary.windows(MARK.len()).enumerate().filter(|(_, window)| *window == MARK);
-    let newest = marks.filter_map(|(at, _)| minor(binary.get(at + MARK.len()..)?)).max()?;
-    Some(format!("2.{newest}"))
+fn libc_version(binary: &Path) -> Result<String, String> {
+    let needs = text_of(Command::new("readelf").args(["--version-info", "--wide"]).arg(binary))?;
+    let minor = |rest: &str| rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u32>().ok();
+    let newest = needs.split("GLIBC_2.").skip(1).filter_map(minor).max();
+    Ok(format!("2.{}", newest.ok_or("the binary uses no GNU C library, and Debian's has no other")?))
 }
 
 /// The files of a package before they are packed.
@@ -100,8 +104,7 @@ fn fill(tree: &Tree, binary: &Path) -> Result<String, String> {
     let needs = if is_static {
         String::new()
     } else {
-        let libc = libc_version(&read(&installed)?)
-            .ok_or("the binary uses no GNU C library, and Debian's has no other")?;
+        let libc = libc_version(&installed)?;
         format!("Depends: libc6 (>= {libc}), libgcc-s1\n")
     };
     let control = format!(
@@ -132,16 +135,22 @@ pub fn package(binary: Option<&Path>, to: Option<&Path>, time_s: Option<u64>) ->
         }
     };
     let to = to.map_or_else(|| target.join("package"), Path::to_owned);
+    let time = time_s.map(|time_s| ("SOURCE_DATE_EPOCH", time_s.to_string()));
+    println!("{}", pack(&binary, &to, time.as_slice())?.display());
+    Ok(())
+}
+
+/// Packs a binary into a directory, with variables for `dpkg-deb`. Returns the path of the package.
+pub fn pack(binary: &Path, to: &Path, environment: &[(&str, String)]) -> Result<PathBuf, String> {
     // The binary runs from there, which the system's temporary directory may forbid.
-    let scratch = fs::create_dir_all(&to).and_then(|()| tempfile::tempdir_in(&to));
+    let scratch = fs::create_dir_all(to).and_then(|()| tempfile::tempdir_in(to));
     let scratch = scratch.map_err(|error| format!("{} cannot be written: {error}", to.display()))?;
     let tree = Tree(scratch.path().join("grey"));
-    let file = to.join(fill(&tree, &binary)?);
+    let file = to.join(fill(&tree, binary)?);
     let mut pack = Command::new("dpkg-deb");
-    pack.envs(time_s.map(|time_s| ("SOURCE_DATE_EPOCH", time_s.to_string())));
+    pack.envs(environment.iter().cloned());
     output_of(pack.args(["--root-owner-group", "--build"]).arg(&tree.0).arg(&file))?;
-    println!("{}", file.display());
-    Ok(())
+    Ok(file)
 }
 
 #[cfg(test)]

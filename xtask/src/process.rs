@@ -59,9 +59,14 @@ pub fn run(command: &mut Command) -> Result<(), String> {
 
 /// Runs one suite of the root package in a profile, with additional variables in its environment.
 pub fn run_suite(suite: &str, profile: &str, environment: &[(&str, &str)]) -> Result<(), String> {
+    run_tests(suite, "", profile, environment)
+}
+
+/// The same for the tests of a suite whose names contain `name`.
+pub fn run_tests(suite: &str, name: &str, profile: &str, environment: &[(&str, &str)]) -> Result<(), String> {
     let mut command = cargo();
     command.args(["test", "--profile", profile, "--test", suite]);
-    command.args(["--", "--nocapture", "--test-threads", "1"]);
+    command.args(["--", name, "--nocapture", "--test-threads", "1"]);
     run(command.envs(environment.iter().copied()))
 }
 

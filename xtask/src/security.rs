@@ -252,10 +252,7 @@ For a test.
     fn critical_advisory_of_a_named_database_blocks() {
         use std::os::unix::process::CommandExt;
         if installed(CARGO_DENY.0, CARGO_DENY.1).is_none() {
-            eprintln!(
-                "the database was not tested: `cargo xtask security --only advisories` installs cargo-deny"
-            );
-            return;
+            return grey_testkit::missing("cargo-deny", "target/tools lacks it");
         }
         let directory = std::env::temp_dir().join(format!("grey-advisories-{}", std::process::id()));
         write(&directory.join("db/crates/serde/RUSTSEC-2026-9999.md"), ADVISORY.as_bytes()).unwrap();

@@ -6,66 +6,69 @@ use std::time::Duration;
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, read_text, results, root, run, run_logged};
 
+/// Arguments of `cargo test` that select test binaries, and parts of test names. Without names, all tests run.
+type Selection = (&'static [&'static str], &'static [&'static str]);
+
 pub struct Suite {
     pub name: &'static str,
-    /// Arguments of `cargo test` that select test binaries.
-    targets: &'static [&'static str],
-    /// Parts of test names; all tests without them.
-    names: &'static [&'static str],
+    selections: &'static [Selection],
+    /// The limit of each selection.
     limit_minutes: u64,
 }
 
-const fn suite(name: &'static str, targets: &'static [&'static str], limit_minutes: u64) -> Suite {
-    Suite { name, targets, names: &[], limit_minutes }
+const fn suite(name: &'static str, selections: &'static [Selection], limit_minutes: u64) -> Suite {
+    Suite { name, selections, limit_minutes }
 }
+
+const E2E: &[&str] = &["--test", "e2e"];
 
 /// The integration suites, one for each workflow of a cluster.
 const INTEGRATION: [Suite; 6] = [
-    suite("bootstrap", &["--test", "bootstrap"], 2),
-    suite("task_pipeline", &["--test", "task_pipeline"], 3),
-    suite("failure_recovery", &["--test", "failure_recovery"], 4),
-    suite("multi_tenant", &["--test", "multi_tenant"], 3),
-    suite("network_stress", &["--test", "network_stress"], 5),
-    suite("security", &["--test", "security"], 3),
+    suite("bootstrap", &[(&["--test", "bootstrap"], &[])], 2),
+    suite("task_pipeline", &[(&["--test", "task_pipeline"], &[])], 3),
+    suite("failure_recovery", &[(&["--test", "failure_recovery"], &[])], 4),
+    suite("multi_tenant", &[(&["--test", "multi_tenant"], &[])], 3),
+    suite("network_stress", &[(&["--test", "network_stress"], &[])], 5),
+    suite("security", &[(&["--test", "security"], &[])], 3),
 ];
 
 /// Suites that `cargo xtask test` runs only by name.
 const OTHERS: [Suite; 9] = [
-    suite("unit", &["--lib", "--bins"], 10),
-    suite("pipelines", &["--package", "xtask"], 5),
-    suite("cluster", &["--test", "cluster"], 15),
-    suite("process", &["--test", "process"], 15),
-    suite("properties", &["--test", "core", "--test", "stable"], 15),
+    suite("unit", &[(&["--lib"], &[])], 10),
+    suite("pipelines", &[(&["--package", "xtask"], &[])], 5),
+    suite("cluster", &[(E2E, &["cluster::"])], 15),
+    suite("process", &[(E2E, &["process::"]), (&["--test", "process"], &[])], 15),
+    suite("properties", &[(&["--test", "core", "--test", "stable"], &[])], 15),
+    suite("attestation", &[(&["--test", "attest", "--test", "trust"], &[])], 10),
     suite(
-        "attestation",
-        &["--test", "tpm", "--test", "dcap", "--test", "joining", "--test", "handshake"],
+        "tenant_isolation",
+        &[(&["--test", "multi_tenant", "--test", "core"], &[]), (E2E, &["isolation::"])],
         10,
     ),
-    suite("tenant_isolation", &["--test", "multi_tenant", "--test", "core", "--test", "isolation"], 10),
-    Suite {
-        name: "state_authorization",
-        targets: &["--lib", "--test", "core"],
-        names: &["auth", "identity", "refused", "unauthorized", "blocked"],
-        limit_minutes: 10,
-    },
-    // Grey has no SQL. Text of a request could become part of a command, a path, a terminal's output or a query.
-    Suite {
-        name: "injection",
-        targets: &["--lib", "--test", "stable", "--test", "process", "--test", "tidy"],
-        names: &[
-            "arguments::",
-            "shells::",
-            "submission",
-            "task_file",
-            "task_stream",
-            "words",
-            "output_pattern",
-            "escape",
-            "quote",
-            "path",
-        ],
-        limit_minutes: 10,
-    },
+    suite("state_authorization", &[(&["--lib", "--test", "core"], AUTHORIZATION)], 10),
+    suite(
+        "injection",
+        &[(
+            &["--lib", "--test", "stable", "--test", "e2e", "--test", "process", "--test", "repository"],
+            INJECTION,
+        )],
+        10,
+    ),
+];
+
+const AUTHORIZATION: &[&str] = &["auth", "identity", "refused", "unauthorized", "blocked"];
+/// Grey has no SQL. Text of a request could become part of a command, a path, a terminal's output or a query.
+const INJECTION: &[&str] = &[
+    "arguments::",
+    "shells::",
+    "submission",
+    "task_file",
+    "task_stream",
+    "words",
+    "output_pattern",
+    "escape",
+    "quote",
+    "path",
 ];
 
 /// Clients in other languages: the name of each one's script in `.ci`, and its arguments.
@@ -86,16 +89,18 @@ impl Suite {
     /// Builds the suite without a limit, and then runs it. Its output, with the logs of a failed cluster, stays in
     /// `target/ci/logs`.
     fn run(&self) -> Result<(), String> {
-        run(cargo().args(["test", "--locked", "--no-run"]).args(self.targets))?;
-        let log = results().join(format!("logs/{}.log", self.name));
-        let limit = Duration::from_secs(60 * self.limit_minutes);
-        let mut tests = cargo();
-        tests.args(["test", "--locked"]).args(self.targets).arg("--").args(self.names);
-        run_logged(&mut tests, &log, limit)?;
-        match passed(&read_text(&log)?) {
-            0 => Err(format!("suite {} selects no test", self.name)),
-            _ => Ok(()),
+        for (position, (targets, names)) in self.selections.iter().enumerate() {
+            run(cargo().args(["test", "--locked", "--no-run"]).args(*targets))?;
+            let suffix = if position == 0 { String::new() } else { format!("-{}", position + 1) };
+            let log = results().join(format!("logs/{}{suffix}.log", self.name));
+            let mut tests = cargo();
+            tests.args(["test", "--locked"]).args(*targets).arg("--").args(*names);
+            run_logged(&mut tests, &log, Duration::from_secs(60 * self.limit_minutes))?;
+            if passed(&read_text(&log)?) == 0 {
+                return Err(format!("suite {} selects no test with {targets:?} and {names:?}", self.name));
+            }
         }
+        Ok(())
     }
 }
 
@@ -112,7 +117,7 @@ pub fn test(suite: Option<&'static Suite>) -> Result<(), String> {
 pub fn test_client(name: &str, arguments: &[&str]) -> Result<(), String> {
     let mut pipeline = Pipeline::new("test");
     pipeline.stage(name, || {
-        run(cargo().args(["test", "--locked", "--no-run", "--test", "readme"]))?;
+        run(cargo().args(["test", "--locked", "--no-run", "--test", "repository"]))?;
         let mut script = Command::new(root().join(".ci").join(name));
         run_logged(script.args(arguments), &results().join(format!("logs/{name}.log")), CLIENT_LIMIT)
     });

@@ -36,6 +36,12 @@ pub fn from_crates(name: &str, version: &str) -> Result<PathBuf, String> {
     Ok(program)
 }
 
+/// Reports a check that lacks a capability of `.ci/require`. It is an error unless this machine may go without.
+pub fn missing(capability: &str, subject: &str, reason: &str) -> Result<(), String> {
+    let mut script = Command::new(root().join(".ci/missing"));
+    run(script.args([capability, subject, reason]))
+}
+
 /// A program from conda-forge.
 pub fn from_conda(name: &str, version: &str) -> Result<PathBuf, String> {
     text_of(Command::new(root().join(".ci/conda")).args([name, version])).map(PathBuf::from)

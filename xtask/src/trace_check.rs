@@ -71,9 +71,9 @@ fn record(directory: &Path) -> Result<(), String> {
     let _ = fs::remove_dir_all(directory);
     fs::create_dir_all(directory)
         .map_err(|error| format!("{} cannot be made: {error}", directory.display()))?;
-    let mut test = cargo();
-    test.args(["test", "--locked", "--features", "grey-sim/mutants", "--test", "protocol"]);
-    run(test.env("GREY_PROTOCOL_TRACES", directory))
+    let mut example = cargo();
+    example.args(["run", "--locked", "--profile", "test", "--package", "grey-sim", "--features", "mutants"]);
+    run(example.args(["--example", "protocol_traces"]).arg(directory))
 }
 
 fn load(directory: &Path, are_mutants: bool) -> Result<(Vec<PathBuf>, Vec<Trace>), String> {

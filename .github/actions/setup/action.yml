@@ -5,10 +5,21 @@ inputs:
   cache:
     description: Names the cache. Jobs that build the same share one.
     required: true
+  tests:
+    description: With `true`, the job gets the programs and rights that tests need.
+    default: "false"
 runs:
   using: composite
   steps:
     - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt,llvm-tools && rustup default 1.95
+      shell: bash
+    - name: Give the tests their programs and rights
+      if: inputs.tests == 'true'
+      # Ubuntu restricts user namespaces, and the runner's user has no delegated control group.
+      run: |
+        .ci/require --install
+        sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
+        echo "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$PWD/.ci/as-root" >>"$GITHUB_ENV"
       shell: bash
     - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       with:

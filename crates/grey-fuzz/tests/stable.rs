@@ -1,7 +1,7 @@
 //! Runs every target with its corpus and with seeded mutations of it, like libFuzzer without feedback.
 //!
 //! `GREY_FUZZ_RUNS` multiplies the number of inputs of each target. `GREY_FUZZ_SEED` selects other inputs. A failure
-//! prints the input and the command that runs it alone, which sets `GREY_FUZZ_TARGET` and `GREY_FUZZ_INPUT`.
+//! prints the input and the command that runs it alone, which sets `GREY_FUZZ_INPUT`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -44,15 +44,16 @@ fn tried(target: &Target, input: &[u8], origin: &str) {
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| (target.run)(input))) {
         let (name, input) = (target.name, hex(input));
         eprintln!("target {name} does not hold for {origin}; it alone:");
-        eprintln!(
-            "GREY_FUZZ_TARGET={name} GREY_FUZZ_INPUT={input} cargo test -p grey-fuzz one_input_alone -- --nocapture"
-        );
+        eprintln!("GREY_FUZZ_INPUT={input} cargo test -p grey-fuzz -- --exact {name} --nocapture");
         resume_unwind(panic);
     }
 }
 
 fn holds(name: &str) {
     let target = TARGETS.iter().find(|target| target.name == name).expect("a target");
+    if let Ok(input) = std::env::var("GREY_FUZZ_INPUT") {
+        return (target.run)(&unhex(&input));
+    }
     let corpus: Vec<Vec<u8>> = stored(target)
         .into_iter()
         .map(|(file, input)| {
@@ -119,13 +120,6 @@ targets![
     archives,
     health,
 ];
-
-#[test]
-fn one_input_alone() {
-    let Ok(name) = std::env::var("GREY_FUZZ_TARGET") else { return };
-    let input = unhex(&std::env::var("GREY_FUZZ_INPUT").expect("GREY_FUZZ_INPUT"));
-    grey_fuzz::run(&name, &input);
-}
 
 #[test]
 fn corpus_matches_current_encoders() {

@@ -42,7 +42,7 @@ pub struct Violation {
 }
 
 /// The last observed role and position of a server.
-pub(crate) struct Invariants {
+pub struct Invariants {
     /// Effects are checked for 1 of this many entries.
     sampled: u64,
     term: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Invariants {
 
 impl Invariants {
     /// Begins after the entry of a checkpoint.
-    pub(crate) fn new(sampled: u64, (applied_index, applied_term): (u64, u64)) -> Invariants {
+    pub fn new(sampled: u64, (applied_index, applied_term): (u64, u64)) -> Invariants {
         let sampled = sampled.max(1);
         Invariants { sampled, term: 0, leader: 0, applied_index, applied_term, found: Vec::new(), count: 0 }
     }
@@ -66,7 +66,7 @@ impl Invariants {
     }
 
     /// The number of violations since the start.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
@@ -108,7 +108,7 @@ impl Invariants {
     }
 
     /// Checks an applied entry. `state` is the state after it.
-    pub(crate) fn applied(&mut self, index: u64, term: u64, state: &State, applied: &Applied) {
+    pub fn applied(&mut self, index: u64, term: u64, state: &State, applied: &Applied) {
         let (last, last_term) = (self.applied_index, self.applied_term);
         let follows = index == last.saturating_add(1) && term >= last_term;
         self.check(Invariant::LogMatching, follows, || {

@@ -35,7 +35,7 @@ pub use checkpoints::TakenCheckpoint;
 pub use error::{NoSuccessor, ReplicaError};
 pub use followers::{Follower, FollowerState};
 pub use hashes::{Agreement, StateHash, compare};
-pub use invariants::{Invariant, Violation};
+pub use invariants::{Invariant, Invariants, Violation};
 pub use links::{LinkOptions, OutgoingMessage, Peer, PeerMessage};
 pub use output::Output;
 pub use ports::{

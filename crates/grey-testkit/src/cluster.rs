@@ -1,7 +1,5 @@
 //! Servers and workers of one cluster on the loopback interface, each a process of its own.
 
-#![allow(dead_code, reason = "each suite uses a part of it")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -10,10 +8,10 @@ use std::sync::Mutex;
 use serde_json::Value;
 
 use crate::machine::{Clock, SmallDisk};
+use crate::metrics::free_port;
 use crate::network::Network;
-use crate::support::metrics::free_port;
-use crate::support::{BINARY, EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, kill, wait_until};
 use crate::switch::Switch;
+use crate::{EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, wait_until};
 
 pub struct TestCluster {
     home: Home,
@@ -53,7 +51,7 @@ impl TestCluster {
             ports: free_ports(servers),
             switch: None,
             running: Mutex::default(),
-            binary: Mutex::new(PathBuf::from(BINARY)),
+            binary: Mutex::new(PathBuf::from(grey_binary())),
             limit: Mutex::default(),
             disk: None,
             network: None,
@@ -276,7 +274,7 @@ impl TestCluster {
 
     /// The binary as an operator uses it.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new(BINARY), arguments)
+        self.command_of(Path::new(grey_binary()), arguments)
     }
 
     /// The same with another binary.
@@ -335,12 +333,9 @@ impl TestCluster {
         let arguments = ["server", "--name", &name, "--listen", &listen, "--advertise", &advertise];
         let mut command = self.installed(&arguments);
         command.env("GREY_DATA", self.data(&name));
-        // Tests need checkpoints and replacements of servers that take minutes by default. Benchmarks measure
-        // the defaults.
-        if cfg!(test) {
-            command.env("GREY_CHECKPOINT_EVERY", "1MiB");
-            command.env("GREY_REPLACE_LOST_AFTER", "10s");
-        }
+        // Tests need checkpoints and replacements of servers that take minutes by default.
+        command.env("GREY_CHECKPOINT_EVERY", "1MiB");
+        command.env("GREY_REPLACE_LOST_AFTER", "10s");
         if let Some(port) = self.metrics_ports.get(number - 1) {
             command.env("GREY_METRICS_LISTEN", port.to_string());
         }

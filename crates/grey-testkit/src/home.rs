@@ -1,22 +1,29 @@
 //! A data directory of its own for every test, and the real binary on it.
-#![allow(dead_code, reason = "each suite uses a part of it")]
-
-pub mod collector;
-pub mod metrics;
-pub mod provider;
-pub mod python;
-pub mod receiver;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use grey_api::{Address, Client, ClientError, ErrorCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// The tested binary.
-pub const BINARY: &str = env!("CARGO_BIN_EXE_grey");
+/// The tested binary. Cargo names it, and a test that runs without Cargo finds it above its own folder.
+pub fn grey_binary() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| {
+        std::env::var("CARGO_BIN_EXE_grey").unwrap_or_else(|_| {
+            let test = std::env::current_exe().unwrap();
+            test.parent().unwrap().with_file_name("grey").to_str().unwrap().to_owned()
+        })
+    });
+    &PATH
+}
+
+/// Cargo's target directory.
+pub fn target_directory() -> &'static Path {
+    Path::new(grey_binary()).ancestors().nth(2).unwrap()
+}
 
 /// By how many MiB the state grows before the first fault (`cargo xtask chaos --state-mib 1024`).
 pub const STATE_MIB: &str = "GREY_CHAOS_STATE_MIB";
@@ -62,7 +69,7 @@ impl Home {
 
     /// The binary, not started.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new(BINARY), arguments)
+        self.command_of(Path::new(grey_binary()), arguments)
     }
 
     /// The same with another binary.

@@ -1,5 +1,4 @@
 //! Faults of a server's machine: a full disk and a moved wall clock.
-#![allow(dead_code, reason = "each suite uses a part of it")]
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -71,9 +70,10 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Creates namespaces of these kinds (`--net`, `--mount`), and prepares them with a script. `None` if the
-    /// machine allows none.
+    /// Creates namespaces of these kinds (`--net`, `--mount`), and prepares them with a script. `None` without the
+    /// capability `user-namespaces`.
     pub fn open(kinds: &'static [&'static str], script: &str) -> Option<Namespaces> {
+        crate::require("user-namespaces").then_some(())?;
         let script = format!("{script} && echo ready && exec sleep infinity");
         let mut unshare = Command::new("unshare");
         unshare.arg("--map-root-user").args(kinds).args(["sh", "-c", &script]);
@@ -81,7 +81,8 @@ impl Namespaces {
         let mut said = String::new();
         BufReader::new(holder.stdout.take().unwrap()).read_line(&mut said).unwrap();
         let opened = Namespaces { holder, kinds };
-        (said.trim() == "ready").then_some(opened)
+        assert_eq!(said.trim(), "ready", "`{script}` failed");
+        Some(opened)
     }
 
     /// The same command, to be started in these namespaces.

@@ -71,7 +71,7 @@ pub fn exposed(text: &str) -> BTreeMap<String, (String, String)> {
 
 /// Type and labels of the metrics that docs/metrics.md lists below some headings: `| name | type | labels | meaning |`.
 pub fn listed(headings: &[&str]) -> BTreeMap<String, (String, String)> {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/metrics.md")).unwrap();
+    let page = std::fs::read_to_string(crate::repository().join("docs/metrics.md")).unwrap();
     let (mut found, mut heading) = (BTreeMap::new(), "");
     for line in page.lines() {
         heading = line.strip_prefix("## ").unwrap_or(heading);

@@ -2,7 +2,6 @@
 //! Faults of a cable affect packets, so that connections stall as they do between machines, without a signal to
 //! either end. The bridge has a namespace of its own, too: a firewall of this machine, such as Docker's, would
 //! drop its packets.
-#![allow(dead_code, reason = "each suite uses a part of it")]
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -31,14 +30,15 @@ fn ip(arguments: &str) -> Result<(), String> {
 }
 
 impl Network {
-    /// Creates the network. Returns the reason if the machine does not allow one.
-    pub fn lay() -> Result<Network, String> {
+    /// Creates the network. `None` without the capability `network-namespaces`.
+    pub fn lay() -> Option<Network> {
+        crate::require("network-namespaces").then_some(())?;
         let process = std::process::id();
         let (prefix, subnet) =
             (format!("g{process}"), format!("10.{}.{}", 192 + process / 256 % 32, process % 256));
         let network = Network { prefix, subnet };
-        network.connect()?;
-        Ok(network)
+        network.connect().unwrap();
+        Some(network)
     }
 
     fn connect(&self) -> Result<(), String> {

@@ -55,9 +55,10 @@ impl Key {
 
     /// `None` without the program `openssl`, because `ring` makes no RSA keys.
     pub fn rsa() -> Option<Key> {
+        crate::require("openssl").then_some(())?;
         let arguments =
             ["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048", "-outform", "DER"];
-        let made = Command::new("openssl").args(arguments).output().ok()?;
+        let made = Command::new("openssl").args(arguments).output().unwrap();
         assert!(made.status.success());
         // Some versions write PKCS #8, and others PKCS #1.
         let pair = RsaKeyPair::from_pkcs8(&made.stdout).or_else(|_| RsaKeyPair::from_der(&made.stdout));

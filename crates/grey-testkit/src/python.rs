@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use super::Ran;
+use crate::{Ran, missing, require, target_directory};
 
 /// Held during an installation, so that several tests share one.
 static TURN: Mutex<()> = Mutex::new(());
@@ -19,14 +19,10 @@ pub fn python(packages: &Path) -> Command {
     command
 }
 
-/// Installs packages, unless an earlier run has. `None`, and a message, without Python or PyPI.
-pub fn installed(subject: &str, packages: &[&str]) -> Option<PathBuf> {
-    let found = Command::new("python3").args(["-m", "pip", "--version"]).output();
-    if !found.is_ok_and(|found| found.status.success()) {
-        eprintln!("{subject} was not tested: python3 with pip is missing");
-        return None;
-    }
-    let place = Path::new(env!("CARGO_TARGET_TMPDIR"));
+/// Installs packages, unless an earlier run has. `None` without the capabilities `pip` and `pypi`.
+pub fn installed(packages: &[&str]) -> Option<PathBuf> {
+    require("pip").then_some(())?;
+    let place = &target_directory().join("tmp");
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let directory = place.join(packages[0].replace(['[', ']', '='], "-"));
     if directory.exists() {
@@ -39,7 +35,7 @@ pub fn installed(subject: &str, packages: &[&str]) -> Option<PathBuf> {
     pip.args(["-m", "pip", "install", "--no-compile", "--quiet", "--disable-pip-version-check", "--target"]);
     let ran = Ran::of(pip.arg(partial.path()).args(packages).output().unwrap());
     if ran.status != 0 {
-        eprintln!("{subject} was not tested: PyPI does not provide it: {}", ran.errors);
+        missing("pypi", &ran.errors);
         return None;
     }
     drop(std::fs::rename(partial.path(), &directory));

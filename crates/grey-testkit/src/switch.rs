@@ -1,6 +1,5 @@
 //! A switch between nodes, in this process. It forwards connections at its ports to the nodes behind them, or
 //! drops them.
-#![allow(dead_code, reason = "each suite uses a part of it")]
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Ran, patience, wait_until};
-use crate::test_cluster::{FILLER, TestCluster};
+use crate::cluster::{FILLER, TestCluster};
+use crate::{Ran, patience, wait_until};
 
 /// How long a tenant rests between two submissions.
 const PACE: Duration = Duration::from_millis(100);

@@ -387,10 +387,10 @@ mod tests {
     #[test]
     fn manifests_of_production_take_new_versions() {
         let overlay = crate::process::root().join("deploy/kubernetes/overlays/production");
-        let Ok(manifests) = text_of(Command::new("kubectl").arg("kustomize").arg(overlay)) else {
-            eprintln!("kubectl is missing: the manifests were not patched");
+        if !grey_testkit::require("kubectl") {
             return;
-        };
+        }
+        let manifests = text_of(Command::new("kubectl").arg("kustomize").arg(overlay)).unwrap();
         for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
             let template = &patched(&manifests, kind, &json!({}))["spec"]["template"];
             let change = json!({"spec": {"template": {"spec": retagged(template, "9.9")}}});

@@ -11,7 +11,7 @@ use flate2::read::ZlibDecoder;
 use flate2::write::ZlibEncoder;
 use serde_json::{Value, json};
 
-use crate::package::target_directory;
+use crate::package::{is_static, target_directory};
 use crate::process::{cargo, output_of, read, root, run, temporary_directory, text_of, write};
 use crate::profile::DIST;
 
@@ -163,16 +163,6 @@ fn add_crates(from: &Path, to: &Path, crates: &Value) -> Result<(), String> {
 
 pub fn create_directory(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|error| format!("{} cannot be made: {error}", path.display()))
-}
-
-/// Whether a program needs no other file to start. Only its headers are read.
-pub fn is_static(binary: &Path) -> Result<bool, String> {
-    let mut readelf = Command::new("readelf");
-    let headers = text_of(readelf.env("LC_ALL", "C").args(["--program-headers", "--wide"]).arg(binary))?;
-    if !headers.contains("LOAD") {
-        return Err(format!("{} is no program for Linux", binary.display()));
-    }
-    Ok(!headers.contains("INTERP"))
 }
 
 pub fn check_static(binary: &Path) -> Result<(), String> {

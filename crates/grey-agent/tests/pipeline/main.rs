@@ -2,11 +2,8 @@
 //! meanwhile.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-#[path = "pipeline/draining.rs"]
 mod draining;
-#[path = "pipeline/starts.rs"]
 mod starts;
-#[path = "pipeline/versions.rs"]
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,5 +1,4 @@
 //! Files as a client sends them.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::io::{Seek, SeekFrom, Write};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! A client sends requests only to servers that its root has certified, and fails over to another server.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Refusals from the errors of the crate `dcap-qvl`.
 //!
-//! Its errors about certificates and revocation lists keep their type. All others are only texts. `tests/dcap.rs`
+//! Its errors about certificates and revocation lists keep their type. All others are only texts. `tests/attest/dcap.rs`
 //! causes those that callers tell apart. An unknown text refuses the evidence as well.
 
 use dcap_webpki::Error as CertificateError;

@@ -1,7 +1,4 @@
-//! Evidence of a security module, from the module to the verdict. `swtpm` simulates modules, and the tests that need it
-//! say so where it is missing.
-#![cfg(target_os = "linux")]
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+//! Evidence of a security module, from the module to the verdict. `swtpm` simulates modules.
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -14,20 +11,14 @@ use grey_attest::tpm::{
 };
 use grey_attest::{HexDigest, Refusal, RootClass, TpmEvidence, TpmPolicy, TrustPolicy};
 use grey_core::Tier;
+use grey_testkit::require;
 use rcgen::date_time_ymd;
 
-#[path = "tpm/authority.rs"]
-mod authority;
-#[path = "tpm/memory_module.rs"]
 mod memory_module;
-#[path = "tpm/refusals.rs"]
 mod refusals;
-#[path = "tpm/simulator.rs"]
-mod simulator;
 
-use authority::Authority;
+use grey_testkit::attest::{Authority, Simulator};
 use memory_module::MemoryModule;
-use simulator::Simulator;
 
 const SECRET: [u8; 32] = [7; 32];
 const RANDOM: [u8; 32] = [9; 32];
@@ -37,7 +28,7 @@ const NOW_S: u64 = 1_780_272_000;
 const ISSUERS_INDEX: u32 = 0x01c0_0100;
 
 /// Requires one value of a register.
-fn require(policy: &mut TrustPolicy, register: u8, value: [u8; 32]) {
+fn pin_register(policy: &mut TrustPolicy, register: u8, value: [u8; 32]) {
     let registers = &mut policy.tpm.as_mut().unwrap().registers;
     registers.insert(register.to_string(), vec![HexDigest(value)]);
 }
@@ -59,7 +50,7 @@ fn module_with_certificate_gets_measured_tier() {
 
     let mut policy = authority.policy();
     // Nobody extends register 16 during a boot.
-    require(&mut policy, 16, [0; 32]);
+    pin_register(&mut policy, 16, [0; 32]);
     let (challenge, open) = begin(&policy, &tpm.offer().unwrap());
     let evidence = tpm.answer(&challenge, &BINDING).unwrap();
     let verified = verify_tpm(&policy, &open, &evidence, &BINDING).unwrap();
@@ -123,7 +114,7 @@ fn recorded_quote_is_appraised_without_its_challenge() {
     let authority = Authority::new("Modules Inc.");
     let Some(simulator) = Simulator::certified(&authority) else { return };
     let mut policy = authority.policy();
-    require(&mut policy, 16, [0; 32]);
+    pin_register(&mut policy, 16, [0; 32]);
     let offer = simulator.open().offer().unwrap();
     let (challenge, _) = begin(&policy, &offer);
     let evidence = simulator.open().answer(&challenge, &BINDING).unwrap();
@@ -185,7 +176,7 @@ fn changed_register_is_refused() {
     let authority = Authority::new("Modules Inc.");
     let Some(simulator) = Simulator::certified(&authority) else { return };
     let mut policy = authority.policy();
-    require(&mut policy, 16, [0; 32]);
+    pin_register(&mut policy, 16, [0; 32]);
     let judge = |change: fn(&mut TpmEvidence)| {
         let (challenge, open) = begin(&policy, &simulator.open().offer().unwrap());
         let mut evidence = simulator.open().answer(&challenge, &BINDING).unwrap();
@@ -236,10 +227,10 @@ fn module_of_virtual_machine_gets_measured_tier() {
     if rustix::process::geteuid().is_root() {
         setup.args(["--runas", "root"]);
     }
-    let Ok(ran) = setup.output() else {
-        eprintln!("swtpm_setup is missing: no module of a virtual machine was tested");
+    if !require("swtpm_setup") {
         return;
-    };
+    }
+    let ran = setup.output().unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
     assert!(ran.status.success(), "{said}{}", String::from_utf8_lossy(&ran.stderr));
 

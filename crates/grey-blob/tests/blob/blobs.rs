@@ -1,5 +1,4 @@
 //! Reading a blob returns the written content, or an error.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::SystemTime;
 

@@ -1,5 +1,4 @@
 //! A sweep removes unnamed blobs and keeps promised ones, whatever happens at the same time.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::fs::File;

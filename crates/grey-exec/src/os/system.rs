@@ -609,8 +609,7 @@ mod tests {
             tempfile::Builder::new().prefix("grey-test-").tempdir_in(place).ok()
         });
         let Some(place) = place else {
-            println!("not checked, because this user cannot create control groups of version 2");
-            return;
+            return grey_testkit::missing("control-groups", "this user cannot create a group of version 2");
         };
         // Both processes share their memory, so that the first can read what the second has written.
         let (mut seen, group) = (String::new(), std::fs::File::open(place.path()).unwrap());

@@ -276,7 +276,9 @@ mod tests {
 
     #[test]
     fn filter_refuses_its_rules_and_allows_everything_else() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else { return };
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else {
+            return grey_testkit::missing("seccomp", "no filter for this processor");
+        };
         let error = |number: i32| libc::SECCOMP_RET_ERRNO | number as u32;
         let special = [libc::SYS_socket, libc::SYS_socketpair, libc::SYS_clone, libc::SYS_clone3];
         for call in 0..600 {
@@ -302,7 +304,9 @@ mod tests {
 
     #[test]
     fn filter_refuses_calls_of_other_architectures() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else { return };
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else {
+            return grey_testkit::missing("seccomp", "no filter for this processor");
+        };
         let unknown = libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32;
         assert_eq!(decide(filter, 0x4000_0003, 1, 0), unknown);
         if cfg!(target_arch = "x86_64") {
@@ -312,7 +316,9 @@ mod tests {
 
     #[test]
     fn filter_for_the_internet_allows_its_protocols_only() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else { return };
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
+            return grey_testkit::missing("seccomp", "no filter for this processor");
+        };
         let socket = |family: i32, protocol: i32| {
             decide_both(filter, own, libc::SYS_socket as u32, [family as u32, protocol as u32])
         };
@@ -344,7 +350,9 @@ mod tests {
 
     #[test]
     fn filter_for_all_sockets_keeps_the_other_rules() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::All), ARCHITECTURE) else { return };
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::All), ARCHITECTURE) else {
+            return grey_testkit::missing("seccomp", "no filter for this processor");
+        };
         let decide = |call: c_long| decide(filter, own, call as u32, libc::AF_PACKET as u32);
         assert_eq!(decide(libc::SYS_socket), libc::SECCOMP_RET_ALLOW);
         assert_eq!(decide(libc::SYS_mount), libc::SECCOMP_RET_ERRNO | libc::EPERM as u32);

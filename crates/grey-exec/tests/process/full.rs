@@ -25,7 +25,7 @@ pub(crate) fn rig() -> Option<Rig> {
     if capabilities.task_options.contains(&TaskOptions::FULL_ISOLATION_TAG) {
         return Some(rig);
     }
-    println!("not checked, because this machine cannot enforce the level: {:?}", capabilities.notes.last());
+    grey_testkit::missing("full-isolation", &capabilities.notes.join("; "));
     None
 }
 

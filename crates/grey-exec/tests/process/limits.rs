@@ -59,7 +59,7 @@ fn rig() -> Option<Rig> {
     if capabilities.task_options.contains(&TaskOptions::LIMITS_TAG) {
         return Some(rig);
     }
-    println!("not checked, because this machine cannot enforce limits: {:?}", capabilities.notes.last());
+    grey_testkit::missing("control-groups", &capabilities.notes.join("; "));
     None
 }
 

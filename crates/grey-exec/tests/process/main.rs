@@ -22,7 +22,6 @@ mod secrets;
 mod shim;
 mod tree;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -69,9 +68,14 @@ fn main() {
         tests.iter().for_each(|(name, _)| println!("{name}: test"));
         return;
     }
+    if !tests.is_empty() && !rig::has_pid_namespaces(tests.len()) {
+        return;
+    }
     let failed = Mutex::new(Vec::new());
     let run = |(name, test): &Test| {
-        let passed = catch_unwind(AssertUnwindSafe(test)).is_ok();
+        // `require` takes the name of a test from its thread.
+        let thread = std::thread::Builder::new().name((*name).to_owned());
+        let passed = thread.spawn(*test).unwrap().join().is_ok();
         println!("test {name} ... {}", if passed { "ok" } else { "FAILED" });
         if !passed {
             failed.lock().unwrap().push(*name);

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
 use grey_core::{Outcome, TaskLimits, TaskOptions, TaskSpec};
+use grey_testkit::{missing, require};
 
 use crate::Test;
 use crate::rig::{Rig, bytes, execution, fresh_attempt, input, script, spec, text};
@@ -54,15 +55,12 @@ pub(crate) fn played(role: &str, rest: &[String]) -> bool {
 }
 
 fn network_of_a_task_leads_where_it_may() {
-    let has = |program: &str| Command::new(program).arg("--help").output().is_ok();
-    if !rustix::process::geteuid().is_root() || !has("ip") || !has("unshare") {
-        return println!("not checked: it needs root, and the programs `ip` and `unshare`");
+    if !require("network-namespaces") {
+        return;
     }
     let own = std::env::current_exe().unwrap();
-    let ran = Command::new("unshare").args(["--net", "--mount"]).arg(own).arg(WORKER).output().unwrap();
-    let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
-    println!("{said}");
-    assert!(ran.status.success(), "{:?}", ran.status);
+    let status = Command::new("unshare").args(["--net", "--mount"]).arg(own).arg(WORKER).status().unwrap();
+    assert!(status.success(), "{status:?}");
 }
 
 fn ip(arguments: &str) {
@@ -177,7 +175,7 @@ fn worker() {
     let rig = Rig::allowing(&["198.51.100.0/24"]);
     let capabilities = rig.executor.capabilities();
     if !capabilities.task_options.contains(&TaskOptions::INTERNET_TAG) {
-        return println!("not checked, because this machine has no such networks: {:?}", capabilities.notes);
+        return missing("full-isolation", &capabilities.notes.join("; "));
     }
     for network in ["internet", "host"] {
         let mut wanted = execution(fresh_attempt(), connected(network));

@@ -63,6 +63,22 @@ pub(crate) fn execution(attempt: AttemptId, spec: TaskSpec) -> Execution {
     }
 }
 
+/// Whether an executor reaches the level that the rig assumes. Otherwise, so many tests do not run.
+pub(crate) fn has_pid_namespaces(tests: usize) -> bool {
+    let root = tempfile::tempdir().unwrap();
+    let (options, level) = (options(root.path(), 1), SandboxLevel::PidNamespace);
+    let executor = ProcessExecutor::with_highest_level(options, sink().0, level).unwrap();
+    let capabilities = executor.capabilities();
+    if capabilities.sandbox != level {
+        let notes = capabilities.notes.join("; ");
+        grey_testkit::missing(
+            "user-namespaces",
+            &format!("{tests} tests of the executor need them: {notes}"),
+        );
+    }
+    capabilities.sandbox == level
+}
+
 /// An executor on a directory of its own.
 pub(crate) struct Rig {
     pub(crate) executor: ProcessExecutor,

@@ -303,8 +303,7 @@ fn killed_worker_leaves_no_processes() {
 }
 
 fn unprivileged_worker_uses_user_namespaces() {
-    if !rustix::process::geteuid().is_root() {
-        // Without root, every other test already runs without privilege.
+    if !grey_testkit::require("root") {
         return;
     }
     let root = tempfile::tempdir().unwrap();

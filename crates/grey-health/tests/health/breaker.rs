@@ -1,5 +1,4 @@
 //! Compares the circuit breaker with a simple model.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_health::{BreakerOptions, BreakerState, Call, CallOutcome, Chance, CircuitBreaker};
 use proptest::prelude::*;

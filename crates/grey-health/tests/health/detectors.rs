@@ -1,5 +1,4 @@
 //! Compares the failure detectors with simple models.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_health::{Heard, HeartbeatDetector, HeartbeatOptions, PhiDetector, PhiOptions, limits};
 use proptest::prelude::*;

@@ -1,5 +1,4 @@
 //! Admission control: the order of its rules, and a comparison with a simple model.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
 //! Leases hold under delays, drifting clocks, pauses and a change of leader.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_health::{Grant, LeaderLeases, LeaseOptions, WorkerLease};
 use proptest::prelude::*;

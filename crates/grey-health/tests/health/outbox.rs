@@ -1,5 +1,4 @@
 //! The outbox of a peer: its rules case by case, and a comparison with a simple model.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_health::{
     Advice, Amount, BackpressureOptions, CapacityOptions, Class, HealthError, Level, NotTaken, OutboxOptions,

@@ -1,5 +1,4 @@
 //! Compares backpressure and retries with simple models.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_health::{
     Backoff, BackoffOptions, Backpressure, BackpressureOptions, Chance, DelayShedder, Level, ShedOptions,

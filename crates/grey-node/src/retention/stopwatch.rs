@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn stopwatch_leaves_out_the_wait_for_a_processor() {
-        if !std::path::Path::new("/proc/thread-self/schedstat").exists() {
-            return eprintln!("the kernel does not count waits for a processor");
+        if !grey_testkit::require("schedstat") {
+            return;
         }
         let (wanted, is_over) = (Duration::from_millis(20), AtomicBool::new(false));
         let (begun, stopwatch, queued) = (Instant::now(), Stopwatch::start(), run_queue_time());

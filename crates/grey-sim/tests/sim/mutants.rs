@@ -1,6 +1,4 @@
 //! The checkers detect deliberate mistakes, each within a limited number of seeds.
-#![cfg(feature = "node-mutants")]
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_sim::{Fault, NodeMutant, Options, run};
 #[cfg(feature = "mutants")]

@@ -1,6 +1,5 @@
 //! Seeds that found a bug, each with its description. The run of a seed changes with the code, so each bug also has its
 //! own test in the crate that had it.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_sim::{Options, run};
 

@@ -1,5 +1,4 @@
 //! Seeds that must keep every promise, and tests of the simulator's own guarantees.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -9,10 +9,10 @@ use tpm2_protocol::TpmUnmarshal;
 use tpm2_protocol::data::{TpmtPublic, TpmuPublicId};
 
 /// The public key of an encoded endorsement key, as `rcgen` takes it.
-pub(crate) struct Endorsed(Vec<u8>);
+pub struct Endorsed(Vec<u8>);
 
 impl Endorsed {
-    pub(crate) fn new(public: &[u8]) -> Endorsed {
+    pub fn new(public: &[u8]) -> Endorsed {
         let TpmuPublicId::Ecc(point) = TpmtPublic::unmarshal(public).unwrap().0.unique else { panic!() };
         let padded = |number: &[u8]| [vec![0; 32 - number.len()], number.to_vec()].concat();
         Endorsed([vec![4], padded(&point.x), padded(&point.y)].concat())
@@ -29,21 +29,21 @@ impl PublicKeyData for Endorsed {
     }
 }
 
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    pub(crate) pem: String,
-    pub(crate) der: Vec<u8>,
+    pub pem: String,
+    pub der: Vec<u8>,
 }
 
 impl Authority {
-    pub(crate) fn params(name: &str) -> CertificateParams {
+    pub fn params(name: &str) -> CertificateParams {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
     }
 
-    pub(crate) fn new(name: &str) -> Authority {
+    pub fn new(name: &str) -> Authority {
         let (params, key) = (Authority::params(name), KeyPair::generate().unwrap());
         let certificate = params.self_signed(&key).unwrap();
         Authority {
@@ -54,11 +54,11 @@ impl Authority {
     }
 
     /// An authority that this one certified.
-    pub(crate) fn intermediate(&self, name: &str) -> Authority {
+    pub fn intermediate(&self, name: &str) -> Authority {
         self.intermediate_with(name, |_| ())
     }
 
-    pub(crate) fn intermediate_with(&self, name: &str, change: fn(&mut CertificateParams)) -> Authority {
+    pub fn intermediate_with(&self, name: &str, change: fn(&mut CertificateParams)) -> Authority {
         let (mut params, key) = (Authority::params(name), KeyPair::generate().unwrap());
         change(&mut params);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
@@ -69,11 +69,11 @@ impl Authority {
         }
     }
 
-    pub(crate) fn certify(&self, public: &[u8]) -> Vec<u8> {
+    pub fn certify(&self, public: &[u8]) -> Vec<u8> {
         self.certify_with(public, |_| ())
     }
 
-    pub(crate) fn certify_with(&self, public: &[u8], change: impl FnOnce(&mut CertificateParams)) -> Vec<u8> {
+    pub fn certify_with(&self, public: &[u8], change: impl FnOnce(&mut CertificateParams)) -> Vec<u8> {
         let mut params = CertificateParams::default();
         params.not_before = date_time_ymd(2024, 1, 1);
         params.not_after = date_time_ymd(2040, 1, 1);
@@ -83,7 +83,7 @@ impl Authority {
     }
 
     /// A policy in which this authority is a manufacturer.
-    pub(crate) fn policy(&self) -> TrustPolicy {
+    pub fn policy(&self) -> TrustPolicy {
         let tpm = TpmPolicy { roots: self.pem.clone(), ..TpmPolicy::default() };
         TrustPolicy { tpm: Some(tpm), ..TrustPolicy::default() }
     }

@@ -19,12 +19,12 @@ use tpm2_protocol::frame::{
     TpmFrame, TpmNvDefineSpaceCommand, TpmNvWriteCommand, TpmPcrExtendCommand, tpm_marshal_command,
 };
 
-use crate::authority::Authority;
+use super::Authority;
 
 const CERTIFICATE_INDEX: u32 = 0x01c0_000a;
 
 /// A process of `swtpm` with its own module. It ends with this value.
-pub(crate) struct Simulator {
+pub struct Simulator {
     process: Child,
     folder: TempDir,
 }
@@ -37,38 +37,32 @@ impl Drop for Simulator {
 }
 
 impl Simulator {
-    pub(crate) fn start() -> Option<Simulator> {
+    pub fn start() -> Option<Simulator> {
         Simulator::start_in(tempfile::tempdir().unwrap())
     }
 
     /// Starts a module whose state is in `folder`.
-    pub(crate) fn start_in(folder: TempDir) -> Option<Simulator> {
+    pub fn start_in(folder: TempDir) -> Option<Simulator> {
+        crate::require("swtpm").then_some(())?;
         // The socket exists before the process, so that nobody has to wait for it.
         let socket = UnixListener::bind(folder.path().join("tpm.sock")).unwrap();
         let mut command = Command::new("swtpm");
         command.args(["socket", "--tpm2", "--flags", "startup-clear", "--server", "type=unixio,fd=0"]);
         command.arg("--tpmstate").arg(format!("dir={}", folder.path().display()));
         command.stdin(Stdio::from(OwnedFd::from(socket))).stdout(Stdio::null()).stderr(Stdio::null());
-        match command.spawn() {
-            Ok(process) => Some(Simulator { process, folder }),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                eprintln!("swtpm is missing: no security module was tested");
-                None
-            }
-            Err(error) => panic!("{error}"),
-        }
+        Some(Simulator { process: command.spawn().unwrap(), folder })
     }
 
-    pub(crate) fn socket(&self) -> PathBuf {
+    pub fn socket(&self) -> PathBuf {
         self.folder.path().join("tpm.sock")
     }
 
-    pub(crate) fn open(&self) -> Tpm {
+    pub fn open(&self) -> Tpm {
         Tpm::open(self.socket()).unwrap()
     }
 
     /// Executes a command that changes the module, and returns the response.
-    pub(crate) fn run(&self, command: &impl TpmFrame, authorized: bool) -> Vec<u8> {
+    pub fn run(&self, command: &impl TpmFrame, authorized: bool) -> Vec<u8> {
         let password = TpmsAuthCommand {
             session_handle: TpmHandle::from(TpmRh::Pw.value()),
             ..TpmsAuthCommand::default()
@@ -88,7 +82,7 @@ impl Simulator {
         response
     }
 
-    pub(crate) fn write_memory(&self, index: u32, content: &[u8]) {
+    pub fn write_memory(&self, index: u32, content: &[u8]) {
         let owner = TpmHandle::from(TpmRh::Owner.value());
         let public = TpmsNvPublic {
             nv_index: index.into(),
@@ -111,7 +105,7 @@ impl Simulator {
         }
     }
 
-    pub(crate) fn extend_register(&self, register: u32) {
+    pub fn extend_register(&self, register: u32) {
         let digest = TpmuHa::Digest([5; 32][..].try_into().unwrap());
         let mut digests = TpmlDigestValues::default();
         digests.try_push(TpmtHa { hash_alg: TpmAlgId::Sha256, digest }).unwrap();
@@ -119,7 +113,7 @@ impl Simulator {
     }
 
     /// The number of keys and sessions in the module.
-    pub(crate) fn loaded(&self) -> usize {
+    pub fn loaded(&self) -> usize {
         let count = |first: u32| {
             // TPM2_GetCapability(TPM_CAP_HANDLES, first, 64), whose count is behind the header and 5 bytes.
             let mut command = vec![0x80, 0x01, 0, 0, 0, 22, 0, 0, 0x01, 0x7a, 0, 0, 0, 1];
@@ -136,7 +130,7 @@ impl Simulator {
     }
 
     /// A module whose endorsement key `authority` certified.
-    pub(crate) fn certified(authority: &Authority) -> Option<Simulator> {
+    pub fn certified(authority: &Authority) -> Option<Simulator> {
         let simulator = Simulator::start()?;
         let public = simulator.open().endorsement_public().unwrap();
         // A manufacturer's index may be larger than the certificate.

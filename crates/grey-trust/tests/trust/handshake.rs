@@ -1,5 +1,4 @@
 //! TLS between nodes: accepted and refused peers. Both ends are real, and the network is in memory.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

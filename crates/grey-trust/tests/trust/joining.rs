@@ -1,5 +1,4 @@
 //! The binding of a join, the limits of certificate requests, and the text of secrets.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use grey_core::NodeRole;
 use grey_proof::{Certificate, Digest, Role, SigningKey};

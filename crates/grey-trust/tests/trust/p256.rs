@@ -1,5 +1,4 @@
 //! Certificates for clients without Ed25519: roots that stay, and the certificate that each kind of client gets.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -5,7 +5,7 @@ use grey_attest::{Claims, HexDigest, PlatformEvidence, TrustPolicy};
 use grey_core::Tier;
 use grey_proof::Digest;
 
-use crate::attacks::{BINDING, NOW_S, evidence, policy};
+use super::attacks::{BINDING, NOW_S, evidence, policy};
 
 const BINARY: Digest = Digest([7; 32]);
 

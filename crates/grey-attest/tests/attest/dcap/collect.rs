@@ -10,7 +10,7 @@ use grey_attest::{CollectError, DcapEvidence, DcapSources, collect_dcap, read_co
 use rustix::fs::{CWD, Mode, mkfifoat};
 use tempfile::TempDir;
 
-use crate::attacks::{BINDING, LAB, NOW_S, policy};
+use super::attacks::{BINDING, LAB, NOW_S, policy};
 
 /// Places below a folder. None of them exists yet.
 fn sources(folder: &TempDir) -> DcapSources {

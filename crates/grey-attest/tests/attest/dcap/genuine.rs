@@ -3,8 +3,7 @@
 use dcap_qvl::quote::Quote;
 use grey_attest::{Refusal, RootClass, TcbLevel, Verified, kind_of, verify_dcap};
 use grey_core::Tier;
-
-use crate::samples::{policy_for, sample};
+use grey_testkit::attest::{policy_for, sample};
 
 fn seconds(day: &str) -> u64 {
     grey_proof::utc_ms(&format!("{day}T00:00:00.000Z")).unwrap() / 1_000

@@ -3,6 +3,7 @@
 use grey_attest::TpmEvidence;
 use grey_attest::tpm::TpmOffer;
 use grey_proof::Digest;
+use grey_testkit::attest::Authority;
 use p256::ecdsa::SigningKey;
 use p256::ecdsa::signature::Signer;
 use p256::elliptic_curve::sec1::ToEncodedPoint;
@@ -14,8 +15,7 @@ use tpm2_protocol::data::{
 };
 use tpm2_protocol::{TpmMarshal, TpmWriter};
 
-use crate::authority::Authority;
-use crate::{BINDING, SECRET};
+use super::{BINDING, SECRET};
 
 /// The keys of the module are in memory, and sign anything.
 pub(crate) struct MemoryModule {

@@ -9,13 +9,14 @@ use grey_attest::{
 };
 use grey_core::Tier;
 use grey_proof::Digest;
+use grey_testkit::attest::{Authority, Endorsed};
+use grey_testkit::require;
 use proptest::prelude::{ProptestConfig, any, prop, proptest};
 use rcgen::{CertificateParams, CustomExtension, PublicKeyData, date_time_ymd};
 use tpm2_protocol::data::{TpmSt, TpmaObject, TpmsAttest, TpmsCertifyInfo, TpmuAttest};
 
-use crate::authority::{Authority, Endorsed};
-use crate::memory_module::{MemoryModule, attestation_attributes};
-use crate::{BINDING, NOW_S, RANDOM, SECRET, begin, now_s, require};
+use super::memory_module::{MemoryModule, attestation_attributes};
+use super::{BINDING, NOW_S, RANDOM, SECRET, begin, now_s, pin_register};
 
 #[test]
 fn module_without_manufacturer_root_is_left_to_the_caller() {
@@ -123,7 +124,7 @@ fn evidence_with_defect_is_refused_by_its_code() {
     let authority = Authority::new("Modules Inc.");
     let module = MemoryModule::new(3);
     let mut policy = authority.policy();
-    require(&mut policy, 7, [1; 32]);
+    pin_register(&mut policy, 7, [1; 32]);
     let (_, open) = begin(&policy, &module.offer(&authority));
     let good = [(0, [9; 32]), (7, [1; 32])];
     let judge = |evidence: &TpmEvidence| verify_tpm(&policy, &open, evidence, &BINDING);
@@ -215,8 +216,7 @@ proptest! {
 /// Manufacturers sign with RSA and P-521 as well, and name the module in a critical extension.
 #[test]
 fn certificates_with_signatures_of_manufacturers_are_accepted() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        eprintln!("openssl is missing: no certificates with RSA and P-521 were tested");
+    if !require("openssl") {
         return;
     }
     let folder = tempfile::tempdir().unwrap();

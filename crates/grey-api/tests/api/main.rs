@@ -1,0 +1,5 @@
+//! Tests of the client.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod files;
+mod https;

@@ -1,0 +1,5 @@
+//! Tests of the store of blobs.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod blobs;
+mod sweep;

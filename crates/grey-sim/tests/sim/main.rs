@@ -1,0 +1,7 @@
+//! Tests of the simulator.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod mutants;
+mod protocol;
+mod regressions;
+mod seeds;

@@ -1,0 +1,43 @@
+//! Code that tests and benchmarks share. Without features, the crate has only [`require`], and no dependencies.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+#![allow(clippy::new_without_default, reason = "a constructor creates directories and processes")]
+
+#[cfg(feature = "attest")]
+pub mod attest;
+#[cfg(feature = "nodes")]
+pub mod cluster;
+#[cfg(feature = "nodes")]
+pub mod collector;
+#[cfg(feature = "nodes")]
+pub mod falsify;
+pub mod figures;
+#[cfg(feature = "nodes")]
+mod home;
+#[cfg(feature = "nodes")]
+pub mod machine;
+#[cfg(feature = "nodes")]
+pub mod metrics;
+#[cfg(feature = "nodes")]
+pub mod network;
+#[cfg(feature = "nodes")]
+pub mod provider;
+#[cfg(feature = "nodes")]
+pub mod python;
+#[cfg(feature = "nodes")]
+pub mod receiver;
+mod require;
+#[cfg(feature = "nodes")]
+pub mod switch;
+#[cfg(feature = "nodes")]
+pub mod tenant;
+
+use std::path::Path;
+
+#[cfg(feature = "nodes")]
+pub use home::*;
+pub use require::{missing, require};
+
+/// The root of the checkout.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
+}

@@ -1,0 +1,15 @@
+//! The real binary, from the command line to clusters of processes. The modules are one program, so that tests that wait
+//! run beside tests that compute. `cargo test --test e2e cluster::` runs one module.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod chaos;
+mod cluster;
+mod compat;
+mod isolation;
+mod operations;
+mod process;
+mod proofs;
+mod readme;
+mod restart;
+mod sim;
+mod systemd;
