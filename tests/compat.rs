@@ -1,23 +1,74 @@
-//! Compatibility with revision 4d711f0: data that it stored, proofs that it signed and input that it accepted
-//! still work. They are below `tests/compat/4d711f0`.
+//! Compatibility with the releases: data that they stored, proofs that they signed and input that they accepted still
+//! work. `tests/compat` has their files.
 
 mod interfaces;
 mod schema;
 mod stored;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use serde::Deserialize;
 use serde_json::Value;
 
-/// A file of revision 4d711f0.
-fn kept_path(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/compat/4d711f0").join(name)
+/// An entry of `tests/compat/releases.json`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Release {
+    version: String,
+    commit: String,
+    /// 2 minutes after the data was written. A later clock lets records, contents and certificates expire.
+    now_s: i64,
+    archive_suffix: String,
+    /// The address under which the kept worker knows the kept server.
+    server: String,
+    /// The output of tasks of the local cluster.
+    local_logs: BTreeMap<String, String>,
+    /// The size of the output file `big.txt` of its task `t2`.
+    big_file_bytes: u64,
+    /// A token of the local cluster.
+    token_file: Option<String>,
+    /// The task of `cluster.proof.json`.
+    proved_task: String,
+    /// Tasks of the founded cluster that wait for a worker with the label `zone=moon`, and their output on one.
+    waiting_logs: BTreeMap<String, String>,
+    /// Whether its OpenAPI description differed from what it sent and accepted.
+    has_loose_description: bool,
 }
 
-fn kept_text(name: &str) -> String {
-    std::fs::read_to_string(kept_path(name)).unwrap()
+impl Release {
+    fn path(&self, name: &str) -> PathBuf {
+        folder().join(&self.commit).join(name)
+    }
+
+    fn text(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn json(&self, name: &str) -> Value {
+        serde_json::from_str(&self.text(name)).unwrap()
+    }
 }
 
-fn kept_json(name: &str) -> Value {
-    serde_json::from_str(&kept_text(name)).unwrap()
+fn folder() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/compat")
+}
+
+/// Each release in turn. The output of a test that fails ends with the version at fault.
+fn releases() -> impl Iterator<Item = Release> {
+    let listed = std::fs::read_to_string(folder().join("releases.json")).unwrap();
+    let releases: Vec<Release> = serde_json::from_str(&listed).unwrap();
+    releases.into_iter().inspect(|release| println!("release {}", release.version))
+}
+
+#[test]
+fn list_of_releases_has_each_folder_of_files() {
+    let entries = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
+    let mut present: Vec<PathBuf> =
+        entries.map(|path| path.join("cli.txt")).filter(|file| file.exists()).collect();
+    let mut listed: Vec<PathBuf> = releases().map(|release| release.path("cli.txt")).collect();
+    present.sort();
+    listed.sort();
+    assert!(!listed.is_empty());
+    assert_eq!(listed, present);
 }

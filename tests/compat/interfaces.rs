@@ -1,29 +1,32 @@
-//! Commands, flags, configuration, HTTP interface, task files and metrics of that revision.
+//! Commands, flags, configuration, HTTP interface, task files and metrics of the releases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use grey_testkit::metrics::{free_port, scrape};
+use grey_testkit::metrics::{ask, free_port, scrape};
 use grey_testkit::{Home, kill};
 use serde_json::Value;
 
 use super::schema::{Document, Use};
-use super::{kept_json, kept_path, kept_text};
+use super::{Release, releases};
 
 #[test]
 fn every_command_and_flag_is_still_accepted() {
     let home = Home::new();
-    let mut of_all = BTreeSet::new();
-    for line in kept_text("cli.txt").lines() {
+    // Most flags belong to several releases, and each costs a process.
+    let lists: Vec<String> = releases().map(|release| release.text("cli.txt")).collect();
+    let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for line in lists.iter().flat_map(|list| list.lines()) {
         let (command, flags) = line.split_once(": ").unwrap();
+        commands.entry(command).or_default().extend(flags.split(' '));
+    }
+    let of_all = commands["(top)"].clone();
+    for (command, flags) in commands {
         let command: Vec<&str> = if command == "(top)" { Vec::new() } else { command.split(' ').collect() };
         let help = home.grey(&[&command[..], &["--help"]].concat());
         assert_eq!(help.status, 0, "{command:?}: {}", help.errors);
-        if command.is_empty() {
-            of_all.extend(flags.split(' '));
-        }
-        for flag in flags.split(' ').filter(|flag| command.is_empty() || !of_all.contains(flag)) {
+        for flag in flags.into_iter().filter(|flag| command.is_empty() || !of_all.contains(flag)) {
             // Help follows a flag that takes no value, and a complaint one that does.
             let said = home.grey(&[&command[..], &[flag, "--help"]].concat());
             assert!(!said.errors.contains("unexpected argument"), "{command:?} {flag}: {}", said.errors);
@@ -33,14 +36,18 @@ fn every_command_and_flag_is_still_accepted() {
 
 #[test]
 fn a_kept_configuration_file_is_still_good() {
-    let checked = Home::new().grey(&["config", "check", kept_path("grey.toml").to_str().unwrap()]);
-    assert_eq!(checked.status, 0, "{}", checked.errors);
+    for release in releases() {
+        let checked = Home::new().grey(&["config", "check", release.path("grey.toml").to_str().unwrap()]);
+        assert_eq!(checked.status, 0, "{}", checked.errors);
+    }
 }
 
 #[test]
 fn a_task_file_with_the_keys_of_then_is_still_valid() {
-    let (then, now) = (kept_json("task-file.schema.json"), Home::new().json(&["schema"]));
-    Document::new(&now).assert_covers(&Document::new(&then), &now, &then, Use::Taken, "task file");
+    for release in releases() {
+        let (then, now) = (release.json("task-file.schema.json"), Home::new().json(&["schema"]));
+        Document::new(&now).assert_covers(&Document::new(&then), &now, &then, Use::Taken, "task file");
+    }
 }
 
 #[test]
@@ -52,20 +59,29 @@ fn every_route_parameter_field_and_metric_is_still_there() {
     let mut ready = String::new();
     BufReader::new(node.stdout.take().unwrap()).read_line(&mut ready).unwrap();
     let now: Value = home.get("/openapi.json").unwrap();
-    let metrics = scrape(port.parse().unwrap());
+    // A counter has another name in each of the 2 formats.
+    let (_, plain) = ask(port.parse().unwrap(), "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let metrics = scrape(port.parse().unwrap()) + &plain;
     kill(i32::try_from(node.id()).unwrap(), "INT");
     node.wait().unwrap();
 
     let exposed: BTreeSet<&str> = metrics.lines().collect();
-    for metric in kept_text("metrics.txt").lines() {
-        assert!(exposed.contains(metric), "`{metric}` is gone");
+    for release in releases() {
+        for metric in release.text("metrics.txt").lines() {
+            assert!(exposed.contains(metric), "`{metric}` is gone");
+        }
+        assert_routes_cover(&now, &release);
     }
-    let then = as_it_was(kept_json("openapi.json"));
+}
+
+fn assert_routes_cover(now: &Value, release: &Release) {
+    let described = release.json("openapi.json");
+    let then = if release.has_loose_description { as_it_was(described) } else { described };
     for (path, methods) in then["paths"].as_object().unwrap() {
         for (method, then_is) in methods.as_object().unwrap() {
             let (place, now_is) = (format!("{method} {path}"), &now["paths"][path][method]);
             assert!(now_is.is_object(), "{place} is gone");
-            assert_route_covers(&Document::new(&now), &Document::new(&then), now_is, then_is, &place);
+            assert_route_covers(&Document::new(now), &Document::new(&then), now_is, then_is, &place);
         }
     }
 }
@@ -74,7 +90,7 @@ fn every_route_parameter_field_and_metric_is_still_there() {
 const KEYED: [&str; 4] =
     ["post /v1/jobs", "post /v1/tasks", "post /v1/tasks/stream", "post /v1/jobs/{id}/rerun"];
 
-/// Corrects the document where it did not describe what that revision sent.
+/// Corrects the document where it did not describe what its release sent and accepted.
 fn as_it_was(mut document: Value) -> Value {
     let schemas = &mut document["components"]["schemas"];
     for code in schemas["ErrorCode"]["enum"].as_array_mut().unwrap() {
@@ -85,14 +101,21 @@ fn as_it_was(mut document: Value) -> Value {
         });
         *code = Value::String(name.collect());
     }
+    for (path, methods) in document["paths"].as_object_mut().unwrap() {
+        for (method, route) in methods.as_object_mut().unwrap() {
+            let is_keyed = KEYED.contains(&format!("{method} {path}").as_str());
+            if let Some(parameters) = route.get_mut("parameters").and_then(Value::as_array_mut) {
+                parameters.retain(|parameter| is_keyed || parameter["name"] != "Idempotency-Key");
+            }
+        }
+    }
     document
 }
 
 fn assert_route_covers(now: &Document, then: &Document, now_is: &Value, then_is: &Value, place: &str) {
     let parameters = |route: &Value| route["parameters"].as_array().cloned().unwrap_or_default();
     let then_has = parameters(then_is);
-    let is_offered = |parameter: &&Value| parameter["name"] != "Idempotency-Key" || KEYED.contains(&place);
-    for parameter in then_has.iter().filter(is_offered) {
+    for parameter in &then_has {
         let same = |other: &Value| other["name"] == parameter["name"] && other["in"] == parameter["in"];
         assert!(parameters(now_is).iter().any(same), "{place}: {} is gone", parameter["name"]);
     }

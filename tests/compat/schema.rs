@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// Words that revision 4d711f0 took in these fields, and described as any text.
+/// Words that release 0.1.0 took in these fields, and described as any text.
 const TAKEN_WORDS: [(&str, &[&str]); 4] = [
     ("executor", &["process", "noop"]),
     ("tier", &["software", "measured-tpm", "hardware-degraded", "hardware"]),

@@ -1,6 +1,7 @@
-//! Data directories, a snapshot and proofs of that revision, with the binary of this one.
+//! Data directories, a snapshot and proofs of the releases, with the binary of this version.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,14 +10,23 @@ use grey_testkit::metrics::free_port;
 use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
 use serde_json::Value;
 
-use super::{kept_json, kept_path, kept_text};
+use super::{Release, releases};
 
-/// 2 minutes after the data was written. A later clock lets records, contents and certificates expire.
-const NOW_S: i64 = 1_797_534_600;
-/// The address under which the kept worker knows the kept server.
-const SERVER: &str = "127.0.0.1:7701";
+fn unpack(archive: &Path, directory: &Path) {
+    let mut archive = archive.to_owned();
+    // `tar` needs a further program for this compression.
+    if archive.extension().is_some_and(|extension| extension == "zst") {
+        let mut content = ruzstd::decoding::StreamingDecoder::new(File::open(&archive).unwrap()).unwrap();
+        archive = directory.join("kept.tar");
+        std::io::copy(&mut content, &mut File::create(&archive).unwrap()).unwrap();
+    }
+    // Contents are stamped with the time until which they are promised, which may lie ahead.
+    let mut tar = Command::new("tar");
+    tar.args(["--warning=no-timestamp", "-xf"]).arg(archive).arg("-C").arg(directory);
+    assert!(tar.status().unwrap().success());
+}
 
-/// A machine at the time and with the files of that revision.
+/// A machine at the time and with the files of a release.
 struct Machine {
     home: Home,
     clock: Clock,
@@ -28,15 +38,12 @@ struct Machine {
 }
 
 impl Machine {
-    fn with(archive: &str) -> Machine {
+    fn with(release: &Release, archive: &str) -> Machine {
         let home = Home::new();
-        // Contents are stamped with the time until which they are promised, which may lie ahead.
-        let mut tar = Command::new("tar");
-        tar.args(["--warning=no-timestamp", "-xzf"]).arg(kept_path(archive)).arg("-C").arg(home.path(""));
-        assert!(tar.status().unwrap().success());
+        unpack(&release.path(&format!("{archive}.{}", release.archive_suffix)), &home.path(""));
         let clock = Clock::new(&home.path(""));
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        clock.set("machine", NOW_S - i64::try_from(since_1970.as_secs()).unwrap());
+        clock.set("machine", release.now_s - i64::try_from(since_1970.as_secs()).unwrap());
         Machine { home, clock, network: None, running: Vec::new(), environment: Vec::new() }
     }
 
@@ -76,6 +83,14 @@ impl Machine {
         self.running.push(command.stdout(Stdio::null()).stderr(log.unwrap()).spawn().unwrap());
     }
 
+    /// Ends the node that started last.
+    fn stop_latest(&mut self) {
+        if let Some(mut child) = self.running.pop() {
+            kill(i32::try_from(child.id()).unwrap(), "TERM");
+            drop(child.wait());
+        }
+    }
+
     /// A command of this machine that verifies signatures as browsers do.
     fn like_browser(&self, program: &str, arguments: &[&str]) -> Ran {
         let mut command = Command::new(program);
@@ -106,23 +121,22 @@ impl Machine {
     }
 
     /// Fetches the proof of a task, which says what the kept one says, under the kept root.
-    fn prove(&self, task: &str, kept: &str, root: &str) {
+    fn prove(&self, release: &Release, task: &str, kept: &str, root: &str) {
         let fetched = self.home.path("fetched.json");
         self.text(&["task", "proof", task, "--out", fetched.to_str().unwrap()]);
         let proof: Value = serde_json::from_str(&std::fs::read_to_string(&fetched).unwrap()).unwrap();
-        let kept = kept_json(kept);
+        let kept = release.json(kept);
         for part in ["type", "statement", "result"] {
             assert_eq!(proof[part], kept[part], "{task}: {part}");
         }
-        self.verify(&kept_path(root), &fetched);
+        self.verify(&release.path(root), &fetched);
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        for child in &mut self.running {
-            kill(i32::try_from(child.id()).unwrap(), "TERM");
-            drop(child.wait());
+        while !self.running.is_empty() {
+            self.stop_latest();
         }
     }
 }
@@ -148,78 +162,101 @@ fn assert_holds(now: &Value, kept: &Value, place: &str) {
 
 #[test]
 fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
-    let machine = Machine::with("local.tar.gz");
-    // Then: every job, task and result is what it was.
-    assert_holds(&machine.json(&["job", "list"]), &kept_json("local.jobs.json"), "jobs");
-    for (job, kept) in kept_json("local.results.json").as_object().unwrap() {
-        assert_holds(&machine.json(&["job", "result", job]), kept, job);
+    for release in releases() {
+        let machine = Machine::with(&release, "local");
+        // Then: every job, task and result is what it was.
+        assert_holds(&machine.json(&["job", "list"]), &release.json("local.jobs.json"), "jobs");
+        for (job, kept) in release.json("local.results.json").as_object().unwrap() {
+            assert_holds(&machine.json(&["job", "result", job]), kept, job);
+        }
+        for (task, logs) in &release.local_logs {
+            assert_eq!(machine.text(&["task", "logs", task]), *logs);
+        }
+        let results = machine.home.path("results");
+        machine.text(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
+        assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), release.big_file_bytes);
+        for (task, kept) in [("t1", "local.t1.proof.json"), ("t2", "local.t2.proof.json")] {
+            machine.prove(&release, task, kept, "local.root.json");
+        }
+        // Then: a token is good for what it was made for.
+        if let Some(file) = &release.token_file {
+            let mut listing = machine.command(&["task", "list", "--json"]);
+            let listed = Ran::of(listing.env("GREY_TOKEN", release.text(file).trim()).output().unwrap());
+            assert_eq!(listed.status, 0, "{}", listed.errors);
+        }
+        // Then: the cluster takes and runs new work.
+        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        machine.text(&["down"]);
+        let count = |list: Value| list["jobs"].as_array().unwrap().len();
+        assert_eq!(count(machine.json(&["job", "list"])), count(release.json("local.jobs.json")) + 1);
     }
-    assert_eq!(machine.text(&["task", "logs", "t2"]), "said\n");
-    let results = machine.home.path("results");
-    machine.text(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
-    assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), 300_000);
-    for (task, kept) in [("t1", "local.t1.proof.json"), ("t2", "local.t2.proof.json")] {
-        machine.prove(task, kept, "local.root.json");
-    }
-    // Then: a token is good for what it was made for.
-    let mut listing = machine.command(&["task", "list", "--json"]);
-    let listed = Ran::of(listing.env("GREY_TOKEN", kept_text("ada.token").trim()).output().unwrap());
-    assert_eq!(listed.status, 0, "{}", listed.errors);
-    // Then: the cluster takes and runs new work.
-    assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
-    machine.text(&["down"]);
-    assert_eq!(machine.json(&["job", "list"])["jobs"].as_array().unwrap().len(), 6);
 }
 
 #[test]
 fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
-    let mut machine = Machine::with("cluster.tar.gz");
-    // The worker knows one address, which another process of this machine may have: theirs is a loopback interface of their own.
-    machine.network = require("ip").then(|| Namespaces::open(&["--net"], "ip link set lo up")).flatten();
-    machine.start("s1", &["server", "--name", "s1", "--listen", SERVER, "--advertise", SERVER]);
-    machine.start("w1", &["worker", "--name", "w1", "--join", SERVER]);
-    machine.operate("s1", SERVER);
-    assert_holds(&machine.json(&["job", "list"]), &kept_json("cluster.jobs.json"), "jobs");
-    assert_holds(&machine.json(&["cluster", "root"]), &kept_json("cluster.root.json"), "root");
-    machine.prove("t30", "cluster.proof.json", "cluster.root.json");
-    wait_until("the worker is back", || {
-        machine.text(&["node", "list", "-o", "jsonl"]).contains("\"presence\":\"present\"")
-    });
-    assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
-    if !require("curl") {
-        return;
+    for release in releases() {
+        let mut machine = Machine::with(&release, "cluster");
+        // The worker knows one address, which another process of this machine may have: theirs is a loopback interface of their own.
+        machine.network = require("ip").then(|| Namespaces::open(&["--net"], "ip link set lo up")).flatten();
+        let server = release.server.as_str();
+        machine.start("s1", &["server", "--name", "s1", "--listen", server, "--advertise", server]);
+        machine.start("w1", &["worker", "--name", "w1", "--join", server]);
+        machine.operate("s1", server);
+        assert_holds(&machine.json(&["job", "list"]), &release.json("cluster.jobs.json"), "jobs");
+        assert_holds(&machine.json(&["cluster", "root"]), &release.json("cluster.root.json"), "root");
+        machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
+        wait_until("the worker is back", || {
+            machine.text(&["node", "list", "-o", "jsonl"]).contains("\"presence\":\"present\"")
+        });
+        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        // Then: the server has a certificate for browsers, although its cluster was founded without one.
+        if require("curl") {
+            let (ca_file, url) =
+                (machine.home.path("s1").join("ca.pem"), format!("https://{server}/health/live"));
+            let ran =
+                machine.like_browser("curl", &["-sS", "--fail", "--cacert", ca_file.to_str().unwrap(), &url]);
+            assert_eq!(ran.status, 0, "{}", ran.errors);
+        }
+        // Then: tasks that have waited since run with their inputs and secrets, once a worker fits.
+        machine.stop_latest();
+        machine.start("w1", &["worker", "--name", "w1", "--join", server, "--label", "zone=moon"]);
+        for (task, logs) in &release.waiting_logs {
+            wait_until("the task has completed", || {
+                machine.json(&["task", "status", task])["state"] == "completed"
+            });
+            assert_eq!(machine.text(&["task", "logs", task]), *logs);
+        }
     }
-    // Then: the server has a certificate for browsers, although its cluster was founded without one.
-    let (ca_file, url) = (machine.home.path("s1").join("ca.pem"), format!("https://{SERVER}/health/live"));
-    let ran = machine.like_browser("curl", &["-sS", "--fail", "--cacert", ca_file.to_str().unwrap(), &url]);
-    assert_eq!(ran.status, 0, "{}", ran.errors);
 }
 
 #[test]
 fn a_kept_snapshot_restores_and_its_proofs_hold() {
-    let mut machine = Machine::with("cluster.tar.gz");
-    let path = |name: &str| machine.home.path(name).to_str().unwrap().to_owned();
-    let (snapshot, root_key, restored) = (path("kept.snapshot"), path("s1/root.key"), path("restored"));
-    machine.text(&["cluster", "snapshot", "--check", &snapshot]);
-    let address = format!("127.0.0.1:{}", free_port());
-    let server = ["--name", "s1", "--listen", &address, "--advertise", &address];
-    let restore = ["--data-dir", &restored, "cluster", "restore", &snapshot, "--root-key", &root_key];
-    machine.text(&[&restore[..], &server[..]].concat());
-    machine.start("restored", &[&["server"], &server[..]].concat());
-    machine.operate("restored", &address);
-    assert_holds(&machine.json(&["job", "list"]), &kept_json("cluster.jobs.json"), "jobs");
-    machine.prove("t30", "cluster.proof.json", "cluster.root.json");
+    for release in releases() {
+        let mut machine = Machine::with(&release, "cluster");
+        let path = |name: &str| machine.home.path(name).to_str().unwrap().to_owned();
+        let (snapshot, root_key, restored) = (path("kept.snapshot"), path("s1/root.key"), path("restored"));
+        machine.text(&["cluster", "snapshot", "--check", &snapshot]);
+        let address = format!("127.0.0.1:{}", free_port());
+        let server = ["--name", "s1", "--listen", &address, "--advertise", &address];
+        let restore = ["--data-dir", &restored, "cluster", "restore", &snapshot, "--root-key", &root_key];
+        machine.text(&[&restore[..], &server[..]].concat());
+        machine.start("restored", &[&["server"], &server[..]].concat());
+        machine.operate("restored", &address);
+        assert_holds(&machine.json(&["job", "list"]), &release.json("cluster.jobs.json"), "jobs");
+        machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
+    }
 }
 
 #[test]
 fn kept_proofs_verify_offline_under_their_roots() {
-    let machine = Machine::with("local.tar.gz");
-    let kept = |name: &str| -> PathBuf { kept_path(name) };
-    for (root, proof) in [
-        ("local.root.json", "local.t1.proof.json"),
-        ("local.root.json", "local.t2.proof.json"),
-        ("cluster.root.json", "cluster.proof.json"),
-    ] {
-        machine.verify(&kept(root), &kept(proof));
+    for release in releases() {
+        let machine = Machine::with(&release, "local");
+        for (root, proof) in [
+            ("local.root.json", "local.t1.proof.json"),
+            ("local.root.json", "local.t2.proof.json"),
+            ("cluster.root.json", "cluster.proof.json"),
+        ] {
+            machine.verify(&release.path(root), &release.path(proof));
+        }
     }
 }
