@@ -1,5 +1,5 @@
-//! A rolling upgrade with two binaries: that of an earlier revision, and this one. `cargo xtask upgrade --from
-//! REVISION` builds the earlier one and runs this; there is nothing to run without it.
+//! A rolling upgrade with two binaries: that of an earlier revision, and this one. `cargo xtask upgrade` builds
+//! the earlier one and runs this; there is nothing to run without it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -224,7 +224,7 @@ impl Upgrade {
 }
 
 fn earlier() -> PathBuf {
-    let path = std::env::var(FROM).expect("`cargo xtask upgrade --from REVISION` runs this");
+    let path = std::env::var(FROM).expect("`cargo xtask upgrade` runs this");
     let (earlier, new) = (std::fs::read(&path).unwrap(), std::fs::read(grey_binary()).unwrap());
     assert!(earlier != new, "{path} is the very binary that is upgraded to");
     PathBuf::from(path)

@@ -50,7 +50,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask security [--only SCAN] [--database URL]
        cargo xtask static [--client] [--trial] [--to DIR]
        cargo xtask test [--suite NAME | --client go|python|web]
-       cargo xtask upgrade --from REVISION
+       cargo xtask upgrade [--from REVISION]
        cargo xtask verify [--extended [models|simulation] | --traces DIR]
 
   bench     figures against their thresholds; throughput against that of another revision, in pairs of runs (10) of so
@@ -74,7 +74,8 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   static    a binary that needs no other file, in DIR (target/static/grey); --client leaves out what runs nodes,
             and --trial the optimisation
   test      the 6 integration suites, one suite, or the tests of a client, each within its time limit
-  upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another
+  upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another; a
+            version such as 0.2.0 names a release, and without --from each release takes its turn
   verify    the specifications in specs/ are checked by TLC, and traces of the simulator against them; with --extended
             the large models instead, or the largest one by simulation; with --traces only the traces in DIR
 
@@ -221,9 +222,9 @@ fn parse(words: &[&str]) -> Option<Work> {
             Box::new(move || suites::test(suite))
         }
         "upgrade" => {
-            let [Some(from)] = options(rest, ["--from"])? else { return None };
-            let from = from.to_owned();
-            Box::new(move || upgrade::run_from(&from))
+            let [from] = options(rest, ["--from"])?;
+            let from = from.map(str::to_owned);
+            Box::new(move || from.as_deref().map_or_else(upgrade::run_from_releases, upgrade::run_from))
         }
         "verify" => {
             let scope = match *rest {
@@ -294,6 +295,7 @@ mod tests {
             "static --client",
             "test --client go",
             "test --suite bootstrap",
+            "upgrade",
             "upgrade --from main",
             "verify --extended simulation",
         ] {
@@ -313,7 +315,7 @@ mod tests {
             "security --only nothing",
             "test --client cobol",
             "test --suite nothing",
-            "upgrade",
+            "upgrade --from",
             "verify small",
             "unknown",
         ] {

@@ -8,8 +8,6 @@ use crate::process::{cargo, results, root, run_logged};
 
 /// The longest that a part may take.
 const PART_LIMIT: Duration = Duration::from_secs(90 * 60);
-/// The released revision, from which clusters are upgraded.
-const RELEASED: &str = "4d711f0";
 
 /// A command with its environment. The first word is a subcommand of cargo, or a script of the repository.
 struct Step {
@@ -29,7 +27,7 @@ pub struct Part {
 const SEEDS: &[&str] = &["test", "--test", "sim", "seeds::"];
 
 pub const PARTS: [Part; 13] = [
-    Part { name: "upgrade", steps: &[step(&["xtask", "upgrade", "--from", RELEASED])] },
+    Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
         steps: &[

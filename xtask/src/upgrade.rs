@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::process::{cargo, root, run, run_suite};
+use serde_json::Value;
+
+use crate::process::{cargo, read_text, root, run, run_suite};
 use crate::profile::{DIST, dist_arguments};
 
+/// The list of the releases, with their versions and commits.
+const RELEASES: &str = "tests/compat/releases.json";
 /// Number of digits that identify a revision.
 const REVISION_DIGITS: usize = 12;
 /// Benchmarks enable more features of dependencies. A release binary without them would be a second build of most
@@ -18,8 +22,36 @@ fn git() -> Command {
     command
 }
 
+struct Release {
+    version: String,
+    commit: String,
+}
+
+/// The releases, oldest first.
+fn releases() -> Result<Vec<Release>, String> {
+    let text = read_text(&root().join(RELEASES))?;
+    let entries: Vec<Value> = serde_json::from_str(&text).map_err(|error| format!("{RELEASES}: {error}"))?;
+    let release = |entry: &Value| {
+        let member = |name: &str| {
+            entry[name]
+                .as_str()
+                .map(str::to_owned)
+                .ok_or_else(|| format!("{RELEASES}: an entry has no `{name}`"))
+        };
+        Ok(Release { version: member("version")?, commit: member("commit")? })
+    };
+    entries.iter().map(release).collect()
+}
+
+/// The commit of a release's version. Any other revision stays as it is.
+fn commit_of(revision: &str) -> Result<String, String> {
+    let release = releases()?.into_iter().find(|release| release.version == revision);
+    Ok(release.map_or_else(|| revision.to_owned(), |release| release.commit))
+}
+
 /// The whole name of a revision.
 fn resolve(revision: &str) -> Result<String, String> {
+    let revision = commit_of(revision)?;
     let asked = git()
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
         .arg(format!("{revision}^{{commit}}"))
@@ -73,8 +105,26 @@ pub fn build_release(revision: &str) -> Result<PathBuf, String> {
 
 /// Upgrades a cluster from a revision's binary to this one's.
 pub fn run_from(revision: &str) -> Result<(), String> {
-    let revision = resolve(revision)?;
-    let binary = build(&revision, "dev")?;
+    let binary = build(&resolve(revision)?, "dev")?;
     eprintln!("upgrading from {revision}");
     run_suite("upgrade", "test", &[("GREY_UPGRADE_FROM", &binary.to_string_lossy())])
+}
+
+/// Upgrades a cluster from each release.
+pub fn run_from_releases() -> Result<(), String> {
+    releases()?.iter().try_for_each(|Release { version, .. }| {
+        run_from(version).map_err(|error| format!("the upgrade from {version} failed: {error}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_of_a_release_stands_for_its_commit() {
+        assert_eq!(commit_of("0.1.0").unwrap(), "4d711f0");
+        assert_eq!(commit_of("0.2.0").unwrap(), "dbe23590");
+        assert_eq!(commit_of("main").unwrap(), "main");
+    }
 }
