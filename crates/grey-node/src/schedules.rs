@@ -1,4 +1,4 @@
-//! The next step of a schedule whose time has come. It depends only on its arguments.
+//! Due times of schedules, and the next step of one whose time has come. Both depend only on their arguments.
 
 use grey_core::{DueRun, MissedRuns, RunOutcome, ScheduleProgress};
 use grey_proof::utc;

@@ -1,4 +1,4 @@
-//! The table of endpoints, and the OpenAPI description made from it.
+//! The table of endpoints.
 
 use serde_json::Value;
 use utoipa::OpenApi;

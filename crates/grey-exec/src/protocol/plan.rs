@@ -60,7 +60,8 @@ impl fmt::Debug for PlannedSecret {
     }
 }
 
-/// The limits of an attempt. They follow a plan, and shims that do not list [`crate::protocol::message::LIMITS_TAG`] refuse them.
+/// The limits of an attempt. They follow a plan, and shims that do not list [`crate::protocol::message::LIMITS_TAG`]
+/// refuse them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ResourceCaps {
     /// The files to which the first process writes `0` to enter its control groups.

@@ -43,7 +43,8 @@ pub(crate) enum EntryContent {
     File(Vec<u8>),
     /// A file or directory of the machine, read-only, with everything that is mounted below it.
     View(PathBuf),
-    /// A directory that the worker shares with some tasks. Only for shims that list [`crate::protocol::message::MOUNTS_TAG`].
+    /// A directory that the worker shares with some tasks. Only for shims that list
+    /// [`crate::protocol::message::MOUNTS_TAG`].
     Shared(Shared),
     /// The files of a container image, for the root file system. Only for shims that list
     /// [`crate::protocol::message::IMAGES_TAG`], as the next one.

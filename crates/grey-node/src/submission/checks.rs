@@ -17,11 +17,6 @@ use crate::node::Node;
 use crate::problems::blob_refused;
 use crate::retention::Class;
 
-/// The feature level in force, as this server knows it.
-pub(crate) async fn feature_level(node: &Node) -> Result<u16, Problem> {
-    node.control.read_local(|replica| replica.state().feature_level()).await
-}
-
 /// Checks that enough workers could run a task besides the one on `except`.
 pub(crate) async fn must_have_workers(
     node: &Node,
@@ -64,7 +59,7 @@ pub(crate) async fn must_have_workers(
 const CONCURRENT_FETCHES: usize = 8;
 
 /// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
-/// of items. The arguments are those of [`propose`].
+/// of items. The arguments are those of [`super::propose`].
 pub(crate) async fn validate_and_measure(
     node: &Node,
     scope: Scope,
@@ -93,7 +88,7 @@ pub(crate) async fn validate_and_measure(
     }
     let listed_bytes = check_item_lists(node, scope, submission, at, again).await?;
     if listed_bytes > 0
-        && feature_level(node).await? >= LISTED_FILES_LEVEL
+        && node.control.feature_level().await? >= LISTED_FILES_LEVEL
         && let Some(first) = submission.groups.first_mut()
     {
         first.spec.options.listed_bytes = Some(listed_bytes);

@@ -20,8 +20,8 @@ use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, value};
 use crate::node::Node;
 use crate::submission::flow::{self, Form};
+use crate::submission::propose;
 use crate::submission::rerun_spec::{alone, anywhere};
-use crate::submission::{checks, propose};
 use crate::views;
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
@@ -68,7 +68,7 @@ pub(crate) async fn rerun(
         None => submit(whole(&node, id).await).await,
         Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
             Err(Refusal(problem))
-                if is_too_long(&problem) && checks::feature_level(&node).await? >= ARRAY_PART_LEVEL =>
+                if is_too_long(&problem) && node.control.feature_level().await? >= ARRAY_PART_LEVEL =>
             {
                 submit(selected.again(&node, Form::Parts).await).await
             }

@@ -1,4 +1,5 @@
-//! Submissions: a request becomes one command, and is answered once that command is durable and applied.
+//! Requests that submit a job: their bodies and idempotency keys. Each is answered once its command is durable and
+//! applied.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -125,7 +126,8 @@ pub(crate) fn submissions(body: &[u8], defaults: &TaskDefaults) -> Vec<Submit> {
     found.into_iter().filter_map(Result::ok).filter(|found| validate::submission(found).is_ok()).collect()
 }
 
-/// Like [`auth::submitter_of`]. A suspended tenant may repeat an accepted submission, because its client may lack the answer.
+/// Like [`auth::submitter_of`]. A suspended tenant may repeat an accepted submission, because its client may lack the
+/// answer.
 pub(crate) async fn keyed_submitter(
     node: &Node,
     principal: &Principal,

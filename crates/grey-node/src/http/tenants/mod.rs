@@ -23,7 +23,6 @@ use grey_core::{
 use super::reply::{Refusal, json, parse, whole};
 use crate::auth::{Principal, Scope, unknown_tenant};
 use crate::node::Node;
-use crate::submission::checks;
 use quota::Change;
 
 /// The longest name of a tenant, in bytes: names of hosts and of files may contain it.
@@ -136,7 +135,7 @@ pub(crate) async fn create(
     let has_quota = !request.quota.is_empty();
     let quota = Change::of(request.quota)?;
     if has_quota {
-        quota.check(checks::feature_level(&node).await?)?;
+        quota.check(node.control.feature_level().await?)?;
     }
     let name = request.name.clone();
     let weight_milli = quota.weight_milli().unwrap_or(request.weight_milli);
@@ -163,7 +162,7 @@ pub(crate) async fn change_quota(
 ) -> Result<Response, Refusal> {
     let change = Change::of(parse(&whole(body)?, "the quota")?)?;
     let tenant = id_of(&node, &principal, &name)?;
-    change.check(checks::feature_level(&node).await?)?;
+    change.check(node.control.feature_level().await?)?;
     change.propose(&node, tenant).await?;
     json(&named(&node, &principal, &name).await?)
 }
