@@ -19,7 +19,7 @@ runs:
       run: |
         .ci/require --install
         sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
-        echo "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$PWD/.ci/as-root" >>"$GITHUB_ENV"
+        printf '[target.%s]\nrunner = "%s"\n' "$(rustc --print host-tuple)" "$PWD/.ci/as-root" >>~/.cargo/config.toml
       shell: bash
     - uses: actions/cache@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       with:
