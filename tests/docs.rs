@@ -1,30 +1,21 @@
 //! Checks of the documentation: every error code has its page, every page a valid example, and every link a target.
 
-use std::path::{Path, PathBuf};
+mod configuration;
+mod limits;
+mod structure;
 
 use grey_api::{ErrorCode, Problem};
+use grey_testkit::manual::{assert_generated, pages, read};
+use grey_testkit::repository;
 
-fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-}
-
-fn pages(below: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(below).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            found.extend(pages(&path));
-        } else if path.extension().is_some_and(|extension| extension == "md") {
-            found.push(path);
-        }
-    }
-    found.sort();
-    found
+fn all_pages() -> Vec<String> {
+    let mut all = pages("docs");
+    all.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(str::to_owned));
+    all
 }
 
 fn page_of(code: ErrorCode) -> String {
-    let path = root().join(format!("docs/errors/{code}.md"));
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{code} has no page: {error}"))
+    read(&format!("docs/errors/{code}.md"))
 }
 
 /// Targets of the links in a text: the part between `](` and `)`. Ignores code, where brackets are no links.
@@ -45,7 +36,8 @@ fn links(text: &str) -> Vec<String> {
 
 /// The anchor of a heading: lowercase, without punctuation, hyphens for spaces.
 fn anchors(text: &str) -> Vec<String> {
-    let headings = text.lines().filter(|line| line.starts_with('#'));
+    let outside_of_code = text.split("\n```").step_by(2).flat_map(str::lines);
+    let headings = outside_of_code.filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| -> String {
         let kept = heading.trim_start_matches('#').trim().to_lowercase();
         let kept = kept.chars().filter(|character| character.is_alphanumeric() || " -_".contains(*character));
@@ -61,8 +53,8 @@ fn every_error_code_has_page_and_every_page_has_code() {
         assert_eq!(page.lines().next(), Some(format!("# {code}").as_str()), "the page's title");
         assert!(page.contains(&format!("HTTP status {}.", code.status())), "{code} has another status");
     }
-    for page in pages(&root().join("docs/errors")) {
-        let name = page.file_stem().unwrap().to_str().unwrap().to_owned();
+    for page in pages("docs/errors") {
+        let name = page.strip_prefix("docs/errors/").unwrap().strip_suffix(".md").unwrap();
         let known = ErrorCode::ALL.iter().any(|code| code.name() == name);
         assert!(known || name == "README", "{name} is no code");
     }
@@ -70,11 +62,13 @@ fn every_error_code_has_page_and_every_page_has_code() {
 
 #[test]
 fn error_code_table_lists_every_code_with_status() {
-    let table = std::fs::read_to_string(root().join("docs/errors/README.md")).unwrap();
-    for code in ErrorCode::ALL {
-        let row = format!("| [{code}]({code}.md) | {} |", code.status());
-        assert_eq!(table.matches(&row).count(), 1, "`{row}` must stand once in the table");
-    }
+    let mut codes = ErrorCode::ALL.to_vec();
+    codes.sort_by_key(|code| (code.status(), code.name()));
+    let mut lines = vec!["| code | status | meaning |\n|---|---|---|".to_owned()];
+    lines.extend(
+        codes.iter().map(|code| format!("| [{code}]({code}.md) | {} | {} |", code.status(), code.title())),
+    );
+    assert_generated("docs/errors/README.md", &lines.join("\n"));
 }
 
 #[test]
@@ -104,13 +98,9 @@ fn error_page_example_matches_its_code() {
 
 #[test]
 fn every_link_leads_to_a_file_and_to_a_heading_of_it() {
-    let mut all = pages(&root().join("docs"));
-    all.extend(
-        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"].map(|name| root().join(name)),
-    );
     let mut followed = 0;
-    for page in all {
-        let text = std::fs::read_to_string(&page).unwrap();
+    for path in all_pages() {
+        let (page, text) = (repository().join(&path), read(&path));
         for link in links(&text).iter().filter(|link| !link.contains("://")) {
             followed += 1;
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));

@@ -5,11 +5,11 @@
 mod chaos;
 mod cluster;
 mod compat;
+mod examples;
 mod isolation;
 mod operations;
 mod process;
 mod proofs;
-mod readme;
 mod restart;
 mod sim;
 mod systemd;

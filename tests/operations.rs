@@ -1,11 +1,33 @@
-//! Runs every command of docs/operations.md and docs/tenants.md, on machines that are directories of this one.
+//! Runs the commands of the pages in docs/operate, on machines that are directories of this one.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use grey_testkit::manual::{Block, blocks, needs_machines, pages, read};
 use grey_testkit::{Home, Ran, wait_until};
+
+/// Pages that lead one cluster from its setup through every loss. Each continues the one before it.
+const LIFE_OF_A_CLUSTER: [&str; 11] = [
+    "cluster",
+    "access",
+    "workers",
+    "audit",
+    "replace-server",
+    "keys",
+    "maintenance",
+    "upgrade",
+    "backups",
+    "lost-majority",
+    "monitoring",
+];
+/// Pages that lead another cluster to two teams and their bills.
+const TEAMS: [&str; 2] = ["tenants", "usage"];
+
+fn path_of(name: &str) -> String {
+    format!("docs/operate/{name}.md")
+}
 
 /// A step of the page.
 enum Step {
@@ -17,25 +39,25 @@ enum Step {
     Until(usize, String),
 }
 
-fn steps(page: &str) -> Vec<Step> {
-    let (mut steps, mut lines) = (Vec::new(), page.lines());
-    while let Some(line) = lines.next() {
-        if let Some(machine) = line.strip_prefix("```sh ") {
-            let typed = lines.by_ref().take_while(|line| *line != "```").map(str::to_owned);
-            steps.push(Step::Type { machine: machine.to_owned(), lines: typed.collect() });
-        } else if let Some(told) = line.strip_prefix("<!-- ").and_then(|line| line.strip_suffix(" -->")) {
-            match told.split(' ').collect::<Vec<_>>()[..] {
-                ["kill", machine] => steps.push(Step::Kill(machine.to_owned())),
-                ["until", count, what] => {
-                    steps.push(Step::Until(count.parse().unwrap(), what.trim_end_matches('s').to_owned()));
-                }
-                _ => panic!("`{line}` tells nothing"),
-            }
-        } else {
-            assert!(!line.starts_with("```sh"), "a block without a machine");
+fn steps(name: &str) -> Vec<Step> {
+    let step_of = |block| match block {
+        Block::Code { kind, text } if kind == "sh" => {
+            let text = text.replace("\\\n", "");
+            let mut lines = text.lines().map(str::to_owned);
+            let label = lines.next().unwrap();
+            let machine = label.strip_prefix("# on ").expect("a block without a machine").to_owned();
+            Some(Step::Type { machine, lines: lines.collect() })
         }
-    }
-    steps
+        Block::Code { .. } => None,
+        Block::Comment(told) => Some(match told.split(' ').collect::<Vec<_>>()[..] {
+            ["kill", machine] => Step::Kill(machine.to_owned()),
+            ["until", count, what] => {
+                Step::Until(count.parse().unwrap(), what.trim_end_matches('s').to_owned())
+            }
+            _ => panic!("`{told}` tells nothing"),
+        }),
+    };
+    blocks(&read(&path_of(name))).into_iter().filter_map(step_of).collect()
 }
 
 struct Machines {
@@ -160,9 +182,9 @@ impl Machines {
     }
 }
 
-/// Types every command of a page. Returns the machines, and the number of commands.
-fn follow(page: &str) -> (Machines, usize) {
-    let steps = steps(page);
+/// Types every command of some pages. Returns the machines, and the number of commands.
+fn follow(pages: &[&str]) -> (Machines, usize) {
+    let steps: Vec<Step> = pages.iter().copied().flat_map(steps).collect();
     let names = steps.iter().filter_map(|step| match step {
         Step::Type { machine, .. } => Some(machine.clone()),
         _ => None,
@@ -191,9 +213,17 @@ fn follow(page: &str) -> (Machines, usize) {
 }
 
 #[test]
+fn every_page_with_machines_is_followed() {
+    let followed: Vec<String> = LIFE_OF_A_CLUSTER.into_iter().chain(TEAMS).map(path_of).collect();
+    for page in pages("docs").into_iter().filter(|page| needs_machines(page)) {
+        assert!(followed.contains(&page), "no test runs the commands of {page}");
+    }
+}
+
+#[test]
 fn operations_page_commands_work_from_setup_through_every_loss() {
-    let (machines, typed) = follow(include_str!("../docs/operations.md"));
-    assert!(typed > 40, "only {typed} commands were found");
+    let (machines, typed) = follow(&LIFE_OF_A_CLUSTER);
+    assert!(typed >= 85, "only {typed} commands were found");
     // Jobs from before the first loss are there after the last one.
     let jobs = machines.told("grey job list --json");
     assert!(jobs["jobs"].as_array().unwrap().len() >= 2, "{jobs}");
@@ -201,8 +231,8 @@ fn operations_page_commands_work_from_setup_through_every_loss() {
 
 #[test]
 fn tenants_page_commands_lead_to_two_paying_teams() {
-    let (machines, typed) = follow(include_str!("../docs/tenants.md"));
-    assert!(typed > 20, "only {typed} commands were found");
+    let (machines, typed) = follow(&TEAMS);
+    assert!(typed >= 32, "only {typed} commands were found");
     let usage = machines.told("grey tenant usage --json");
     let rows = usage["rows"].as_array().unwrap();
     let paying = rows.iter().filter(|row| row["cost_micros"].as_u64() > Some(0)).count();

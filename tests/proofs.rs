@@ -1,5 +1,5 @@
 //! Proofs of real clusters before 2 verifiers: `grey verify`, and `proofs/verifier.py`, which was written from the page
-//! `docs/proofs.md` alone. The page is sufficient as long as both say the same.
+//! `docs/reference/proof-format.md` alone. The page is sufficient as long as both say the same.
 
 mod alterations;
 

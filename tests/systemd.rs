@@ -1,4 +1,4 @@
-//! Tests the units of deploy/systemd as docs/operations.md describes them, under a systemd in namespaces of its
+//! Tests the units of deploy/systemd as the manual describes them, under a systemd in namespaces of its
 //! own. They need root, systemd and the tools that `tests/systemd/boot.sh` looks for.
 
 use std::io::{BufRead, BufReader, Read};

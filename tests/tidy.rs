@@ -322,8 +322,10 @@ fn generated_node_protocol_matches_its_schema() {
 fn kubernetes_rules_have_the_alerts_of_the_manual_and_only_documented_metrics() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     let (manual, rules) =
-        (read("docs/metrics.md"), read("deploy/kubernetes/components/monitoring/rules.yaml"));
-    for alert in manual.lines().map(str::trim).filter(|line| line.starts_with("- alert: ")) {
+        (read("docs/reference/metrics.md"), read("deploy/kubernetes/components/monitoring/rules.yaml"));
+    for alert in
+        read("docs/operate/monitoring.md").lines().map(str::trim).filter(|line| line.starts_with("- alert: "))
+    {
         assert!(rules.lines().any(|line| line.trim() == alert), "the rules lack `{alert}`");
     }
     let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');

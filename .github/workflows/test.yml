@@ -107,7 +107,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [upgrade, chaos, load, seeds, more-seeds, mutants, limits, containers, deployment]
+        part: [upgrade, chaos, load, seeds, more-seeds, mutants, limits, containers, deployment, install]
     name: nightly ${{ matrix.part }}
     runs-on: ubuntu-latest
     timeout-minutes: 120

@@ -7,10 +7,8 @@ use grey_testkit::{Home, Ran};
 
 /// The commands of the guide's worked examples.
 fn examples() -> Vec<String> {
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guide.md")).unwrap();
-    let section = guide.split("## Examples").nth(1).unwrap();
-    let blocks = section.split("```sh\n").skip(1).map(|block| block.split("```").next().unwrap());
-    blocks.flat_map(|block| block.lines().map(str::to_owned).collect::<Vec<_>>()).collect()
+    let blocks = grey_testkit::manual::code("docs/guides/pipelines.md", "sh clone");
+    blocks.iter().flat_map(|block| block.lines()).map(str::to_owned).collect()
 }
 
 fn copy(from: &std::path::Path, to: &std::path::Path) {

@@ -1,9 +1,11 @@
-//! Metrics of a node, all of which docs/metrics.md must list.
+//! Metrics of a node, all of which docs/reference/metrics.md must list.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Stdio};
 
-use grey_testkit::metrics::{ask, exposed, free_port, listed, scrape};
+use grey_testkit::manual::assert_generated;
+use grey_testkit::metrics::{ask, exposed, free_port, scrape};
 use grey_testkit::{Home, Ran, kill, wait_until};
 
 /// `grey dev` with metrics.
@@ -54,19 +56,48 @@ impl Drop for Watched {
     }
 }
 
+/// The heading of the nodes that expose a metric. A test of a cluster checks it on servers and workers.
+fn heading_of(name: &str) -> &'static str {
+    let of_every_node = ["grey_build_", "grey_process_", "grey_disk_free_", "grey_disk_size_", "grey_trace_"];
+    if of_every_node.iter().any(|start| name.starts_with(start)) {
+        "Every node"
+    } else if name.starts_with("grey_worker_") {
+        "Workers"
+    } else {
+        "Servers"
+    }
+}
+
+/// A table of those metrics of a scrape that `is_wanted` selects, with their help texts.
+fn table(heading: &str, scraped: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    let help = |family: &str| {
+        let start = format!("# HELP {family} ");
+        scraped.lines().find_map(|line| line.strip_prefix(&start))
+    };
+    let mut lines = vec![format!("## {heading}\n\n| name | type | labels | meaning |\n|---|---|---|---|")];
+    for (name, (kind, labels)) in exposed(scraped).into_iter().filter(|(name, _)| is_wanted(name)) {
+        // OpenMetrics names a family without `_total` and `_info`.
+        let meaning = help(&name).or_else(|| help(name.rsplit_once('_')?.0)).unwrap();
+        let labels: Vec<String> = labels.split_terminator(", ").map(|label| format!("`{label}`")).collect();
+        lines.push(format!("| `{name}` | {kind} | {} | {meaning} |", labels.join(", ")));
+    }
+    assert!(lines.len() > 4, "too few metrics for `{heading}` in {scraped}");
+    lines.join("\n")
+}
+
 #[test]
 fn documented_metrics_match_exposed_metrics() {
     let watched = Watched::new();
     assert_eq!(watched.home.grey(&["run", "--", "true"]).status, 0);
-    let exposed = exposed(&scrape(watched.port));
-    let listed = listed(&["Every node", "Servers", "Workers"]);
-    assert!(listed.len() > 30, "only {} are listed", listed.len());
-    for (name, about) in &exposed {
-        assert_eq!(listed.get(name), Some(about), "{name}: type and labels in docs/metrics.md");
-    }
-    for name in listed.keys() {
-        assert!(exposed.contains_key(name), "{name} is listed and not exposed");
-    }
+    assert_eq!(watched.home.grey(&["tenant", "quota", "default", "--max-concurrent", "100"]).status, 0);
+    let (of_the_node, mut of_tenants) = (scrape(watched.port), String::new());
+    let mut api = UnixStream::connect(watched.home.data().join("grey.sock")).unwrap();
+    api.write_all(b"GET /v1/metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    api.read_to_string(&mut of_tenants).unwrap();
+    let tables = ["Every node", "Servers", "Workers"]
+        .map(|heading| table(heading, &of_the_node, |name| heading_of(name) == heading));
+    let tables = [tables.join("\n\n"), table("For tenants, at `/v1/metrics`", &of_tenants, |_| true)];
+    assert_generated("docs/reference/metrics.md", &tables.join("\n\n"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub struct Part {
 
 const SEEDS: &[&str] = &["test", "--test", "sim", "seeds::"];
 
-pub const PARTS: [Part; 13] = [
+pub const PARTS: [Part; 14] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -83,6 +83,7 @@ pub const PARTS: [Part; 13] = [
     Part { name: "deployment", steps: &[step(&["xtask", "deploy", "rehearse"])] },
     Part { name: "models", steps: &[step(&["xtask", "verify", "--extended", "models"])] },
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },
+    Part { name: "install", steps: &[step(&[".ci/install"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },
     Part {
         name: "benchmarks",

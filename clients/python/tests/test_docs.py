@@ -1,4 +1,4 @@
-"""The examples of `docs/python.md`, as one program."""
+"""The examples of `docs/guides/python.md`, as one program."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from pathlib import Path
 
 from conftest import run
 
-PAGE = Path(__file__).parents[3] / "docs/python.md"
+ROOT = Path(__file__).parents[3]
+PAGE = ROOT / "docs/guides/python.md"
 
 
 def test_examples_print_what_their_comments_say(tmp_path):
@@ -24,7 +25,5 @@ def test_examples_print_what_their_comments_say(tmp_path):
 
 
 def test_package_has_the_version_of_the_binary():
-    version = re.search(
-        r'^version = "(.*)"', (PAGE.parents[1] / "clients/python/pyproject.toml").read_text(), re.MULTILINE
-    )
+    version = re.search(r'^version = "(.*)"', (ROOT / "clients/python/pyproject.toml").read_text(), re.MULTILINE)
     assert run("--version").stdout.split() == ["grey", version[1]]

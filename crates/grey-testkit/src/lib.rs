@@ -1,4 +1,4 @@
-//! Code that tests and benchmarks share. Without features, the crate has only [`require`], and no dependencies.
+//! Code that tests and benchmarks share. Without features, the crate has no dependencies.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 #![allow(clippy::new_without_default, reason = "a constructor creates directories and processes")]
 
@@ -15,6 +15,7 @@ pub mod figures;
 mod home;
 #[cfg(feature = "nodes")]
 pub mod machine;
+pub mod manual;
 #[cfg(feature = "nodes")]
 pub mod metrics;
 #[cfg(feature = "nodes")]

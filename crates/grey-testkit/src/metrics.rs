@@ -1,4 +1,4 @@
-//! Metrics as they are read, and as docs/metrics.md lists them.
+//! Metrics as they are read, and as docs/reference/metrics.md lists them.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -69,9 +69,9 @@ pub fn exposed(text: &str) -> BTreeMap<String, (String, String)> {
     found
 }
 
-/// Type and labels of the metrics that docs/metrics.md lists below some headings: `| name | type | labels | meaning |`.
+/// Type and labels of the metrics that docs/reference/metrics.md lists below some headings.
 pub fn listed(headings: &[&str]) -> BTreeMap<String, (String, String)> {
-    let page = std::fs::read_to_string(crate::repository().join("docs/metrics.md")).unwrap();
+    let page = std::fs::read_to_string(crate::repository().join("docs/reference/metrics.md")).unwrap();
     let (mut found, mut heading) = (BTreeMap::new(), "");
     for line in page.lines() {
         heading = line.strip_prefix("## ").unwrap_or(heading);

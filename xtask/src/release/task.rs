@@ -130,7 +130,7 @@ pub fn parsed(file: &Path) -> Result<Value, String> {
     serde_json::from_slice(&read(file)?).map_err(|error| format!("{} is no JSON: {error}", file.display()))
 }
 
-/// The execution key of a task of the executor `process` (docs/proofs.md).
+/// The execution key of a task of the executor `process` (docs/reference/proof-format.md).
 fn execution_key(execution: &Value) -> Option<String> {
     fn field(hash: &mut Sha256, bytes: &[u8]) {
         hash.update((bytes.len() as u64).to_le_bytes());

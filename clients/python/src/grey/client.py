@@ -90,7 +90,7 @@ class Client(Operations):
     """A client of one cluster. Several threads may use it at once.
 
     Without arguments it uses the cluster that the environment or the current context names, else the local one, which
-    it starts if necessary. Responses are dictionaries with the members that `docs/api.md` describes.
+    it starts if necessary. Responses are dictionaries with the members that `docs/reference/api.md` describes.
     """
 
     def __init__(

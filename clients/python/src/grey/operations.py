@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 
 class Operations:
-    """The part of `Client` that follows the description of the API. `docs/api.md` explains the members of requests."""
+    """The part of `Client` that follows the description of the API. `docs/reference/api.md` explains requests."""
 
     tenant: str | None
     """The tenant of jobs, schedules and tokens that name none: that of `GREY_TENANT` or of the context."""

@@ -208,7 +208,7 @@ fn operation(endpoint: &Endpoint) -> Value {
     operation
 }
 
-/// The outer members of a proof. docs/proofs.md describes the others.
+/// The outer members of a proof. docs/reference/proof-format.md describes the others.
 fn execution_proof() -> Value {
     let (object, text) =
         (json!({ "type": "object", "additionalProperties": true }), json!({ "type": "string" }));

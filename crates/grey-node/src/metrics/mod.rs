@@ -1,5 +1,5 @@
 //! Metrics for monitoring: `GET /metrics` on a listener of its own, in the OpenMetrics text format.
-//! docs/metrics.md lists every metric.
+//! docs/reference/metrics.md lists every metric.
 //!
 //! The thread on which frequent events happen counts them in plain numbers. Current values are sampled during
 //! a scrape. The cost of both does not depend on the number of tasks: labels name servers and a bounded

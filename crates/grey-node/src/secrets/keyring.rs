@@ -35,7 +35,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The instruction for an operator whose servers lack the key.
 pub(super) const MISSING_KEY_HINT: &str =
-    "an operator has to start a server with the key's file; docs/operations.md describes it";
+    "an operator has to start a server with the key's file; docs/operate/keys.md describes it";
 
 #[derive(Default)]
 struct Held {

@@ -29,7 +29,7 @@ pub(crate) async fn must_have_workers(
         let detail = "a local cluster has a single worker, and a re-execution needs another one";
         return Err(Problem::new(ErrorCode::Conflict, detail)
             .field(field)
-            .hint("use a cluster with 2 or more workers; docs/operations.md shows how to found one"));
+            .hint("use a cluster with 2 or more workers; docs/operate/cluster.md shows how to found one"));
     }
     let named = if spec.name.is_empty() { String::new() } else { format!(" `{}`", spec.name) };
     let mut spec = spec.clone();

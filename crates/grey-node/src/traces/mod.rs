@@ -1,5 +1,5 @@
 //! OpenTelemetry spans of requests at servers and of attempts at workers, exported to a collector by OTLP.
-//! docs/operations.md lists their names.
+//! docs/reference/metrics.md lists their names.
 //!
 //! The spans of a job and of its attempts form one trace. The job's span links to the request that submitted it, because
 //! one request can have thousands of attempts.

@@ -30,7 +30,7 @@ const MEDIA_TYPE: &str = "application/octet-stream";
 
 fn invalid(detail: impl ToString) -> Refusal {
     let problem = Problem::new(ErrorCode::InvalidRequest, detail.to_string());
-    Refusal(problem.hint("docs/api.md describes the frames of this request"))
+    Refusal(problem.hint("docs/reference/api.md describes the frames of this request"))
 }
 
 fn check(request: &ExecRequest) -> Result<(), Refusal> {
