@@ -201,6 +201,65 @@ fn test_software_attestation() {
     });
 }
 
+/// Files as a failed export or redirection leaves them.
+const BLANK_FILES: [&[u8]; 6] = [b"", b"\n", b" \r\n\t\n", b"\xef\xbb\xbf", b"\xff\xfe", b"\xff\xfe\r\0\n\0"];
+
+#[test]
+fn trust_policy_is_removed_only_on_request() {
+    let cluster = TestCluster::founded(1);
+    let file = cluster.path("policy.toml");
+    let set = |content: &[u8]| {
+        std::fs::write(&file, content).unwrap();
+        cluster.grey(&["trust", "policy", "set", file.to_str().unwrap()])
+    };
+    let show = || cluster.grey(&["trust", "policy", "show"]).text;
+    let default = show();
+    let own = Digest::of(&std::fs::read(grey_testkit::grey_binary()).unwrap());
+    let strict = format!("[software]\nmeasurements = [\"{own}\"]\n");
+    set_policy(&cluster, &strict);
+    for content in BLANK_FILES.into_iter().chain([&b"# a comment\n"[..], b"[software]\n[tcb]\n"]) {
+        let refused = set(content);
+        assert!(
+            refused.status == 2 && refused.errors.contains("--default"),
+            "{content:?}: {}",
+            refused.errors
+        );
+        assert_eq!(cluster.grey(&["trust", "policy", "check", file.to_str().unwrap()]).status, 1);
+    }
+    // The command line sends this file, and the server sees that it changes no default.
+    let refused = set(b"[tcb]\ngrace_days = 0\n");
+    assert!(refused.status == 3 && refused.errors.contains("sets nothing"), "{}", refused.errors);
+    assert_eq!(show(), strict);
+    assert!(set(strict.as_bytes()).text.ends_with("it allows nothing in addition\n"));
+    let removed = cluster.grey(&["trust", "policy", "set", "--default"]);
+    assert!(
+        removed.text.ends_with("it also allows any binary, instead of the 1 listed\n"),
+        "{}",
+        removed.text
+    );
+    assert_eq!(show(), default);
+    assert_eq!(set(default.as_bytes()).status, 0, "the output of `show` is a policy");
+}
+
+#[test]
+fn blank_file_replaces_no_secret_and_no_configuration() {
+    let home = grey_testkit::Home::new();
+    let file = home.path("blank");
+    let path = file.to_str().unwrap();
+    for content in BLANK_FILES {
+        std::fs::write(&file, content).unwrap();
+        let refused = home.grey(&["secret", "set", "PASSWORD", "--from-file", path]);
+        assert!(refused.status == 2 && refused.errors.contains("blank"), "{content:?}: {}", refused.errors);
+    }
+    for content in BLANK_FILES.into_iter().chain([&b"# a comment\n"[..], b"[worker]\n[worker.limits]\n"]) {
+        std::fs::write(&file, content).unwrap();
+        for node in ["server", "worker"] {
+            let refused = home.grey(&[node, "--config", path]);
+            assert!(refused.status == 2 && refused.errors.contains("sets nothing"), "{}", refused.errors);
+        }
+    }
+}
+
 #[test]
 fn test_node_join_authentication() {
     let cluster = TestCluster::founded(1);

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use grey_api::{
     Client, ClusterStatus, SecretList, SecretRequest, SecretStatus, SecretsKeyStatus, TenantList,
 };
-use grey_request::limits;
+use grey_request::{limits, text};
 
 use super::error::{CliError, INTERRUPTED};
 use super::output::{Output, harmless, table};
@@ -100,6 +100,11 @@ fn without_line_end(mut value: Vec<u8>) -> Vec<u8> {
     value
 }
 
+/// Whether a value is only white space and a byte order mark, as a failed export leaves it.
+fn is_blank(value: &[u8]) -> bool {
+    text::decode(value.to_vec()).is_ok_and(|text| text.trim().is_empty())
+}
+
 /// Reads a line that a person types, without showing it. `None` after Ctrl-C.
 async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Option<Vec<u8>>, CliError> {
     let mut interrupts = interrupts()?;
@@ -153,9 +158,9 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
         let message = format!("the value has more than {limit} bytes, which is the limit");
         return Err(CliError::usage(message).hint("give large files to the task as inputs"));
     }
-    if given.is_empty() {
+    if is_blank(&given) {
         let hint = "pipe the value, type it, or use --from-file";
-        return Err(CliError::usage("the value is empty").hint(hint));
+        return Err(CliError::usage("the value is empty or blank; nothing was stored").hint(hint));
     }
     Ok(Some(given))
 }

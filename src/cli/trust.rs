@@ -7,7 +7,7 @@ use grey_request::text;
 
 use super::error::CliError;
 use super::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
-use super::output::Output;
+use super::output::{Output, harmless};
 use super::root::read_bounded;
 use super::run::connect;
 use super::session::{Target, runtime};
@@ -15,10 +15,15 @@ use super::session::{Target, runtime};
 /// The most bytes of a policy that a server accepts.
 const POLICY_BYTES: u64 = 64 * 1024;
 
+/// The default policy as a file. A file that sets nothing is refused.
+const DEFAULT_POLICY: &str =
+    "# The default policy: any binary, and no hardware.\nminimum_tier = \"software\"\n";
+
 const SET_EXAMPLES: &str = "\
 Examples:
   grey trust policy check trust.toml       explain the file, offline
   grey trust policy set trust.toml
+  grey trust policy set --default          allow any binary again
   grey node show worker1                   the evidence of a node, and the verdict on it";
 
 /// Subcommands of `grey trust`.
@@ -44,8 +49,11 @@ pub enum PolicyCommand {
     #[command(after_help = SET_EXAMPLES)]
     Set {
         /// The policy file, TOML
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
+        #[arg(value_name = "FILE", required_unless_present = "default")]
+        file: Option<PathBuf>,
+        /// Set the default policy, which allows any binary and verifies no hardware
+        #[arg(long, conflicts_with = "file")]
+        default: bool,
     },
 }
 
@@ -53,6 +61,38 @@ pub enum PolicyCommand {
 pub fn read_policy_text(file: &Path) -> Result<String, CliError> {
     let bytes = read_bounded(file, POLICY_BYTES)?;
     text::decode(bytes).map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
+}
+
+/// Whether a value is more than empty tables and lists.
+fn has_setting(value: &toml::Value) -> bool {
+    match value {
+        toml::Value::Table(table) => table.values().any(has_setting),
+        toml::Value::Array(items) => !items.is_empty(),
+        _ => true,
+    }
+}
+
+/// Reads the file of a new policy. Servers of earlier versions accept one that sets nothing, so this side refuses it.
+fn read_new_policy(file: &Path) -> Result<String, CliError> {
+    let text = read_policy_text(file)?;
+    if text.parse::<toml::Table>().is_ok_and(|table| !has_setting(&table.into())) {
+        let message =
+            format!("{} sets nothing, so it would allow any binary; the policy stays", file.display());
+        return Err(
+            CliError::usage(message).hint("`grey trust policy set --default` asks for the default policy")
+        );
+    }
+    Ok(text)
+}
+
+/// The digest of a new policy, and what it allows in addition.
+fn change_text(status: &TrustPolicyStatus) -> String {
+    let additions = match status.newly_allowed.as_deref() {
+        None => "this server does not tell what it allows in addition\n".to_owned(),
+        Some([]) => "it allows nothing in addition\n".to_owned(),
+        Some(lines) => lines.iter().map(|line| format!("it also allows {}\n", harmless(line))).collect(),
+    };
+    format!("policy    {}\n{additions}", status.digest)
 }
 
 /// Runs a subcommand of `grey trust`.
@@ -65,8 +105,9 @@ pub fn trust(
         TrustCommand::Appraise(arguments) => return appraise(arguments, output),
         TrustCommand::Policy(PolicyCommand::Check(file)) => return check_policy(file, output),
         TrustCommand::Policy(PolicyCommand::Show) => None,
-        TrustCommand::Policy(PolicyCommand::Set { file }) => {
-            Some(TrustPolicyChange { policy: read_policy_text(file)? })
+        TrustCommand::Policy(PolicyCommand::Set { file, .. }) => {
+            let policy = file.as_deref().map_or_else(|| Ok(DEFAULT_POLICY.to_owned()), read_new_policy)?;
+            Some(TrustPolicyChange { policy })
         }
     };
     let target = target()?;
@@ -78,8 +119,8 @@ pub fn trust(
             None => client.get(path).await?,
         };
         output.result(&status, || match (&change, status.policy.is_empty()) {
-            (Some(_), _) => format!("policy    {}\n", status.digest),
-            (None, true) => "# The default policy: any binary, and no hardware.\n".to_owned(),
+            (Some(_), _) => change_text(&status),
+            (None, true) => DEFAULT_POLICY.to_owned(),
             (None, false) => status.policy.clone(),
         })?;
         Ok(0)

@@ -12,6 +12,7 @@ mod hex_digest;
 #[cfg(feature = "lab")]
 pub mod lab;
 mod policy;
+mod policy_change;
 mod refusal;
 
 pub use appraisal::{Appraisal, RootClass, Verified};

@@ -165,6 +165,10 @@ pub enum PolicyError {
     Size { size: usize },
     #[error("the trust policy is not UTF-8 text")]
     Encoding,
+    #[error(
+        "the trust policy sets nothing, so it would allow any binary. To ask for that, write minimum_tier = \"software\""
+    )]
+    Empty,
     #[error("{0}")]
     Syntax(String),
     /// Every problem of the content.
@@ -192,10 +196,14 @@ impl TrustPolicy {
     /// Reads a policy that is not in force yet. One that no node can satisfy would stop the cluster.
     ///
     /// # Errors
-    /// As [`TrustPolicy::parse`], if no section gives the minimum tier, and if an advisory or a root could never
-    /// match.
+    /// As [`TrustPolicy::parse`], if the file sets nothing, if no section gives the minimum tier, and if an advisory
+    /// or a root could never match.
     pub fn parse_new(file: &[u8]) -> Result<TrustPolicy, PolicyError> {
         let policy = TrustPolicy::parse(file)?;
+        // A failed export or redirection leaves such a file, and it must not remove the policy in force.
+        if policy == TrustPolicy::default() && !names_minimum_tier(file) {
+            return Err(PolicyError::Empty);
+        }
         let mistyped = policy.tcb.rejected_advisories.iter().filter(|id| !is_advisory(id)).map(|id| {
             format!("[tcb] rejected_advisories has {id:?}. Write each ID as Intel does, such as \"INTEL-SA-00615\"")
         });
@@ -306,6 +314,12 @@ impl TrustPolicy {
         }
         problems
     }
+}
+
+fn names_minimum_tier(file: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(file);
+    let table = text.trim_start_matches('\u{feff}').parse::<toml::Table>();
+    table.is_ok_and(|table| table.contains_key("minimum_tier"))
 }
 
 /// Whether a text has the form of the IDs in Intel's collateral: `INTEL-SA-00615` or `INTEL-DOC-00006`.
@@ -425,7 +439,24 @@ mod tests {
             assert!(TrustPolicy::parse(text.as_bytes()).is_ok(), "a stored policy stays readable");
             assert!(TrustPolicy::parse_new(format!("{text}{sgx}").as_bytes()).is_ok());
         }
-        assert!(TrustPolicy::parse_new(b"").is_ok());
+    }
+
+    #[test]
+    fn new_policy_is_the_default_only_if_it_says_so() {
+        for text in [
+            "",
+            " \r\n\t\n",
+            "\u{feff}",
+            "# minimum_tier = 'software'\n",
+            "[software]\n[tcb]\n",
+            "software = {}",
+            "[tcb]\nrejected_advisories = []",
+        ] {
+            assert_eq!(TrustPolicy::parse_new(text.as_bytes()), Err(PolicyError::Empty), "{text:?}");
+            assert!(TrustPolicy::parse(text.as_bytes()).is_ok(), "a stored policy stays readable");
+        }
+        let explicit = TrustPolicy::parse_new("\u{feff}minimum_tier = 'software'".as_bytes());
+        assert_eq!(explicit, Ok(TrustPolicy::default()));
     }
 
     #[test]

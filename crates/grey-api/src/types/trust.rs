@@ -14,13 +14,17 @@ pub struct TrustPolicyStatus {
     pub policy: String,
     /// The digest by which appraisals name the policy.
     pub digest: String,
+    /// In the answer to a change: the evidence that the policy accepts and the replaced one did not, one kind an item.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newly_allowed: Option<Vec<String>>,
 }
 
 /// Replaces the trust policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrustPolicyChange {
-    /// The policy file, TOML, at most 64 KiB.
+    /// The policy file, TOML, at most 64 KiB. One that sets nothing is refused: `minimum_tier = "software"` asks for
+    /// the default.
     pub policy: String,
 }
 

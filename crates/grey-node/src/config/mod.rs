@@ -279,11 +279,18 @@ impl Configuration {
     /// Reads a file. Its values are checked later.
     ///
     /// # Errors
-    /// When it cannot be read or is no TOML.
+    /// When it cannot be read, is no TOML, or sets nothing.
     pub fn read(path: &Path) -> Result<Configuration, ConfigError> {
         let text = text::decode(read_bounded(path, MAX_FILE_BYTES)?)
             .map_err(|error| ConfigError::whole(format!("{}: {error}", path.display())))?;
-        text.parse()
+        let configuration: Configuration = text.parse()?;
+        // With flags for the rest, the node would start without the limits that the file was to set.
+        if !configuration.table.values().any(has_setting) {
+            return Err(ConfigError::whole(
+                "the file sets nothing; to use only flags and variables, name no file",
+            ));
+        }
+        Ok(configuration)
     }
 
     /// Sets the value at a path of keys, and replaces that of the file.
@@ -428,6 +435,11 @@ impl FromStr for Configuration {
         let table = table.map_err(|error| ConfigError::whole(error.to_string().trim_end()))?;
         Ok(Configuration { table, shared_collector: None })
     }
+}
+
+/// Whether a value is more than empty tables.
+fn has_setting(value: &Value) -> bool {
+    value.as_table().is_none_or(|table| table.values().any(has_setting))
 }
 
 fn finished<T>(config: Option<T>, problems: Problems) -> Result<T, ConfigError> {

@@ -16,10 +16,14 @@ use crate::node::Node;
 
 /// `GET /v1/cluster/trust-policy`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
+    json(&in_force(&node).await?)
+}
+
+async fn in_force(node: &Node) -> Result<TrustPolicyStatus, Refusal> {
     let row = node.control.read_linearizable(|replica| replica.state().trust_policy().cloned()).await?;
     let digest = row.as_ref().map_or(Digest::ZERO, TrustPolicyRow::digest);
     let policy = row.map(|row| String::from_utf8_lossy(&row.file).into_owned()).unwrap_or_default();
-    json(&TrustPolicyStatus { policy, digest: digest.to_string() })
+    Ok(TrustPolicyStatus { policy, digest: digest.to_string(), newly_allowed: None })
 }
 
 /// `POST /v1/cluster/trust-policy`.
@@ -42,9 +46,11 @@ pub(crate) async fn change(
         let hint = "remove the section [lab], or create a cluster for tests with `grey cluster init --lab`";
         return Err(Refusal(problem.hint(hint)));
     }
+    let before = TrustPolicy::parse(in_force(&node).await?.policy.as_bytes());
+    let newly_allowed = before.ok().map(|before| policy.newly_allowed(&before));
     let file = change.policy.into_bytes();
     node.control.propose(Command::SetTrustPolicy(SetTrustPolicy { file, lab })).await?;
-    show(State(node)).await
+    json(&TrustPolicyStatus { newly_allowed, ..in_force(&node).await? })
 }
 
 /// An appraisal as `GET /v1/nodes` has it.
