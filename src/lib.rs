@@ -1,4 +1,4 @@
-//! The grey binary. It is a library only so that the fuzz targets can call its parsers; its one entry is [`main()`].
+//! The code of the grey binary. Its one entry is [`main()`].
 
 mod cli;
 
@@ -11,6 +11,3 @@ pub fn main() -> ExitCode {
     grey_exec::launcher::run_if_requested();
     cli::main()
 }
-
-#[doc(hidden)]
-pub use cli::fuzzing;

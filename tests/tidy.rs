@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 20] = [
+const MAY_IMPORT: [(&str, &[&str]); 21] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -23,6 +23,7 @@ const MAY_IMPORT: [(&str, &[&str]); 20] = [
     ("exec", &["agent", "core", "proof"]),
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
+    ("taskfile", &["api", "proof", "request"]),
     ("ui", &["api", "proof"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),
@@ -41,7 +42,7 @@ const MAY_IMPORT: [(&str, &[&str]); 20] = [
         "fuzz",
         &[
             "proof", "core", "fixtures", "health", "agent", "replica", "store", "exec", "api", "request",
-            "node", "trust", "tree", "attest", "wire",
+            "node", "trust", "tree", "attest", "wire", "taskfile",
         ],
     ),
 ];

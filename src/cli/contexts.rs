@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{Address, Trust, closest_match};
 use grey_request::text;
+use grey_taskfile::inputs::read_bounded;
 use serde::{Deserialize, Serialize};
 
 use super::error::CliError;
-use super::root::read_bounded;
 use super::system::{create_private_directory, home, is_open_to_others, private};
 
 /// Reserved name of the local cluster.

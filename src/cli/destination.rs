@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use grey_api::{Body, Client};
+use grey_taskfile::inputs::Location;
 
 use super::atomic_file::write_one_of_many;
 use super::error::{CliError, UNREACHABLE};
-use super::object_storage::{Bucket, Location};
+use super::object_storage::Bucket;
 use super::retry::BROKEN_RETRIES;
 use super::system::make_executable;
 

@@ -1,6 +1,7 @@
 //! Errors for users. Each says what is wrong, where, the limit, and what to do next.
 
 use grey_api::{AddressError, ClientError, ErrorCode};
+use grey_taskfile::Fault;
 
 /// The exit status for "the answer is no".
 pub const ANSWER_IS_NO: u8 = 1;
@@ -118,6 +119,21 @@ fn certificate_hint(message: &str) -> Option<&'static str> {
     } else {
         has(["NotValidYet", "certificate not valid yet"])
             .then_some("compare the clocks of this machine and of the server")
+    }
+}
+
+impl From<grey_taskfile::Error> for CliError {
+    fn from(grey_taskfile::Error { fault, message, hint }: grey_taskfile::Error) -> CliError {
+        let exit_status = if fault == Fault::Usage { USAGE } else { ANSWER_IS_NO };
+        CliError { code: None, message, hint, exit_status }
+    }
+}
+
+/// For the errors of object storage, which reach the user through the inputs of a task.
+impl From<CliError> for grey_taskfile::Error {
+    fn from(CliError { message, hint, exit_status, .. }: CliError) -> grey_taskfile::Error {
+        let fault = if exit_status == USAGE { Fault::Usage } else { Fault::System };
+        grey_taskfile::Error { fault, message, hint }
     }
 }
 

@@ -1,6 +1,5 @@
 //! The command line: parses the arguments, and runs the command.
 
-mod archives;
 mod atomic_file;
 mod audit;
 mod backup;
@@ -16,19 +15,15 @@ mod completions;
 mod context;
 mod contexts;
 mod destination;
-mod distinct_keys;
 mod doctor;
 mod error;
 mod events;
 mod exec;
 mod expired;
 mod field_options;
-#[doc(hidden)]
-pub mod fuzzing;
 #[cfg(feature = "hosting")]
 mod hosting;
 mod identity_provider;
-mod inputs;
 mod job;
 mod job_results;
 mod junit;
@@ -57,7 +52,6 @@ mod stream;
 mod submit;
 mod system;
 mod task;
-mod task_file;
 mod task_verify;
 mod tenant;
 mod tenant_quota;
@@ -66,9 +60,9 @@ mod token;
 mod top;
 mod transcript;
 mod trust;
-mod typography;
 mod ui;
 mod units;
+mod upload;
 mod verify;
 mod verify_usage;
 
@@ -361,7 +355,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Bench(bench) => bench::bench(&bench, Target::elsewhere(&global)?, output),
         Command::Sim(arguments) => hosting::sim(&arguments, output),
         Command::Schema => {
-            let text = serde_json::to_string_pretty(&task_file::schema()).unwrap_or_default();
+            let text = serde_json::to_string_pretty(&grey_taskfile::schema()).unwrap_or_default();
             output.line(&text)?;
             Ok(0)
         }

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use grey_proof::RootFile;
+use grey_taskfile::inputs::read_all;
 
 use super::error::CliError;
 use super::stream::as_utf8;
@@ -28,31 +29,11 @@ pub fn asking(bytes: &[u8], quorum: Option<u32>) -> Result<Vec<u8>, CliError> {
     Ok(RootFile { checkpoint_signatures: quorum, ..root }.encode())
 }
 
-/// Reads a file that must not be larger than `limit_bytes`.
-pub fn read_bounded(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
-    read_all(path, File::open(path), limit_bytes)
-}
-
 /// Reads a text file as UTF-8 without a byte order mark. `>` of Windows PowerShell writes UTF-16.
 pub fn read_text(path: &Path, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
     // `as_utf8` reads all of a UTF-16 text, which has at most 2 bytes for each byte in UTF-8.
     let bounded = File::open(path).map(|file| file.take(2 * (limit_bytes + 2)));
-    read_all(path, bounded.and_then(as_utf8), limit_bytes)
-}
-
-fn read_all(path: &Path, opened: std::io::Result<impl Read>, limit_bytes: u64) -> Result<Vec<u8>, CliError> {
-    let wrong = |error: &std::io::Error| {
-        let mut wrong = CliError::io("read", path.display(), error);
-        wrong.exit_status = super::error::USAGE;
-        wrong
-    };
-    let file = opened.map_err(|error| wrong(&error))?;
-    let mut bytes = Vec::new();
-    file.take(limit_bytes + 1).read_to_end(&mut bytes).map_err(|error| wrong(&error))?;
-    if bytes.len() as u64 > limit_bytes {
-        return Err(CliError::usage(format!("{} is larger than {limit_bytes} bytes", path.display())));
-    }
-    Ok(bytes)
+    Ok(read_all(path, bounded.and_then(as_utf8), limit_bytes)?)
 }
 
 #[cfg(test)]

@@ -10,13 +10,13 @@ use grey_api::{
     Address, BlobRequest, Client, ClusterStatus, ConstraintsRequest, JobCreated, JobRequest, MountRequest,
     TaskExplanation, TaskRequest, TaskResult, TaskStatus, TreeRequest,
 };
+use grey_taskfile::inputs::Inputs;
 
 use super::destination::{Destination, with_way_to_results};
 use super::error::{CliError, INTERRUPTED, RUN_FAILED};
-use super::inputs::Inputs;
 use super::job::note_duplicate;
 use super::live_output::LiveOutput;
-use super::object_storage::must_be_local;
+use super::object_storage::{must_be_local, with_objects};
 use super::output::{Output, harmless, is_stopping};
 use super::retry::{again, has_ended};
 use super::run_advice::{advice, unsent_stdin};
@@ -24,7 +24,7 @@ use super::session::{Target, runtime};
 use super::stop_signals::StopSignals;
 use super::system::has_unread_input;
 use super::task::{save_outputs, save_proof};
-use super::units;
+use super::{units, upload};
 
 /// How long one request waits for the task to end, in milliseconds.
 const REQUEST_WAIT_MS: u64 = 30_000;
@@ -262,7 +262,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let gather = || {
-        let mut inputs = Inputs::gather(&arguments.inputs, arguments.stdin.as_deref())?;
+        let mut inputs = with_objects().gather(&arguments.inputs, arguments.stdin.as_deref())?;
         inputs.image = arguments
             .image
             .as_deref()
@@ -286,13 +286,13 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         if let Some(results) = &results {
             results.check().await?;
         }
-        inputs.send(&client, output).await?;
+        upload::send(&inputs, &client, output).await?;
         let key = arguments.key.as_deref();
         let request = arguments.request(&inputs, target.tenant());
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
         let submit = async || submit_job(target, &client, &request, key, output).await;
-        let Some(created) = stops.during(inputs.resending(&client, output, submit), output).await else {
+        let Some(created) = stops.during(upload::resending(&inputs, &client, output, submit), output).await else {
             return Ok(INTERRUPTED);
         };
         let created = created.map_err(with_options)?;

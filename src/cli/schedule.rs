@@ -7,17 +7,19 @@ use grey_api::{
 };
 use grey_proof::utc;
 use grey_request::Calendar;
+use grey_taskfile::Prepared;
+use grey_taskfile::inputs::Inputs;
 
 use super::audit::time_ms;
 use super::error::CliError;
-use super::inputs::Inputs;
+use super::object_storage::with_objects;
 use super::output::{Output, harmless, table};
 use super::run::connect;
 use super::run_advice::unsent_program;
 use super::session::{Target, runtime};
-use super::task_file::{self, Prepared};
 use super::tenant::path_of;
 use super::token::wall_ms;
+use super::upload;
 
 /// Subcommands of `grey schedule`.
 #[derive(clap::Subcommand)]
@@ -169,7 +171,8 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Cl
             let error = CliError::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
-        let mut prepared = output.during_blocking("reading the inputs", || task_file::read(file))?;
+        let mut prepared =
+            output.during_blocking("reading the inputs", || grey_taskfile::read(file, with_objects()))?;
         if prepared.request.tasks.is_empty() {
             let error =
                 CliError::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
@@ -215,7 +218,7 @@ async fn create(
     long_step(&cron).iter().for_each(|note| output.note(note));
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
-    prepared.inputs.send(client, output).await?;
+    upload::send(&prepared.inputs, client, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));
     let request = ScheduleRequest {
@@ -229,7 +232,7 @@ async fn create(
         job,
     };
     let submit = async || Ok(client.post("/v1/schedules", &request, None).await?);
-    let created = prepared.inputs.resending(client, output, submit).await?;
+    let created = upload::resending(&prepared.inputs, client, output, submit).await?;
     if let Some(since_ms) = since_ms {
         note_unused_since(since_ms, &created, output);
     }

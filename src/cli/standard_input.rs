@@ -3,21 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
+use grey_taskfile::{Format, MAX_FILE_BYTES, PipedFile, of_other_system};
 use serde::de::IgnoredAny;
 
 use super::error::CliError;
 use super::stream::as_utf8;
-use super::task_file::{Format, MAX_FILE_BYTES, of_other_system};
 
 /// The most bytes up to the end of the first line that is neither blank nor a comment. The longest task has as many.
 const MAX_HEAD_BYTES: usize = 1024 * 1024;
-
-/// The text of a task file.
-#[derive(Debug)]
-pub struct PipedFile {
-    pub format: Format,
-    pub text: String,
-}
 
 pub enum StandardInput {
     TaskFile(PipedFile),
@@ -99,7 +92,7 @@ fn identify(reader: impl Read + Send + 'static) -> io::Result<Result<StandardInp
     if sign == Sign::OtherSystem
         && let Some(error) = core::str::from_utf8(&text).ok().and_then(of_other_system)
     {
-        return Ok(Err(error));
+        return Ok(Err(error.into()));
     }
     let is_whole = text.len() as u64 <= MAX_FILE_BYTES;
     let format = match sign {

@@ -15,7 +15,6 @@ use super::output::{Output, harmless};
 use super::run::fresh_key;
 use super::submit::SubmitArguments;
 use super::system::interrupts;
-use super::task_file;
 
 const PIECE_BYTES: usize = 256 * 1024;
 /// The most bytes of a line that is checked before it is sent. The server refuses longer ones.
@@ -95,7 +94,7 @@ impl Lines {
             self.last = (line, None);
         } else if self.last.0 != line {
             let text = core::str::from_utf8(&line).map_err(|_| invalid("it is not UTF-8 text"))?;
-            let translated = task_file::translated(text.trim()).map_err(invalid)?;
+            let translated = grey_taskfile::translated(text.trim()).map_err(invalid)?;
             self.last = (line, translated.map(|line| (line + "\n").into_bytes()));
         }
         Ok(Some(self.last.1.as_ref().unwrap_or(&self.last.0)))
@@ -173,7 +172,7 @@ pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, CliError> 
         let problem = match lines.next() {
             Ok(None) => break,
             Ok(Some(line)) if line.iter().all(u8::is_ascii_whitespace) => continue,
-            Ok(Some(line)) => match task_file::check_line(line) {
+            Ok(Some(line)) => match grey_taskfile::check_line(line) {
                 Ok(count) => {
                     tasks += u64::from(count);
                     continue;

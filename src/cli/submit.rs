@@ -4,21 +4,20 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::{Client, JobCreated, JobStatus};
+use grey_taskfile::{PipedFile, Prepared};
 use serde::Serialize;
 
 use super::destination::{Destination, with_way_to_results};
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::job::{note_duplicate, wait, wait_for_one_of_many};
 use super::job_results::save_results;
-use super::junit;
+use super::object_storage::with_objects;
 use super::output::Output;
 use super::run::{connect, submit_job, writable};
 use super::session::{Target, runtime};
-use super::standard_input::{PipedFile, StandardInput};
-use super::stream;
+use super::standard_input::StandardInput;
 use super::system::interrupts;
-use super::task_file::{self, Prepared};
-use super::units;
+use super::{junit, stream, units, upload};
 
 /// Arguments of `grey submit`.
 #[derive(clap::Args)]
@@ -118,8 +117,10 @@ fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
         prepared.request.tasks.iter().map(|task| u64::from(task.count.unwrap_or(1))).sum()
     };
     let checked = Source::of(file).and_then(|source| match source {
-        Source::File => task_file::check(file).map(count),
-        Source::PipedFile(piped) => task_file::check_piped(&piped).map(count),
+        Source::File => Ok(count(grey_taskfile::read(file, with_objects().without_content())?)),
+        Source::PipedFile(piped) => {
+            Ok(count(grey_taskfile::read_piped(&piped, with_objects().without_content())?))
+        }
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
     });
     let tasks = checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..error })?;
@@ -167,10 +168,10 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         return stream(lines, arguments, target, output);
     }
     let read = output.during_blocking("reading the inputs", || match &source {
-        Source::PipedFile(piped) => task_file::read_piped(piped),
-        _ => task_file::read(&arguments.file),
+        Source::PipedFile(piped) => grey_taskfile::read_piped(piped, with_objects()),
+        _ => grey_taskfile::read(&arguments.file, with_objects()),
     });
-    let mut prepared = read.map_err(|error| match source {
+    let mut prepared = read.map_err(CliError::from).map_err(|error| match source {
         Source::File if !arguments.file.exists() => no_file(error, arguments),
         _ => error,
     })?;
@@ -191,12 +192,12 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     runtime()?.block_on(async {
         let results = results(arguments).await?;
         let client = connect(target, output).await?;
-        prepared.inputs.send(&client, output).await?;
+        upload::send(&prepared.inputs, &client, output).await?;
         // Retries would wait for room in the quota.
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
         let submit =
             async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
-        let created: JobCreated = prepared.inputs.resending(&client, output, submit).await?;
+        let created: JobCreated = upload::resending(&prepared.inputs, &client, output, submit).await?;
         note_duplicate(&created, output);
         let text = format!("{}: {} task(s) from {} on", created.job, created.tasks, created.first_task);
         if !arguments.wait {

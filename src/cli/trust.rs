@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{TrustPolicyChange, TrustPolicyStatus};
 use grey_request::text;
+use grey_taskfile::inputs::read_bounded;
 
 use super::error::CliError;
 use super::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
 use super::output::{Output, harmless};
-use super::root::read_bounded;
 use super::run::connect;
 use super::session::{Target, runtime};
 

@@ -3,6 +3,8 @@
 use std::sync::LazyLock;
 
 use grey_api::{Address, JobRequest, TaskRequest};
+use grey_taskfile::inputs::Inputs;
+use grey_taskfile::words;
 
 use crate::bytes::Bytes;
 
@@ -84,7 +86,8 @@ pub(crate) fn task_file(data: &[u8]) {
     let name = format!("{:?}.{extension}", std::thread::current().id());
     let path = DIRECTORY.join(name);
     std::fs::write(&path, bytes.rest()).expect("a task file is written");
-    if let Ok(request) = grey::fuzzing::task_file(&path) {
+    if let Ok(prepared) = grey_taskfile::read(&path, Inputs::default()) {
+        let request = serde_json::to_vec(&prepared.request).expect("a request is written");
         let read: JobRequest = serde_json::from_slice(&request).expect("a task file becomes a request");
         // A file may allow that there are no tasks. Otherwise every server accepts the job.
         assert!(read.tasks.is_empty() || grey_request::check_job(read).is_ok());
@@ -122,14 +125,17 @@ timeout = "10m"
 /// Sizes, times, addresses and identifiers. Every parsed value is written back the same.
 pub(crate) fn words(data: &[u8]) {
     let Ok(text) = core::str::from_utf8(data) else { return };
-    let [size, time, cpu] = grey::fuzzing::units(text);
+    let amounts = |text: &str| {
+        [words::size_bytes, words::duration_ms, words::cpu_millicores].map(|parse| parse(text).ok())
+    };
+    let [size, time, cpu] = amounts(text);
     for (value, unit) in [(size, "B"), (time, "ms"), (cpu, "m")] {
         if let Some(value) = value {
-            let again = grey::fuzzing::units(&format!("{value}{unit}"));
+            let again = amounts(&format!("{value}{unit}"));
             assert!(again.contains(&Some(value)), "{text} reads as {value} and is not written so");
         }
     }
-    grey::fuzzing::words(text);
+    drop((words::variable(text), words::key(text), words::devices(text)));
     if let Ok(address) = text.parse::<Address>() {
         assert_eq!(address.to_string().parse(), Ok(address), "an address reads back as written");
     }

@@ -11,7 +11,7 @@ pub mod text;
 pub mod units;
 
 pub use calendar::Calendar;
-pub use grey_core::{NEWEST_FEATURE_LEVEL, is_place, limits};
+pub use grey_core::{NEWEST_FEATURE_LEVEL, amount, is_place, limits};
 pub use parse::{named, ranges, refuse, value};
 pub use rejection::{placed, rejected};
 pub use submission::{JobFields, TaskGroup, TenantSettings, check_job, listed, push, submission};

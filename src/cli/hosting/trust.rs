@@ -8,12 +8,12 @@ use grey_attest::{
     DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
 };
 use grey_request::text;
+use grey_taskfile::inputs::read_bounded;
 use serde::Serialize;
 
 use super::error::{ANSWER_IS_NO, CliError};
 use super::output::{Output, harmless};
 use crate::cli::audit::time_ms;
-use crate::cli::root::read_bounded;
 use crate::cli::token::wall_ms;
 use crate::cli::trust::read_policy_text;
 
@@ -82,7 +82,7 @@ fn needed(file: Option<&PathBuf>, option: &str, kind: &str) -> Result<Vec<u8>, C
     let file = file.ok_or_else(|| {
         CliError::usage(format!("{option} is missing: the appraisal of a {kind} quote needs {needs}"))
     })?;
-    read_bounded(file, EVIDENCE_BYTES)
+    Ok(read_bounded(file, EVIDENCE_BYTES)?)
 }
 
 fn read_policy(file: &Path) -> Result<TrustPolicy, CliError> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
+use grey_taskfile::inputs::Location;
 use object_store::aws::{AmazonS3Builder, AwsCredential};
 use object_store::path::Path;
 use object_store::{
@@ -13,7 +14,6 @@ use object_store::{
     StaticCredentialProvider,
 };
 
-use super::Location;
 use super::settings::Settings;
 use super::upload::Parts;
 use crate::cli::error::CliError;

@@ -7,13 +7,20 @@ use std::io::{Seek, SeekFrom, Write};
 use grey_proof::StreamDigest;
 use tokio::runtime::Runtime;
 
-use super::{Bucket, Location};
+use super::bucket::Bucket;
 use crate::cli::error::CliError;
 use crate::cli::session::runtime;
+use grey_taskfile::Error;
+use grey_taskfile::inputs::{Inputs, Location, ObjectCopy, Objects};
+
+/// Empty inputs that can take objects.
+pub fn with_objects() -> Inputs {
+    Inputs::with_objects(ObjectInputs::default())
+}
 
 /// Objects that a command has read.
 #[derive(Default)]
-pub struct ObjectInputs {
+struct ObjectInputs {
     /// Connections to the storage belong to it, so all requests run in the same one.
     runtime: Option<Runtime>,
     buckets: BTreeMap<String, Bucket>,
@@ -21,15 +28,6 @@ pub struct ObjectInputs {
     spool: Option<File>,
     spooled_bytes: u64,
     copies: BTreeMap<Location, ObjectCopy>,
-}
-
-/// The copy of an object.
-#[derive(Debug, Clone)]
-pub struct ObjectCopy {
-    pub digest: String,
-    pub size_bytes: u64,
-    /// Its place in the file with all copies.
-    pub offset: u64,
 }
 
 impl Drop for ObjectInputs {
@@ -60,31 +58,27 @@ impl ObjectInputs {
         self.buckets.insert(location.bucket.clone(), bucket.clone());
         Ok(bucket)
     }
+}
 
-    /// The objects below a prefix, at most `limit`, with their paths from there.
-    pub fn list(&mut self, prefix: &Location, limit: usize) -> Result<Vec<(Location, String)>, CliError> {
+impl Objects for ObjectInputs {
+    fn list(&mut self, prefix: &Location, limit: usize) -> Result<Vec<(Location, String)>, Error> {
         let bucket = self.bucket(prefix)?;
         let keys = self.wait(bucket.list(prefix, limit))?;
         if keys.is_empty() {
-            return Err(CliError::usage(format!("there are no objects below {prefix}")));
+            return Err(CliError::usage(format!("there are no objects below {prefix}")).into());
         }
         let relative = |key: &str| key.strip_prefix(&prefix.key).unwrap_or(key).to_owned();
         let located = |key: String| (Location { key: key.clone(), ..prefix.clone() }, relative(&key));
         Ok(keys.into_iter().map(located).collect())
     }
 
-    /// Checks that an object exists.
-    pub fn find(&mut self, location: &Location) -> Result<(), CliError> {
+    fn find(&mut self, location: &Location) -> Result<(), Error> {
         let bucket = self.bucket(location)?;
-        self.wait(bucket.find(location)).map(drop)
+        self.wait(bucket.find(location))?;
+        Ok(())
     }
 
-    /// Copies an object, unless that was done before. `spool` makes the file for all copies.
-    pub fn copy(
-        &mut self,
-        location: &Location,
-        spool: impl FnOnce() -> Result<File, CliError>,
-    ) -> Result<ObjectCopy, CliError> {
+    fn copy(&mut self, location: &Location, spool: fn() -> Result<File, Error>) -> Result<ObjectCopy, Error> {
         if let Some(copy) = self.copies.get(location) {
             return Ok(copy.clone());
         }
@@ -112,8 +106,7 @@ impl ObjectInputs {
         Ok(copy)
     }
 
-    /// The file with all copies, positioned at one of them.
-    pub fn at(&self, offset: u64) -> std::io::Result<File> {
+    fn at(&self, offset: u64) -> std::io::Result<File> {
         let Some(spool) = &self.spool else { return Err(std::io::ErrorKind::NotFound.into()) };
         let mut file = spool.try_clone()?;
         file.seek(SeekFrom::Start(offset))?;

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use grey_taskfile::inputs::read_bounded;
 use object_store::aws::AwsCredential;
 
 use crate::cli::error::CliError;
-use crate::cli::root::read_bounded;
 use crate::cli::system::home;
 
 /// Maximum size of a profile file.

@@ -5,6 +5,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub use grey_taskfile::inputs::{identity, is_executable, is_pipe, private};
 #[cfg(unix)]
 pub use unix::*;
 #[cfg(windows)]

@@ -1,12 +1,12 @@
 //! Linux and macOS.
 
 use std::ffi::OsString;
-use std::fs::{DirBuilder, File, Metadata, OpenOptions, Permissions};
+use std::fs::{DirBuilder, File, Metadata, Permissions};
 use std::io::{self, IsTerminal, Read};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -55,11 +55,6 @@ impl Terminations {
     }
 }
 
-/// Lets only this user read and write the files that the options create.
-pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
-    options.mode(0o600)
-}
-
 /// Creates a directory, and those above it, for this user only.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
@@ -68,28 +63,6 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
 /// Whether other users can read or write a file.
 pub fn is_open_to_others(facts: &Metadata) -> bool {
     facts.permissions().mode() & 0o077 != 0
-}
-
-/// Whether its owner may execute a file.
-pub fn is_executable(facts: &Metadata) -> bool {
-    facts.permissions().mode() & 0o100 != 0
-}
-
-/// The device and the inode of a file that has several names.
-pub fn hard_link_key(facts: &Metadata) -> Option<(u64, u64)> {
-    (facts.nlink() > 1).then(|| (facts.dev(), facts.ino()))
-}
-
-/// Equal for all paths of a file: its device and inode.
-pub type FileIdentity = (u64, u64);
-
-pub fn identity(path: &Path) -> io::Result<FileIdentity> {
-    path.metadata().map(|facts| (facts.dev(), facts.ino()))
-}
-
-/// Whether a path names a pipe, which can be read only once.
-pub fn is_pipe(path: &Path) -> bool {
-    path.metadata().is_ok_and(|facts| facts.file_type().is_fifo())
 }
 
 /// A path that opens a file anew, also after its name is removed. Only Linux has one.

@@ -1,6 +1,6 @@
 //! Windows.
 
-use std::fs::{Metadata, OpenOptions};
+use std::fs::Metadata;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
@@ -33,11 +33,6 @@ impl Terminations {
     }
 }
 
-/// Leaves the options as they are: files below a user's profile are private to the user.
-pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
-    options
-}
-
 /// Creates a directory, and those above it. Below a user's profile it is private to the user.
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     std::fs::create_dir_all(path)
@@ -53,31 +48,9 @@ pub fn is_open_to_others(_facts: &Metadata) -> bool {
     false
 }
 
-/// The standard library does not tell the names of a file here.
-pub fn hard_link_key(_facts: &Metadata) -> Option<(u64, u64)> {
-    None
-}
-
-/// No file has an executable bit. Name the interpreter in a task's command.
-pub fn is_executable(_facts: &Metadata) -> bool {
-    false
-}
-
 /// A file without a name cannot be opened anew here.
 pub fn path_of_descriptor(_file: &std::fs::File) -> Option<PathBuf> {
     None
-}
-
-/// Whether a path names a pipe, which can be read only once.
-pub fn is_pipe(path: &Path) -> bool {
-    path.to_string_lossy().starts_with(r"\\.\pipe\")
-}
-
-/// Equal for all paths of a file: its path without links.
-pub type FileIdentity = PathBuf;
-
-pub fn identity(path: &Path) -> io::Result<FileIdentity> {
-    path.canonicalize()
 }
 
 pub fn make_executable(_path: &Path) -> io::Result<()> {

@@ -1,0 +1,9 @@
+//! Files in TOML, YAML or JSON as people write them: their values with places, and their problems.
+
+pub(crate) mod distinct_keys;
+pub(crate) mod problems;
+pub(crate) mod spelling;
+pub(crate) mod syntax;
+pub mod typography;
+
+pub use syntax::Format;

@@ -1,0 +1,54 @@
+//! Values as the file of a user has them.
+
+use std::fmt::Write;
+
+use serde_json::{Value as Json, json};
+
+use super::syntax::{Format, Node, Value};
+
+/// A key and its value as the file's format has them.
+pub fn written(format: Format, key: &str, value: &Json) -> String {
+    let mut text = match format {
+        Format::Toml => format!("{key} = "),
+        Format::Yaml => format!("{key}: "),
+        Format::Json => format!("\"{key}\": "),
+    };
+    write_value(format, value, &mut text);
+    text
+}
+
+fn write_value(format: Format, value: &Json, text: &mut String) {
+    match value {
+        Json::Array(items) => {
+            text.push('[');
+            for (position, item) in items.iter().enumerate() {
+                text.push_str(if position > 0 { ", " } else { "" });
+                write_value(format, item, text);
+            }
+            text.push(']');
+        }
+        Json::Object(entries) => {
+            text.push_str("{ ");
+            for (position, (key, value)) in entries.iter().enumerate() {
+                text.push_str(if position > 0 { ", " } else { "" });
+                let is_plain =
+                    !key.is_empty() && key.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
+                let key =
+                    if is_plain || format == Format::Json { key.clone() } else { json!(key).to_string() };
+                text.push_str(&written(format, &key, value));
+            }
+            text.push_str(" }");
+        }
+        // Writing to a `String` does not fail.
+        scalar => drop(write!(text, "{scalar}")),
+    }
+}
+
+/// The text of a value without list or table.
+pub fn scalar<'n>(node: &'n Node) -> Option<&'n str> {
+    match &node.value {
+        Value::Text(text) => Some(text),
+        Value::Bare(text) => Some(text),
+        _ => None,
+    }
+}

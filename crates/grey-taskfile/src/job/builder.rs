@@ -1,0 +1,536 @@
+//! Makes a request of the values of a task file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use grey_api::{
+    BlobRequest, ConstraintsRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, MountRequest, OutputsRequest,
+    Problem, RetriesRequest, TaskRequest, TreeRequest, closest_match,
+};
+use grey_proof::DIRECTORY_MARK;
+use grey_request::{Calendar, amount, check_job};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::empty::EmptyTasks;
+use super::gather;
+use super::items::{self, Each, Items};
+use crate::document::problems::{Problems, Step, shown};
+use crate::document::spelling::written;
+use crate::document::syntax::Format;
+use crate::error::Error;
+use crate::inputs::Inputs;
+use crate::inputs::objects::{Location, SCHEME, is_object};
+
+/// The remedy for a job that exceeds a size limit.
+const SMALLER_JOB: &str = "each task has its own copy of `defaults` and of the names of its input files; make \
+                           similar tasks one array with `each`, pack many files into an archive, or use several task files";
+
+/// A job as the reader returns it.
+#[derive(Deserialize)]
+pub struct Job {
+    #[serde(default)]
+    name: String,
+    tenant: Option<String>,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    parallel: Option<u32>,
+    max_failures: Option<u32>,
+    notify: Option<String>,
+    notify_secret: Option<String>,
+    #[serde(default)]
+    after: Vec<String>,
+    #[serde(default)]
+    after_any: Vec<String>,
+    schedule: Option<ScheduleSettings>,
+    #[serde(default)]
+    defaults: Settings,
+    task: Vec<Entry>,
+}
+
+/// The settings of `grey schedule create`.
+#[derive(Clone, Default, Deserialize)]
+pub struct ScheduleSettings {
+    pub cron: Option<String>,
+    pub zone: Option<String>,
+    pub overlap: Option<String>,
+    pub missed: Option<String>,
+}
+
+/// Settings that `defaults` and tasks have in common. Amounts are in the smallest unit.
+#[derive(Clone, Default, Deserialize)]
+struct Settings {
+    executor: Option<String>,
+    #[serde(default)]
+    env: BTreeMap<String, String>,
+    #[serde(default)]
+    secrets: Vec<String>,
+    #[serde(default)]
+    secret_files: Vec<String>,
+    cpu: Option<u64>,
+    memory: Option<u64>,
+    disk: Option<u64>,
+    processes: Option<u32>,
+    open_files: Option<u32>,
+    network: Option<String>,
+    timeout: Option<u64>,
+    stop_grace: Option<u64>,
+    verify: Option<String>,
+    output_limit: Option<u64>,
+    priority: Option<u8>,
+    retries: Option<RetriesRequest>,
+    devices: Option<BTreeMap<String, u32>>,
+    constraints: Option<ConstraintsRequest>,
+    mounts: Option<Vec<MountRequest>>,
+    image: Option<String>,
+    trees: Option<BTreeMap<String, String>>,
+}
+
+impl Settings {
+    /// The keys of `defaults` that a task loses, because it has other keys of the same table.
+    fn dropped(&self, defaults: &Settings) -> Vec<String> {
+        fn keys(table: &impl Serialize) -> Vec<String> {
+            let Ok(Value::Object(table)) = serde_json::to_value(table) else { return Vec::new() };
+            let is_set =
+                |value: &Value| !value.is_null() && !value.as_object().is_some_and(|inner| inner.is_empty());
+            table.into_iter().filter(|(_, value)| is_set(value)).map(|(key, _)| key).collect()
+        }
+        fn lost(name: &str, own: &impl Serialize, default: &impl Serialize) -> Vec<String> {
+            // An empty table drops the default on purpose.
+            let own = keys(own);
+            let default = if own.is_empty() { Vec::new() } else { keys(default) };
+            default.iter().filter(|key| !own.contains(key)).map(|key| format!("{name}.{key}")).collect()
+        }
+        [
+            lost("constraints", &self.constraints, &defaults.constraints),
+            lost("trees", &self.trees, &defaults.trees),
+        ]
+        .concat()
+    }
+}
+
+/// A task, or several of a kind.
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(default)]
+    name: String,
+    #[serde(default)]
+    command: Vec<String>,
+    count: Option<u32>,
+    each: Option<Each>,
+    #[serde(default)]
+    after: Vec<String>,
+    #[serde(default)]
+    inputs: Vec<Input>,
+    stdin: Option<String>,
+    #[serde(default)]
+    outputs: Vec<String>,
+    #[serde(flatten)]
+    settings: Settings,
+}
+
+/// Files for the working directory: exactly one of `path` and `from`.
+#[derive(Deserialize)]
+struct Input {
+    path: Option<String>,
+    from: Option<String>,
+    to: Option<String>,
+}
+
+/// A job that is ready for submission, with its inputs.
+pub struct Prepared {
+    /// The job. It has no tasks if the file allows that.
+    pub request: JobRequest,
+    pub inputs: Inputs,
+    /// Facts about the file that its author may not expect.
+    pub notes: Vec<String>,
+    pub schedule: Option<ScheduleSettings>,
+}
+
+/// An error's message with its hint.
+fn said(error: Error) -> String {
+    match error.hint {
+        Some(hint) => format!("{}; {hint}", error.message),
+        None => error.message,
+    }
+}
+
+/// Whether two names differ in accents only: `ä` is one character or two.
+fn looks_equal(left: &str, right: &str) -> bool {
+    let letters = |text: &str| -> Vec<char> {
+        text.chars().filter(|letter| !('\u{300}'..='\u{36f}').contains(letter)).collect()
+    };
+    let (left, right) = (letters(left), letters(right));
+    let similar = |(left, right): (&char, &char)| left == right || left.is_ascii() != right.is_ascii();
+    left.len() == right.len() && left.iter().zip(&right).all(similar)
+}
+
+/// A relative path without empty and `.` parts.
+fn plain(path: &str) -> String {
+    path.split('/').filter(|part| !["", "."].contains(part)).collect::<Vec<&str>>().join("/")
+}
+
+/// Makes a request of a job, and adds its problems to those of its file.
+pub fn build<'a>(
+    job: Job,
+    format: Format,
+    directory: &'a Path,
+    problems: Problems<'a>,
+    inputs: Inputs,
+) -> (Prepared, Problems<'a>) {
+    let mut builder = Builder::new(format, directory, problems, inputs);
+    builder.add(job);
+    (builder.prepared, builder.problems)
+}
+
+/// A request in the making.
+struct Builder<'a> {
+    format: Format,
+    directory: &'a Path,
+    problems: Problems<'a>,
+    prepared: Prepared,
+    /// The position in the file of each task of the request.
+    positions: Vec<usize>,
+    /// Archives that were read, because many tasks may name the same one.
+    archives: BTreeMap<(bool, String), BlobRequest>,
+    empty: EmptyTasks,
+    /// The size of the request's tasks as JSON.
+    tasks_bytes: usize,
+}
+
+/// The path of a key of a task.
+fn at(position: usize, inner: &[Step]) -> Vec<Step> {
+    [&["task".into(), position.into()], inner].concat()
+}
+
+impl<'a> Builder<'a> {
+    fn new(format: Format, directory: &'a Path, problems: Problems<'a>, inputs: Inputs) -> Builder<'a> {
+        let prepared = Prepared { request: JobRequest::default(), inputs, notes: Vec::new(), schedule: None };
+        let (positions, archives, empty) = Default::default();
+        Builder { format, directory, problems, prepared, positions, archives, empty, tasks_bytes: 0 }
+    }
+
+    fn add(&mut self, job: Job) {
+        if let Some(schedule) = &job.schedule {
+            self.check_schedule(schedule);
+        }
+        let request = &mut self.prepared.request;
+        (request.name, request.tenant, request.labels) = (job.name, job.tenant, job.labels);
+        (request.parallel, request.max_failures) = (job.parallel, job.max_failures);
+        (request.after, request.after_any) = (job.after, job.after_any);
+        self.prepared.schedule = job.schedule;
+        (request.notify, request.notify_secret) = (job.notify, job.notify_secret);
+        let names: BTreeSet<String> = job.task.iter().map(|entry| entry.name.clone()).collect();
+        for (position, entry) in job.task.into_iter().enumerate() {
+            self.check_names(position, &entry, &names);
+            self.add_task(position, entry, &job.defaults);
+            // Each task has a copy of `defaults` and of its list of inputs, so a small file can fill the memory.
+            if self.tasks_bytes > MAX_REQUEST_BYTES {
+                let limit = amount::size(MAX_REQUEST_BYTES as u64);
+                let message = format!("the job exceeds {limit} as JSON at this task; {SMALLER_JOB}");
+                return self.problems.note(&at(position, &[]), message);
+            }
+        }
+        if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
+            self.problems.note(&["task".into()], message);
+        }
+        if self.problems.are_none() {
+            self.check_request();
+            self.prepared.notes.extend(gather::remarks(self.format, &self.prepared.request.tasks));
+        }
+    }
+
+    fn check_schedule(&mut self, schedule: &ScheduleSettings) {
+        // `grey schedule create --cron` can have the expression.
+        let cron = schedule.cron.as_deref().unwrap_or("@daily");
+        let first = Calendar::of(cron, schedule.zone.as_deref().unwrap_or("UTC")).err();
+        // A wrong zone hides a wrong expression.
+        let is_zone = first.as_ref().is_some_and(|problem| problem.field.as_deref() == Some("zone"));
+        let second = is_zone.then(|| Calendar::of(cron, "UTC").err()).flatten();
+        for problem in first.into_iter().chain(second) {
+            let key = problem.field.unwrap_or_default();
+            let hint = problem.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            self.problems
+                .note(&["schedule".into(), key.as_str().into()], format!("{}{hint}", problem.detail));
+        }
+    }
+
+    /// Checks that the file has all tasks that an entry names.
+    fn check_names(&mut self, position: usize, entry: &Entry, names: &BTreeSet<String>) {
+        let after = entry.after.iter().enumerate().map(|(number, name)| ("after", number, name));
+        let inputs = entry.inputs.iter().enumerate();
+        let from = inputs.filter_map(|(number, input)| Some(("inputs", number, input.from.as_ref()?)));
+        for (field, number, name) in after.chain(from) {
+            if !name.is_empty() && names.contains(name) {
+                continue;
+            }
+            // A search takes as long as there are names, and thousands of tasks may have the same mistake.
+            let known = if self.problems.are_many() { None } else { Some(names) };
+            let near = closest_match(name, known.into_iter().flatten().map(String::as_str));
+            let hint = match near {
+                Some(near) if looks_equal(name, near) => {
+                    "; a name that looks the same has its accents in another Unicode form: copy it".to_owned()
+                }
+                Some(near) => format!("; did you mean `{near}`?"),
+                None => String::new(),
+            };
+            let message = format!("it names `{}`, and no task has that name{hint}", shown(name));
+            self.problems.note(&at(position, &[field.into(), number.into()]), message);
+        }
+    }
+
+    fn add_task(&mut self, position: usize, mut entry: Entry, defaults: &Settings) {
+        let mut inputs = self.prepared.inputs.another();
+        let mut inputs_from = Vec::new();
+        for (number, input) in entry.inputs.iter().enumerate() {
+            let added = match (&input.path, &input.from) {
+                (_, Some(task)) => {
+                    let path = input.to.as_deref().map_or_else(|| task.clone(), plain);
+                    if path.is_empty() {
+                        let task = shown(task);
+                        Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
+                    } else {
+                        inputs_from.push(OutputsRequest { task: task.clone(), path });
+                        Ok(())
+                    }
+                }
+                (path, None) => {
+                    self.add_input(&mut inputs, path.as_deref().unwrap_or_default(), input.to.as_deref())
+                }
+            };
+            if let Err(message) = added {
+                self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
+            }
+        }
+        for (number, pattern) in entry.outputs.iter().enumerate() {
+            if let Some(message) = items::variable_in_output(pattern) {
+                self.problems.note(&at(position, &["outputs".into(), number.into()]), message);
+            }
+        }
+        if let Some(stdin) = &entry.stdin
+            && let Err(error) = inputs.read_stdin(&self.path(stdin))
+        {
+            self.problems.note(&at(position, &["stdin".into()]), said(error));
+        }
+        let dropped = entry.settings.dropped(defaults);
+        if !dropped.is_empty() {
+            let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
+            // A generated file can have 100,000 such tasks.
+            if !self.prepared.notes.iter().any(|note| note.contains(&loss)) {
+                let note = format!("task {} {loss}; repeat what it and later such tasks need", position + 1);
+                self.prepared.notes.push(note);
+            }
+        }
+        let image = entry.settings.image.take().or_else(|| defaults.image.clone());
+        let trees = entry.settings.trees.take().or_else(|| defaults.trees.clone()).unwrap_or_default();
+        let image = image.and_then(|file| self.archive(position, "image", file));
+        let trees = trees.into_iter().filter_map(|(path, file)| {
+            let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file)?;
+            Some(TreeRequest { path, digest, size_bytes })
+        });
+        let trees: Vec<TreeRequest> = trees.collect();
+        if entry.each.is_none() && inputs_from.is_empty() && trees.is_empty() {
+            self.note_unsent_program(&entry.command, &inputs);
+        }
+        let notes = &mut self.prepared.notes;
+        notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
+        let each = entry.each.take();
+        let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };
+        notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
+        self.prepared.inputs.absorb(&mut inputs);
+        if let Some(each) = each {
+            let (key, allow_empty) = (each.key(), each.allow_empty);
+            let Prepared { inputs, notes, .. } = &mut self.prepared;
+            let earlier_notes = notes.len();
+            match each.read(self.directory, &task.inputs, inputs, notes) {
+                Ok(Items::Numbers { first, count }) => {
+                    (task.first_item, task.count) = (Some(first), Some(count));
+                }
+                Ok(Items::List { count: 0, .. }) if allow_empty => {
+                    self.empty.add(&task);
+                    let name = task.name.map(|name| format!(" `{}`", shown(&name))).unwrap_or_default();
+                    notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
+                    return;
+                }
+                Ok(Items::List { count: 0, .. }) => {
+                    let allow = written(self.format, "allow_empty", &true.into());
+                    // A refusal shows no notes, and these may have the cause.
+                    let causes: String = notes.drain(earlier_notes..).map(|note| note + "; ").collect();
+                    let message = format!(
+                        "it has no items, so there are no tasks; {causes}add {allow} if that is fine"
+                    );
+                    self.problems.note(&at(position, &["each".into(), key.into()]), message);
+                }
+                Ok(Items::List { lines, count }) => {
+                    (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
+                }
+                Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
+            }
+        }
+        self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
+        self.prepared.request.tasks.push(task);
+        self.positions.push(position);
+    }
+
+    /// Notes the first program that lies beside the task file and is no input. A generated file can have 100,000.
+    fn note_unsent_program(&mut self, command: &[String], inputs: &Inputs) {
+        const UNSENT: &str = "the task does not get the file";
+        if let Some(name) = command.first().and_then(|program| program.strip_prefix("./"))
+            && inputs.files.iter().all(|file| file.path != name)
+            && !self.prepared.notes.iter().any(|note| note.starts_with(UNSENT))
+            && self.path(name).is_file()
+        {
+            let inputs = written(self.format, "inputs", &serde_json::json!([name]));
+            self.prepared.notes.push(format!("{UNSENT} `{}`; add {inputs}", shown(name)));
+        }
+    }
+
+    /// The content of an archive or an image.
+    fn archive(&mut self, position: usize, key: &'static str, file: String) -> Option<BlobRequest> {
+        let (path, is_image) = (self.path(&file), key == "image");
+        let known = (is_image, file);
+        if let Some(read) = self.archives.get(&known) {
+            return Some(read.clone());
+        }
+        let inputs = &mut self.prepared.inputs;
+        match if is_image { inputs.add_image(&path, &known.1) } else { inputs.add_archive(&path) } {
+            Ok(read) => {
+                self.archives.insert(known, read.clone());
+                Some(read)
+            }
+            Err(error) => {
+                self.problems.note(&at(position, &[key.into()]), said(error));
+                None
+            }
+        }
+    }
+
+    /// A path of the task file: relative to its directory, unless it names an object.
+    fn path(&self, path: &str) -> PathBuf {
+        let local = self.directory.join(path);
+        if is_object(path) && !local.exists() { PathBuf::from(path) } else { local }
+    }
+
+    /// Adds a file, a directory or objects. One from outside of the task file's directory gets its own name as its place.
+    fn add_input(&self, inputs: &mut Inputs, path: &str, to: Option<&str>) -> Result<(), String> {
+        let is_outside = path.starts_with('/') || path.split('/').any(|part| part == "..");
+        let place = match to {
+            // As with `cp`, a file keeps its name in a directory.
+            Some(to)
+                if (to.ends_with('/') || to == ".") && !path.ends_with('/') && !self.path(path).is_dir() =>
+            {
+                plain(&format!("{to}/{}", path.rsplit('/').next().unwrap_or(path)))
+            }
+            Some(to) => plain(to),
+            None if path.starts_with(SCHEME) => {
+                let location = Location::of(Path::new(path)).map_err(said)?;
+                location.map_or_else(|| plain(path), |location| location.name().to_owned())
+            }
+            None if is_outside => {
+                let name = path.rsplit('/').find(|part| !part.is_empty() && *part != ".");
+                let name = name.filter(|name| *name != "..");
+                name.ok_or("its place in the working directory is missing; add the key `to`")?.to_owned()
+            }
+            None => plain(path),
+        };
+        inputs.add(&self.path(path), Path::new(&place)).map_err(|error| {
+            let is_pattern = path.contains(['*', '?']) && !self.path(path).exists();
+            let hint = if is_pattern { "; patterns are not expanded here: name the directory" } else { "" };
+            said(error) + hint
+        })
+    }
+
+    /// Finds the problems that every server would find, and those of gathered files.
+    fn check_request(&mut self) {
+        let request = &self.prepared.request;
+        let place = |task: usize| self.positions.get(task).copied().unwrap_or(task);
+        let mut found: Vec<(Vec<Step>, String)> = Vec::new();
+        for (number, message) in gather::problems(self.format, &request.tasks) {
+            found.push((at(place(number), &["inputs".into()]), message));
+        }
+        for (number, task) in request.tasks.iter().enumerate() {
+            let alone = TaskRequest { after: Vec::new(), inputs_from: Vec::new(), ..task.clone() };
+            let job = JobRequest { tasks: vec![alone], ..JobRequest::default() };
+            found.extend(check_job(job).err().map(|problem| refused(&problem, |_| place(number))));
+        }
+        if found.is_empty() && !request.tasks.is_empty() {
+            found.extend(check_job(request.clone()).err().map(|problem| refused(&problem, place)));
+        }
+        for (path, message) in found {
+            self.problems.note(&path, message);
+        }
+    }
+}
+
+/// The path and the message of a server's refusal, with the names of task files.
+fn refused(problem: &Problem, place: impl Fn(usize) -> usize) -> (Vec<Step>, String) {
+    let field = problem.field.as_deref().unwrap_or_default();
+    let in_task = field.strip_prefix("tasks[").and_then(|rest| rest.split_once(']'));
+    let task = in_task.and_then(|(number, _)| number.parse().ok());
+    let name = in_task.map_or(field, |(_, name)| name.trim_start_matches('.'));
+    let key = match name {
+        "cpu_millicores" => "cpu",
+        "memory_bytes" => "memory",
+        "disk_bytes" => "disk",
+        "timeout_ms" => "timeout",
+        "stop_grace_ms" => "stop_grace",
+        "output_limit_bytes" => "output_limit",
+        "inputs_from" => "inputs",
+        "items" | "first_item" => "each",
+        "tasks" => "task",
+        other => other,
+    };
+    let message = problem.detail.strip_prefix(&format!("`{field}` ")).unwrap_or(&problem.detail);
+    let mut message = message.replace(&format!("/{DIRECTORY_MARK}`"), "/`");
+    if problem.code == ErrorCode::TooLarge {
+        message.push_str(&format!("; {SMALLER_JOB}"));
+    }
+    let keys: Vec<Step> = key.split('.').filter(|key| !key.is_empty()).map(Step::from).collect();
+    (task.map_or_else(|| keys.clone(), |task| at(place(task), &keys)), message)
+}
+
+/// The request of an entry, before `each` makes several tasks of it.
+fn request(
+    entry: Entry,
+    defaults: &Settings,
+    inputs: &Inputs,
+    inputs_from: Vec<OutputsRequest>,
+) -> TaskRequest {
+    let own = entry.settings;
+    let mut env = defaults.env.clone();
+    env.extend(own.env);
+    let both = |defaults: &[String], own: Vec<String>| [defaults, &own].concat();
+    TaskRequest {
+        name: Some(entry.name).filter(|name| !name.is_empty()),
+        executor: own.executor.or_else(|| defaults.executor.clone()),
+        command: entry.command,
+        env,
+        secrets: both(&defaults.secrets, own.secrets),
+        secret_files: both(&defaults.secret_files, own.secret_files),
+        stdin: inputs.stdin.clone(),
+        inputs: inputs.files.clone(),
+        outputs: entry.outputs,
+        cpu_millicores: own.cpu.or(defaults.cpu),
+        memory_bytes: own.memory.or(defaults.memory),
+        disk_bytes: own.disk.or(defaults.disk),
+        processes: own.processes.or(defaults.processes),
+        open_files: own.open_files.or(defaults.open_files),
+        network: own.network.or_else(|| defaults.network.clone()),
+        priority: own.priority.or(defaults.priority),
+        timeout_ms: own.timeout.or(defaults.timeout),
+        stop_grace_ms: own.stop_grace.or(defaults.stop_grace),
+        output_limit_bytes: own.output_limit.or(defaults.output_limit),
+        retries: own.retries.or(defaults.retries),
+        count: entry.count,
+        devices: own.devices.or_else(|| defaults.devices.clone()).unwrap_or_default(),
+        constraints: own.constraints.or_else(|| defaults.constraints.clone()),
+        items: None,
+        first_item: None,
+        after: entry.after,
+        inputs_from,
+        verify: own.verify.or_else(|| defaults.verify.clone()),
+        mounts: own.mounts.or_else(|| defaults.mounts.clone()).unwrap_or_default(),
+        trees: Vec::new(),
+        image: None,
+    }
+}

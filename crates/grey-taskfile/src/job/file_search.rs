@@ -1,0 +1,187 @@
+//! The files that the pattern of `each.files` matches.
+
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
+
+use glob::Pattern;
+
+use crate::document::problems::shown;
+use crate::inputs::platform::{FileIdentity, identity};
+
+/// The most directories that a search reads. Links among directories can make very many paths to a few files.
+const MAX_DIRECTORIES: usize = 1_000_000;
+
+/// A part of a pattern, between its slashes.
+enum Part {
+    Name(PathBuf),
+    Matching(Pattern),
+    /// `**`, which stands for any number of directories.
+    Directories,
+}
+
+#[derive(Default)]
+struct Search {
+    files: BTreeSet<String>,
+    /// Links without a target.
+    dangling: BTreeSet<PathBuf>,
+    /// Directories that match the whole pattern.
+    matching_directories: BTreeSet<PathBuf>,
+    /// The directories that `**` has entered on the way to the present one.
+    entered: Vec<FileIdentity>,
+    directories: usize,
+}
+
+impl Search {
+    /// Follows the `parts` that are left at a path, which is `name` below the task file's directory.
+    fn follow(&mut self, path: &Path, name: &Path, parts: &[Part]) -> Result<(), String> {
+        let Some((part, rest)) = parts.split_first() else { return self.take(path, name) };
+        match part {
+            Part::Name(next) => self.follow(&path.join(next), &name.join(next), rest),
+            _ if !path.is_dir() => Ok(()),
+            Part::Matching(pattern) => {
+                let mut names =
+                    self.entries(path)?.into_iter().filter(|next| pattern.matches(&next.to_string_lossy()));
+                names.try_for_each(|next| self.follow(&path.join(&next), &name.join(&next), rest))
+            }
+            Part::Directories => {
+                let real = identity(path).map_err(|error| unreadable(path, &error))?;
+                // A link has led in a circle.
+                if self.entered.contains(&real) {
+                    return Ok(());
+                }
+                self.entered.push(real);
+                self.follow(path, name, rest)?;
+                for next in self.entries(path)? {
+                    self.follow(&path.join(&next), &name.join(&next), parts)?;
+                }
+                self.entered.pop();
+                Ok(())
+            }
+        }
+    }
+
+    fn entries(&mut self, directory: &Path) -> Result<Vec<PathBuf>, String> {
+        self.directories += 1;
+        if self.directories > MAX_DIRECTORIES {
+            return Err(format!(
+                "the search reads more than {MAX_DIRECTORIES} directories; write a narrower pattern"
+            ));
+        }
+        let names = directory
+            .read_dir()
+            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name().into())).collect());
+        names.map_err(|error| unreadable(directory, &error))
+    }
+
+    fn take(&mut self, path: &Path, name: &Path) -> Result<(), String> {
+        match path.metadata() {
+            Ok(facts) if facts.is_file() => {
+                let refusal = || format!("the name of {} is not UTF-8 text; rename the file", path.display());
+                self.files.insert(name.to_str().ok_or_else(refusal)?.to_owned());
+            }
+            Ok(facts) => self.matching_directories.extend(facts.is_dir().then(|| name.to_owned())),
+            Err(_) => self.dangling.extend(path.is_symlink().then(|| name.to_owned())),
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(directory: &Path, error: &std::io::Error) -> String {
+    format!("cannot read {}: {error}", directory.display())
+}
+
+fn parts(pattern: &str) -> Result<Vec<Part>, String> {
+    let mut parts = Vec::new();
+    for component in Path::new(pattern).components().filter(|component| *component != Component::CurDir) {
+        let Component::Normal(name) = component else {
+            return Err("the pattern must stay below the task file's directory".to_owned());
+        };
+        parts.push(match name.to_string_lossy().as_ref() {
+            "**" if matches!(parts.last(), Some(Part::Directories)) => continue,
+            "**" => Part::Directories,
+            text if Pattern::escape(text) == text => Part::Name(name.into()),
+            text => Part::Matching(Pattern::new(text).map_err(|error| error.to_string())?),
+        });
+    }
+    if let Some(Part::Directories) = parts.last() {
+        parts.push(Part::Matching(Pattern::new("*").map_err(|error| error.to_string())?));
+    }
+    Ok(parts)
+}
+
+/// Files below the directory that match, in the order of their names.
+pub fn files(pattern: &str, directory: &Path, notes: &mut Vec<String>) -> Result<Vec<String>, String> {
+    let (parts, mut search) = (parts(pattern)?, Search::default());
+    // Only directories match a final slash.
+    if !pattern.ends_with('/') {
+        search.follow(&Path::new(".").join(directory), Path::new(""), &parts)?;
+    }
+    if let Some(first) = search.dangling.first() {
+        notes.push(format!(
+            "skipped {} link(s) without a target, first {}",
+            search.dangling.len(),
+            first.display()
+        ));
+    }
+    // `**` enters the directories that it matches.
+    if let Some(first) = search.matching_directories.first().filter(|_| !pattern.contains("**")) {
+        notes.push(format!(
+            "skipped {} directory(ies) that `{}` matches, first {}; `files` takes only files",
+            search.matching_directories.len(),
+            shown(pattern),
+            first.display()
+        ));
+    }
+    let plain_end = pattern.find(['*', '?', '[', '{']).unwrap_or(pattern.len());
+    if let Some((folder, _)) = pattern.get(..plain_end).and_then(|plain| plain.rsplit_once('/'))
+        && search.files.is_empty()
+        && !directory.join(folder).exists()
+    {
+        notes.push(format!("there is no directory `{}`", shown(folder)));
+    }
+    if search.files.is_empty() && pattern.contains('{') {
+        notes.push("braces in `files` match only themselves; write a task for each pattern".to_owned());
+    }
+    Ok(search.files.into_iter().collect())
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_without_files_names_a_missing_directory() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("in")).unwrap();
+        for (pattern, expected) in
+            [("typo/*.csv", &["there is no directory `typo`"][..]), ("in/*/a", &[]), ("*", &[])]
+        {
+            let mut notes = Vec::new();
+            assert!(files(pattern, folder.path(), &mut notes).unwrap().is_empty());
+            notes.retain(|note| note.starts_with("there is"));
+            assert_eq!(notes, expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn search_follows_links_but_not_in_a_circle() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::fs::create_dir_all(path("l/v")).unwrap();
+        std::fs::write(path("l/v/a.txt"), "").unwrap();
+        std::fs::write(path("l/.b"), "").unwrap();
+        std::os::unix::fs::symlink("..", path("l/v/up")).unwrap();
+        std::os::unix::fs::symlink("v", path("l/latest")).unwrap();
+        for (pattern, expected) in [
+            ("l/**/*.txt", "l/latest/a.txt l/v/a.txt"),
+            ("./l/**/**", "l/.b l/latest/a.txt l/v/a.txt"),
+            ("**/v/?.txt", "l/v/a.txt"),
+            ("l/*", "l/.b"),
+            ("l/*/", ""),
+            ("absent/*", ""),
+        ] {
+            let found = files(pattern, directory.path(), &mut Vec::new()).unwrap().join(" ");
+            assert_eq!(found, expected, "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Output files of several tasks in one directory. Finds those that cannot fit before any task runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grey_api::TaskRequest;
+use grey_request::limits;
+use serde_json::json;
+
+use super::places::Places;
+use crate::document::problems::shown;
+use crate::document::spelling::written;
+use crate::document::syntax::Format;
+
+/// The tasks of one name: how many there are, and the files that each of them surely leaves.
+#[derive(Default)]
+struct Sources<'a> {
+    /// The names of files, and how many tasks leave one.
+    named: BTreeMap<&'a str, u64>,
+    /// The least number of files.
+    files: u64,
+}
+
+/// Whether a pattern names one file. A name without an extension may be a directory, and directories merge.
+fn is_name(pattern: &str) -> bool {
+    !pattern.contains(['*', '?', '[']) && std::path::Path::new(pattern).extension().is_some()
+}
+
+/// The problems of a job's gathered inputs, each with the position of the task that gets the files.
+pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
+    let gathered: BTreeSet<&str> =
+        tasks.iter().flat_map(|task| &task.inputs_from).map(|input| input.task.as_str()).collect();
+    let mut sources: BTreeMap<&str, Sources> = BTreeMap::new();
+    for task in tasks {
+        let Some(name) = task.name.as_deref().filter(|name| gathered.contains(name)) else { continue };
+        let (source, count) = (sources.entry(name).or_default(), u64::from(task.count.unwrap_or(1)));
+        let names: BTreeSet<&str> =
+            task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern)).collect();
+        source.files += count * (names.len() as u64).max(u64::from(!task.outputs.is_empty()));
+        for name in names {
+            *source.named.entry(name).or_default() += count;
+        }
+    }
+    let mut found = Vec::new();
+    for (position, task) in tasks.iter().enumerate().filter(|(_, task)| !task.inputs_from.is_empty()) {
+        let (mut total, places) = (0, Places::of(&task.inputs));
+        for input in &task.inputs_from {
+            let Some(source) = sources.get(input.task.as_str()) else { continue };
+            let from = shown(&input.task);
+            if let Some((file, count)) = source.named.iter().find(|(_, count)| **count > 1) {
+                found.push((position, same_name(format, &from, file, *count)));
+            }
+            if let Some(file) = places.file_instead_of(&input.path).filter(|_| source.files > 0) {
+                let file = shown(file);
+                let message = format!(
+                    "the input `{file}` is a file, and the files of `{from}` need a directory there; give one of them \
+                     another `to`"
+                );
+                found.push((position, message));
+            }
+            total += source.files;
+            if total > limits::GATHERED_FILES as u64 {
+                let message = format!(
+                    "the tasks leave at least {total} files, and a task can get {}; gather them in several tasks \
+                     first, or pack the files of each task into an archive",
+                    limits::GATHERED_FILES
+                );
+                found.push((position, message));
+                break;
+            }
+        }
+    }
+    found
+}
+
+/// A remark for each name whose tasks keep no output files, although others take them.
+pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
+    let mut without: BTreeSet<&str> =
+        tasks.iter().flat_map(|task| &task.inputs_from).map(|input| input.task.as_str()).collect();
+    for task in tasks.iter().filter(|task| !task.outputs.is_empty()) {
+        without.remove(task.name.as_deref().unwrap_or_default());
+    }
+    let outputs = written(format, "outputs", &json!(["*"]));
+    let remark = |name| {
+        format!("`{}` keeps no files for the tasks that take its output; add {outputs} to it", shown(name))
+    };
+    without.into_iter().map(remark).chain(shared_names(tasks)).collect()
+}
+
+/// A remark for each name of a file that tasks of different names bring into one directory. It is no problem, because
+/// it may name directories.
+fn shared_names(tasks: &[TaskRequest]) -> BTreeSet<String> {
+    let mut names: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for task in tasks {
+        let files = task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern));
+        names.entry(task.name.as_deref().unwrap_or_default()).or_default().extend(files);
+    }
+    let mut remarks = BTreeSet::new();
+    for task in tasks {
+        let mut sources = BTreeMap::new();
+        for input in &task.inputs_from {
+            for file in names.get(input.task.as_str()).into_iter().flatten() {
+                let other =
+                    sources.insert((&input.path, file), &input.task).filter(|other| **other != input.task);
+                remarks.extend(other.map(|other| {
+                    let [one, other, file] = [other.as_str(), &input.task, file].map(shown);
+                    format!("`{one}` and `{other}` both keep `{file}`, and one directory can have only 1 such file; give them different `to`")
+                }));
+            }
+        }
+    }
+    remarks
+}
+
+/// The message for a file that several tasks leave under one name.
+fn same_name(format: Format, from: &str, file: &str, count: u64) -> String {
+    let (stem, end) = file.rsplit_once('.').unwrap_or((file, ""));
+    let (file, stem, end) = (shown(file), shown(stem), shown(end));
+    let outputs = |pattern: String| written(format, "outputs", &json!([pattern]));
+    format!(
+        "{count} tasks `{from}` leave a file `{file}` each, and one directory can have only one; let them write \
+         `{stem}-$GREY_INDEX.{end}`, with {}; if `{file}` is a directory, write {}",
+        outputs(format!("{stem}-*.{end}")),
+        outputs(format!("{file}/**"))
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use grey_api::OutputsRequest;
+
+    /// A job in which one task gathers the output files of others.
+    fn gathered(sources: &[(u32, &[&str])]) -> Vec<(usize, String)> {
+        let source = |(count, outputs): &(u32, &[&str])| TaskRequest {
+            name: Some("part".to_owned()),
+            count: Some(*count),
+            outputs: outputs.iter().map(|output| (*output).to_owned()).collect(),
+            ..TaskRequest::default()
+        };
+        let inputs_from = vec![OutputsRequest { task: "part".to_owned(), path: "in".to_owned() }];
+        let last = TaskRequest { inputs_from, ..TaskRequest::default() };
+        let tasks: Vec<TaskRequest> = sources.iter().map(source).chain([last]).collect();
+        problems(Format::Toml, &tasks)
+    }
+
+    #[test]
+    fn gathered_files_of_one_name_are_refused() {
+        for sources in [&[(3, &["result.txt"][..])][..], &[(1, &["a.c", "*.gz"]), (1, &["a.c"])]] {
+            assert_eq!(gathered(sources).len(), 1, "{sources:?}");
+        }
+        let message = gathered(&[(3, &["result.txt"])]).remove(0).1;
+        assert!(message.contains("outputs = [\"result-*.txt\"]"), "{message}");
+        assert_eq!(gathered(&[(3, &["dist"])]), []);
+        for sources in
+            [&[(3, &["*.txt"][..])][..], &[(1, &["a.c"])], &[(1, &["a.c"]), (1, &["b.c"])], &[(9, &[])]]
+        {
+            assert_eq!(gathered(sources), [], "{sources:?}");
+        }
+    }
+
+    #[test]
+    fn one_file_of_different_tasks_for_one_directory_gets_a_remark() {
+        let source = |name: &str| TaskRequest {
+            name: Some(name.into()),
+            outputs: vec!["r.txt".into()],
+            ..TaskRequest::default()
+        };
+        for (path, count) in [("in", 1), ("other", 0)] {
+            let inputs = [("a", "in"), ("b", path)]
+                .map(|(task, path)| OutputsRequest { task: task.into(), path: path.into() });
+            let last = TaskRequest { inputs_from: inputs.into(), ..TaskRequest::default() };
+            assert_eq!(remarks(Format::Toml, &[source("a"), source("b"), last]).len(), count, "{path}");
+        }
+    }
+
+    #[test]
+    fn more_gathered_files_than_the_limit_are_refused() {
+        assert!(gathered(&[(9_000, &["*"])]).remove(0).1.contains("at least 9000 files"));
+        assert_eq!(gathered(&[(8_192, &["*"])]), []);
+    }
+}

@@ -1,0 +1,192 @@
+//! The items of `each`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use grey_api::InputRequest;
+use grey_request::{limits, text};
+use serde::Deserialize;
+
+use super::file_search::files;
+use super::places::Places;
+use crate::document::problems::shown;
+use crate::inputs::objects::is_object;
+use crate::inputs::{Inputs, read_bounded};
+use crate::keys::tables::{MAX_ITEMS, ends};
+
+/// The most bytes of a file of lines.
+const MAX_LIST_BYTES: u64 = 256 * 1024 * 1024;
+
+/// Exactly one of the first four fields is set.
+#[derive(Debug, Deserialize)]
+pub struct Each {
+    pub files: Option<String>,
+    pub range: Option<String>,
+    pub lines: Option<String>,
+    pub items: Option<Vec<String>>,
+    #[serde(default)]
+    pub allow_empty: bool,
+}
+
+/// The items of an array.
+pub enum Items {
+    Numbers {
+        first: i64,
+        count: u32,
+    },
+    /// One JSON value per line.
+    List {
+        lines: Vec<u8>,
+        count: u32,
+    },
+}
+
+fn counted(count: u64) -> Result<u32, String> {
+    u32::try_from(count)
+        .ok()
+        .filter(|_| count <= MAX_ITEMS)
+        .ok_or_else(|| format!("it makes {count} tasks; the limit is {MAX_ITEMS}; use several task files"))
+}
+
+impl Each {
+    /// The key that has the items.
+    pub fn key(&self) -> &'static str {
+        match self {
+            Each { files: Some(_), .. } => "files",
+            Each { range: Some(_), .. } => "range",
+            Each { lines: Some(_), .. } => "lines",
+            _ => "items",
+        }
+    }
+
+    /// The items of a range, if there is one.
+    pub fn numbers(&self) -> Option<Result<Items, String>> {
+        self.range.as_deref().map(numbers)
+    }
+
+    /// Reads the items. Adds files among them to the inputs. `given` has the files that every task gets.
+    ///
+    /// # Errors
+    /// The problem with the value of `key`.
+    pub fn read(
+        self,
+        directory: &Path,
+        given: &[InputRequest],
+        inputs: &mut Inputs,
+        notes: &mut Vec<String>,
+    ) -> Result<Items, String> {
+        let (mut lines, mut count) = (Vec::new(), 0);
+        let mut add = |item: serde_json::Result<Vec<u8>>| {
+            lines.extend_from_slice(&item.map_err(|error| error.to_string())?);
+            lines.push(b'\n');
+            count += 1;
+            Ok::<(), String>(())
+        };
+        if [&self.files, &self.lines].into_iter().flatten().any(|path| is_object(path)) {
+            return Err("it has the items of local files only; name objects in `inputs`".to_owned());
+        }
+        if let Some(numbers) = self.numbers() {
+            notes.extend(self.range.as_deref().and_then(dropped_zeros));
+            return numbers;
+        } else if let Some(pattern) = &self.files {
+            let (places, mut clash) = (Places::of(given), None);
+            for name in files(pattern, directory, notes)? {
+                let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
+                clash = clash.or_else(|| places.clash(&file, inputs));
+                add(serde_json::to_vec(&file))?;
+            }
+            // The tasks of the other items succeed.
+            notes.extend(clash);
+        } else if let Some(path) = &self.lines {
+            let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
+            let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;
+            // Spreadsheets for macOS end the lines of a CSV file with a carriage return alone.
+            let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
+            let is_blank = |line: &&str| line.trim().is_empty();
+            let blank = text.lines().filter(is_blank).count();
+            if blank > 0 {
+                notes.push(format!("{path}: skipped {blank} blank line(s)"));
+            }
+            check(text.lines(), |number| format!("line {number} of {path}"))?;
+            text.lines().filter(|line| !is_blank(line)).map(serde_json::to_vec).try_for_each(add)?;
+        } else {
+            check(self.items.iter().flatten().map(String::as_str), |number| format!("item {number}"))?;
+            self.items.iter().flatten().map(serde_json::to_vec).try_for_each(add)?;
+        }
+        Ok(Items::List { lines, count: counted(count)? })
+    }
+}
+
+/// Refuses an item that cannot be the value of a variable.
+fn check<'a>(items: impl Iterator<Item = &'a str>, named: impl Fn(u64) -> String) -> Result<(), String> {
+    for (number, item) in (1..).zip(items).filter(|(_, item)| !item.trim().is_empty()) {
+        if item.contains('\0') {
+            return Err(format!("{} contains a NUL byte; separate items by line ends", named(number)));
+        }
+        if item.len() > limits::COMMAND_BYTES {
+            let (item, limit) = (named(number), limits::COMMAND_BYTES);
+            return Err(format!("{item} is longer than {limit} bytes; put such data into `files`"));
+        }
+    }
+    Ok(())
+}
+
+fn numbers(range: &str) -> Result<Items, String> {
+    let (first, last) = ends(range).ok_or("a range is written FIRST..LAST, such as 1..100")?;
+    if first > last {
+        return Err(format!("the first number is larger than the last; write {last}..{first}"));
+    }
+    let count = last.abs_diff(first).saturating_add(1);
+    Ok(Items::Numbers { first, count: counted(count)? })
+}
+
+/// The note for a range such as `001..100`. A shell would keep its zeros.
+fn dropped_zeros(range: &str) -> Option<String> {
+    let (first, _) = range.split_once("..").filter(|(first, _)| first.len() > 1 && first.starts_with('0'))?;
+    let digits = first.len();
+    Some(format!(
+        "the items of `{range}` have no leading zeros; `printf %0{digits}d \"$GREY_ITEM\"` adds them"
+    ))
+}
+
+/// The note for a command that has a variable of arrays as a whole argument. Only a shell replaces it.
+pub fn unexpanded_variable(command: &[String]) -> Option<String> {
+    let is_variable = |word: &&String| {
+        let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
+        matches!(name, Some("GREY_ITEM" | "GREY_INDEX"))
+    };
+    // After `-c`, the variable is the script of a shell.
+    let word = command.iter().take_while(|word| *word != "-c").find(is_variable)?;
+    Some(format!(
+        "the program gets the text `{word}`, not its value; a shell replaces variables: [\"sh\", \"-c\", \"LINE\"]"
+    ))
+}
+
+/// The note for a variable that extends itself, such as `PATH = "$PATH:/opt"`.
+pub fn variable_in_itself(env: &BTreeMap<String, String>) -> Option<String> {
+    let names_itself = |(name, value): &(&String, &String)| {
+        value
+            .split(':')
+            .any(|part| part.strip_prefix('$').is_some_and(|rest| rest.trim_matches(['{', '}']) == *name))
+    };
+    let (name, _) = env.iter().find(names_itself)?;
+    Some(format!("`env` does not replace `${name}`; write the whole value, or extend it in a shell's line"))
+}
+
+/// The problem of a pattern of `outputs` that has one of Grey's variables.
+pub fn variable_in_output(pattern: &str) -> Option<String> {
+    if !pattern.contains('$') {
+        return None;
+    }
+    let mut repaired = pattern.to_owned();
+    for name in ["GREY_OUT", "GREY_INDEX", "GREY_ITEM", "GREY_TASK", "GREY_JOB", "GREY_ATTEMPT"] {
+        for variable in [format!("${name}"), format!("${{{name}}}"), format!("$({name})")] {
+            repaired = match name {
+                "GREY_OUT" => repaired.replace(&format!("{variable}/"), ""),
+                _ => repaired.replace(&variable, "*"),
+            };
+        }
+    }
+    let repaired = (repaired != pattern).then(|| shown(&repaired))?;
+    Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
+}

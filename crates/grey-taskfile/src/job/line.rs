@@ -1,0 +1,191 @@
+//! Lines of a stream of tasks. They may have the keys of the HTTP API, those of task files, or both.
+
+use grey_api::{JobRequest, TaskRequest};
+use grey_request::check_job;
+use serde_json::error::Category;
+use serde_json::{Map, Value as Json, json};
+
+use super::items::{Each, Items};
+use crate::document::distinct_keys;
+use crate::document::syntax::{self, Format, Node, Value};
+use crate::keys::advice;
+use crate::keys::reader::Reader;
+use crate::keys::shape::Field;
+use crate::keys::tables::TASK;
+
+/// Keys that only the HTTP API has.
+const API_KEYS: [&str; 9] = [
+    "cpu_millicores",
+    "memory_bytes",
+    "disk_bytes",
+    "timeout_ms",
+    "stop_grace_ms",
+    "output_limit_bytes",
+    "items",
+    "first_item",
+    "inputs_from",
+];
+
+/// The key of the HTTP API for a key of task files.
+fn api_key(key: &str) -> &str {
+    match key {
+        "cpu" => "cpu_millicores",
+        "memory" => "memory_bytes",
+        "disk" => "disk_bytes",
+        "timeout" => "timeout_ms",
+        "stop_grace" => "stop_grace_ms",
+        "output_limit" => "output_limit_bytes",
+        other => other,
+    }
+}
+
+/// The line as the HTTP API reads it, if it has another form.
+///
+/// # Errors
+/// The problems of the line.
+pub fn translated(line: &str) -> Result<Option<String>, String> {
+    if line.is_empty() {
+        return Ok(None);
+    }
+    if let Err(error) = distinct_keys::check(line) {
+        let message = error.to_string();
+        let message = message.split(" at line ").next().unwrap_or_default();
+        return Err(match error.classify() {
+            Category::Eof => {
+                "the task does not end on its line; write each task on one line, or submit a task file \
+                              by its name"
+                    .to_owned()
+            }
+            Category::Data => message.to_owned(),
+            _ => format!("it is not valid JSON: {message}"),
+        });
+    }
+    if !line.starts_with('{') {
+        return Err("a task is expected, such as {\"command\": [\"true\"]}".to_owned());
+    }
+    if serde_json::from_str::<TaskRequest>(line).is_ok() {
+        return Ok(None);
+    }
+    let document = syntax::parse(Format::Json, line)
+        .map_err(|problems| problems.into_iter().next().map(|problem| problem.message).unwrap_or_default())?;
+    let (Value::Table(entries), Ok(mut request)) =
+        (&document.value, serde_json::from_str::<Map<String, Json>>(line))
+    else {
+        return Ok(None);
+    };
+    let has = |key: &str| request.get(key).is_some_and(|value| !value.is_null());
+    let twins =
+        entries.iter().map(|(key, _)| (&*key.name, api_key(&key.name))).filter(|(key, twin)| key != twin);
+    let mut exclusive = twins.chain([("each", "count"), ("each", "first_item")]);
+    if let Some((one, other)) = exclusive.find(|(one, other)| has(one) && has(other)) {
+        return Err(format!("`{one}` and `{other}` exclude one another; write one of them"));
+    }
+    let mut reader = Reader::new(Format::Json, &document);
+    for (key, node) in entries {
+        let name = &*key.name;
+        match TASK.field(name) {
+            // A key without a value is the same as none.
+            _ if matches!(node.value, Value::Null(_)) => drop(request.remove(name)),
+            Some(field) if name == "each" => {
+                request.remove(name);
+                request.extend(range(&mut reader, node, field).into_iter().flatten());
+            }
+            Some(_) if ["inputs", "stdin", "image", "trees"].contains(&name) => {}
+            Some(field) => {
+                request.remove(name);
+                let value = reader.read_key(name, node, &field.shape);
+                request.extend(value.map(|value| (api_key(name).to_owned(), value)));
+            }
+            None if API_KEYS.contains(&name) => {}
+            None => {
+                let message = advice::unknown(Format::Json, &TASK, name, node);
+                reader.problems.note(&[name.into()], message);
+            }
+        }
+    }
+    reader.problems.into_message()?;
+    let request = Json::Object(request);
+    match serde_json::from_value::<TaskRequest>(request.clone()) {
+        Ok(_) => Ok(Some(request.to_string())),
+        Err(error) => Err(format!("{error}; only a task file sends files to its tasks")),
+    }
+}
+
+/// Checks a line in the form of the HTTP API as every server does, and returns the number of its tasks.
+///
+/// # Errors
+/// The refusal.
+pub fn check_line(line: &[u8]) -> Result<u32, String> {
+    let request: TaskRequest = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+    if !request.after.is_empty() || !request.inputs_from.is_empty() {
+        return Err("tasks of a stream cannot wait for others; write them into a task file".to_owned());
+    }
+    let count = request.count.unwrap_or(1);
+    let job = JobRequest { tasks: vec![request], ..JobRequest::default() };
+    check_job(job).map(|()| count).map_err(|problem| problem.detail.replace("tasks[0].", ""))
+}
+
+/// The keys of the HTTP API for an `each`. Other items than numbers would have to be uploaded first.
+fn range(reader: &mut Reader, node: &Node, field: &'static Field) -> Option<[(String, Json); 2]> {
+    let each = reader.read_key("each", node, &field.shape)?;
+    let each = serde_json::from_value::<Each>(each).ok()?;
+    let message = match each.numbers() {
+        Some(Ok(Items::Numbers { first, count })) => {
+            return Some([("first_item".to_owned(), json!(first)), ("count".to_owned(), json!(count))]);
+        }
+        Some(Err(message)) => message,
+        _ => "a line can have a `range` only; write one line for each item, or a task file".to_owned(),
+    };
+    reader.problems.note(&["each".into()], message);
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_with_keys_of_task_file_is_translated() {
+        for (line, expected) in [
+            (
+                r#"{"command":["x",1],"cpu":0.5,"memory":"1GiB","timeout":"10s","retries":2}"#,
+                r#"{"command":["x","1"],"cpu_millicores":500,"memory_bytes":1073741824,"retries":{"failure":2},"timeout_ms":10000}"#,
+            ),
+            (r#"{"command":["x"],"each":{"range":"3..5"}}"#, r#"{"command":["x"],"count":3,"first_item":3}"#),
+            (r#"{"timeout_ms":5,"disk":"1B"}"#, r#"{"disk_bytes":1,"timeout_ms":5}"#),
+        ] {
+            assert_eq!(translated(line).unwrap().as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn line_of_the_api_stays_as_it_is() {
+        let keys = API_KEYS
+            .map(|key| format!("\"{key}\":null"))
+            .join(",")
+            .replace("\"inputs_from\":null", "\"inputs_from\":[]");
+        for line in [r#"{ "command": ["x"], "timeout_ms": 10 }"#, &format!("{{{keys}}}"), ""] {
+            assert_eq!(translated(line), Ok(None), "{line}");
+        }
+    }
+
+    #[test]
+    fn wrong_line_is_refused_with_field() {
+        for (line, said) in [
+            (r#"{"command":["x"],"env":{"A":"1","A":"2"}}"#, "duplicate key `A`"),
+            (r#"{"command":"echo hi"}"#, r#""command": ["echo", "hi"]"#),
+            (r#"{"command":["x"],"timeout":"10"}"#, "`timeout`"),
+            ("{", "one line"),
+            (r#"{"command":["x"],"each":{"range":"1..3"},"count":9}"#, "`each` and `count` exclude"),
+            (r#"{"command":["x"],"timeout":"1s","timeout_ms":5}"#, "`timeout` and `timeout_ms` exclude"),
+            (r#"{"command":["x"],}"#, "not valid JSON"),
+            ("[]", "a task is expected"),
+            (r#"{"comand":["x"]}"#, "did you mean `command`?"),
+            (r#"{"command":["x"],"each":["a"]}"#, "a task file"),
+            (r#"{"command":["x"],"inputs":["a.csv"]}"#, "task file"),
+        ] {
+            let error = translated(line).unwrap_err();
+            assert!(error.contains(said), "{line}: {error}");
+        }
+    }
+}

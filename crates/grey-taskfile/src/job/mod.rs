@@ -1,0 +1,20 @@
+//! Jobs from task files, and tasks from the lines of a stream.
+
+#[cfg(test)]
+mod agreement;
+mod builder;
+#[cfg(test)]
+mod check_tests;
+mod empty;
+mod file;
+mod file_search;
+mod gather;
+mod items;
+mod line;
+mod places;
+#[cfg(test)]
+mod tests;
+
+pub use builder::{Prepared, ScheduleSettings};
+pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_piped};
+pub use line::{check_line, translated};

@@ -1,0 +1,151 @@
+//! Advice for what people write out of habit: keys of other tools, and values in another form.
+
+use grey_api::closest_match;
+use serde_json::{Value as Json, json};
+
+use super::shape::{Field, Table};
+use super::tables::{JOB, TASK, ends};
+use crate::document::problems::shown;
+use crate::document::spelling::{scalar, written};
+use crate::document::syntax::{Format, Node};
+use crate::document::typography;
+
+/// The most characters of a user's text that a replacement repeats.
+const MAX_REPEATED_CHARS: usize = 100;
+
+/// The list that does the same as a command in one text.
+pub fn command(text: &str) -> Json {
+    let text = text.trim();
+    if text.chars().count() > MAX_REPEATED_CHARS || text.contains('\n') {
+        return json!(["sh", "-c", "…"]);
+    }
+    let is_plain = |letter: char| letter.is_alphanumeric() || " ./:,@%+=_-".contains(letter);
+    if text.chars().all(is_plain) && !text.is_empty() {
+        json!(text.split_whitespace().collect::<Vec<&str>>())
+    } else {
+        json!(["sh", "-c", text])
+    }
+}
+
+/// The `each` that a single text probably means.
+pub fn each(text: &str) -> Json {
+    let kind = if ends(text).is_some() {
+        "range"
+    } else if text.contains(['*', '?', '[']) {
+        "files"
+    } else {
+        "lines"
+    };
+    json!({ kind: shown(text) })
+}
+
+/// The problem with an unknown key: the key that does its job, the place where it belongs, or the most similar one.
+pub fn unknown(format: Format, table: &'static Table, key: &str, value: &Node) -> String {
+    if let Some(found) = typography::found(key) {
+        return format!("the key is unknown; it has {found}");
+    }
+    let is_job = core::ptr::eq(table, &JOB);
+    let text = scalar(value);
+    let count = text.and_then(|text| text.parse::<u32>().ok());
+    if let Some(advice) = habit(format, is_job, key, text, count) {
+        return format!("the key is unknown; {advice}");
+    }
+    if is_job && TASK.field(key).is_some() {
+        return "the key belongs to a task, inside `task`, or to `defaults`".to_owned();
+    }
+    if !is_job && JOB.field(key).is_some() {
+        return "the key belongs to the job, outside of `task`".to_owned();
+    }
+    match meant(table, key) {
+        Some(near) => format!("the key is unknown; did you mean `{}`?", near.name),
+        None => {
+            let known: Vec<&str> = table.fields().map(|field| field.name).collect();
+            format!("the key is unknown; the keys here are {}", known.join(", "))
+        }
+    }
+}
+
+/// The key that a misspelt one probably means; none for a key of another tool.
+pub fn meant(table: &'static Table, key: &str) -> Option<&'static Field> {
+    if habit(Format::Json, core::ptr::eq(table, &JOB), key, None, None).is_some() {
+        return None;
+    }
+    // Letters in another order are the most likely mistake.
+    let letters = |text: &str| {
+        let mut letters: Vec<char> = text.chars().take(MAX_REPEATED_CHARS).collect();
+        letters.sort_unstable();
+        letters
+    };
+    let swapped = table.fields().find(|field| letters(field.name) == letters(key));
+    swapped.or_else(|| {
+        closest_match(key, table.fields().map(|field| field.name)).and_then(|name| table.field(name))
+    })
+}
+
+/// The advice for a key of another tool.
+fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Option<u32>) -> Option<String> {
+    let write = |key: &str, value: Json| format!("write {}", written(format, key, &value));
+    let known = key.to_lowercase().replace('-', "_");
+    Some(match known.as_str() {
+        "jobs" | "steps" | "stages" | "services" if is_job => "`task` has the list of tasks".to_owned(),
+        "run" | "script" | "cmd" | "exec" | "shell" | "program" | "entrypoint" | "bash" => {
+            let command = text.map_or_else(|| json!(["sh", "-c", "…"]), command);
+            format!("`command` has the program and its arguments: {}", write("command", command))
+        }
+        "args" | "arguments" => "`command` has the program and its arguments in one list".to_owned(),
+        "container" | "docker" => format!(
+            "`image` has the file of an image, as `docker save` writes it: {}",
+            write("image", json!("image.tar"))
+        ),
+        "gpu" | "gpus" => {
+            format!("`devices` reserves them: {}", write("devices", json!({ "gpu": count.unwrap_or(1) })))
+        }
+        "resources" | "limits" | "requests" => {
+            format!("`cpu`, `memory` and `disk` are keys of the task: {}", write("memory", json!("256MiB")))
+        }
+        "cpus" | "cores" | "vcpus" => {
+            format!("`cpu` has the cores: {}", write("cpu", json!(text.unwrap_or("2"))))
+        }
+        "mem" | "ram" => write("memory", json!("256MiB")),
+        "needs" | "depends_on" | "dependencies" | "requires" | "depends" => {
+            format!(
+                "`after` names the tasks that run before: {}",
+                write("after", json!([text.unwrap_or("NAME")]))
+            )
+        }
+        "environment" | "variables" | "vars" => write("env", json!({ "NAME": "value" })),
+        "matrix" | "strategy" | "with_items" | "foreach" | "loop" | "for_each" => {
+            format!("`each` makes a task for every item: {}", write("each", json!({ "items": ["a", "b"] })))
+        }
+        "replicas" | "completions" | "instances" | "array" => write("count", json!(count.unwrap_or(10))),
+        "parallelism" | "max_parallel" | "concurrency" | "max_concurrent" => {
+            format!(
+                "`parallel` of the job limits how many tasks run at once: {}",
+                write("parallel", json!(count.unwrap_or(10)))
+            )
+        }
+        "artifacts" | "output" | "results" => {
+            format!("`outputs` has the files below $GREY_OUT to keep: {}", write("outputs", json!(["*"])))
+        }
+        "files" | "input" => {
+            format!("`inputs` copies files to the task: {}", write("inputs", json!(["data.csv"])))
+        }
+        "volumes" => format!(
+            "`mounts` names directories of the worker: {}; `inputs` copies files to the task",
+            write("mounts", json!(["data"]))
+        ),
+        "retry" | "attempts" | "max_retries" | "backofflimit" => write("retries", json!(count.unwrap_or(2))),
+        "timeout_minutes" | "time_limit" | "timelimit" | "walltime" | "deadline" | "timeout_ms" => {
+            write("timeout", json!("10m"))
+        }
+        "workdir" | "working_directory" | "cwd" | "chdir" => {
+            "each task has a working directory of its own, into which `inputs` copies files".to_owned()
+        }
+        "sandbox" | "tier" if !is_job => write("constraints", json!({ key: text.unwrap_or("full") })),
+        "labels" | "nodeselector" | "tags" | "runs_on" if !is_job => format!(
+            "labels of the job stand outside of `task`; to choose workers by their labels, {}",
+            write("constraints", json!({ "labels": { "zone": "a" } }))
+        ),
+        _ => return None,
+    })
+}

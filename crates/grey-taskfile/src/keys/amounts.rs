@@ -1,0 +1,66 @@
+//! Amounts with units in task files.
+
+use grey_request::units::{duration_ms, size_bytes};
+use grey_request::{amount, limits};
+
+use super::shape::Amount;
+use crate::words;
+
+/// Sizes as `size_bytes` reads them. Only the smallest unit has no fractions.
+const SIZE_PATTERN: &str = "^([0-9]+(\\.0+)?\\s*B|[0-9]+(\\.[0-9]+)?\\s*([KMGT]iB?|[kMGT]B))$";
+/// Times as `duration_ms` reads them: larger units first.
+const TIME_PATTERN: &str = "^\\s*([0-9]+(\\.[0-9]+)?\\s*d\\s*)?([0-9]+(\\.[0-9]+)?\\s*h\\s*)?\
+                            ([0-9]+(\\.[0-9]+)?\\s*(m|min)\\s*)?([0-9]+(\\.[0-9]+)?\\s*s\\s*)?\
+                            ([0-9]+(\\.0+)?\\s*ms\\s*)?$";
+const CORES_PATTERN: &str = "^([0-9]+(\\.0+)?\\s*m|[0-9]+(\\.[0-9]+)?\\s*)$";
+
+pub static CORES: Amount = Amount {
+    parse: words::cpu_millicores,
+    from: 0,
+    to: limits::RESOURCE_TOTAL,
+    written: |millicores| format!("{millicores}m"),
+    repaired: |text| {
+        let (number, unit) = words::parts(text);
+        let is_cores = ["", "core", "cores", "cpu", "cpus"].contains(&unit.as_str());
+        is_cores.then_some(number).filter(|number| words::cpu_millicores(number).is_ok())
+    },
+    may_be_number: true,
+    example: "500m",
+    pattern: CORES_PATTERN,
+};
+
+const fn size(to: u64) -> Amount {
+    Amount {
+        parse: size_bytes,
+        from: 0,
+        to,
+        written: |bytes| {
+            const UNITS: [(u32, &str); 4] = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+            let unit = UNITS.iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits && bytes > 0);
+            unit.map_or_else(|| format!("{bytes}B"), |(bits, name)| format!("{}{name}", bytes >> bits))
+        },
+        repaired: words::repaired_size,
+        may_be_number: false,
+        example: "256MiB",
+        pattern: SIZE_PATTERN,
+    }
+}
+
+pub static SIZE: Amount = size(limits::RESOURCE_TOTAL);
+pub static OUTPUT: Amount = size(limits::OUTPUT_LIMIT_BYTES);
+
+const fn time(from: u64, to: u64) -> Amount {
+    Amount {
+        parse: duration_ms,
+        from,
+        to,
+        written: |time_ms| amount::time(time_ms).replace(' ', ""),
+        repaired: words::repaired_time,
+        may_be_number: false,
+        example: "10m",
+        pattern: TIME_PATTERN,
+    }
+}
+
+pub static TIMEOUT: Amount = time(1, limits::TIMEOUT_MS);
+pub static GRACE: Amount = time(0, limits::STOP_GRACE_MS);

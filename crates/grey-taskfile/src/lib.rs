@@ -1,0 +1,20 @@
+//! Task files: jobs in TOML, YAML or JSON, with the files that they name.
+//!
+//! `document` parses any format, `keys` checks the values against the keys of a task file, and `job` makes a request of
+//! them. Every step collects all problems.
+
+pub mod document;
+mod drafts;
+mod error;
+pub mod inputs;
+mod job;
+mod keys;
+pub mod words;
+
+pub use document::Format;
+pub use error::{Error, Fault};
+pub use job::{
+    MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, of_other_system, read, read_piped,
+    translated,
+};
+pub use keys::schema::schema;
