@@ -136,3 +136,17 @@ mod tests {
         assert!(write_whole(Path::new("s3://b/export"), b"").unwrap_err().message.contains("is an object"));
     }
 }
+
+/// Checks the path of a file that an option names, so that a wrong path does not cost a run.
+pub fn writable(option: &str, path: Option<&Path>) -> Result<(), CliError> {
+    let Some(path) = path else { return Ok(()) };
+    must_be_local(path)?;
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if path.is_dir() || !directory.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator) {
+        return Err(CliError::usage(format!(
+            "{option} {}: the file cannot be written there",
+            path.display()
+        )));
+    }
+    Ok(())
+}

@@ -5,17 +5,15 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
-use grey_proof::{AuditLine, AuditRecord, AuditVerifier, utc_ms};
+use grey_proof::{AuditLine, AuditRecord, AuditVerifier};
 
 use super::atomic_file::AtomicFile;
+use super::clock::time_ms;
 use super::error::{ANSWER_IS_NO, CliError, USAGE};
 use super::listing::{Page, print};
 use super::output::{Output, harmless};
-use super::run::connect;
-use super::session::{Target, runtime};
-use super::system::identity;
-use super::token::wall_ms;
-use super::units;
+use super::session::{Target, connect};
+use super::system::{identity, runtime};
 use super::verify::trusted_root;
 
 /// Records in a request of an export.
@@ -101,31 +99,6 @@ pub struct VerifyArguments {
     /// Minimum number of servers that must have signed the log's root, such as 2 of 3
     #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..))]
     quorum: Option<u32>,
-}
-
-/// Milliseconds since 1970 of `2026-12-01`, `2026-12-01T09:30`, a time of RFC 3339 or `24h` ago.
-pub(super) fn time_ms(text: &str) -> Result<u64, String> {
-    time_ms_at(text, wall_ms())
-}
-
-fn time_ms_at(text: &str, now_ms: u64) -> Result<u64, String> {
-    let full = "0000-00-00T00:00:00.000Z";
-    if let Ok(time) = text.trim().parse::<jiff::Timestamp>() {
-        return Ok(u64::try_from(time.as_millisecond()).unwrap_or(0));
-    }
-    let given = text.trim().trim_end_matches(" UTC").trim_end_matches(['Z', 'z']).replace([' ', 't'], "T");
-    let is_long_enough = given.len() == 10 || given.len() >= 16;
-    let completed = full.get(given.len()..).filter(|_| is_long_enough).map(|rest| format!("{given}{rest}"));
-    if let Some(time_ms) = completed.as_deref().and_then(utc_ms) {
-        return Ok(time_ms);
-    }
-    let ago_ms = units::duration_ms(text).map_err(|_| {
-        format!(
-            "`{}` is no time; write 2026-12-01, 2026-12-01T09:30 (UTC), or 24h for a day ago",
-            harmless(text)
-        )
-    })?;
-    Ok(now_ms.saturating_sub(ago_ms))
 }
 
 impl Page for AuditList {
@@ -262,7 +235,8 @@ fn first_refusal(
         exit_status: USAGE,
         ..CliError::io("read", path.display(), &error)
     };
-    let mut file = BufReader::new(File::open(path).and_then(super::stream::as_utf8).map_err(unreadable)?);
+    let mut file =
+        BufReader::new(File::open(path).and_then(crate::cli::reading::as_utf8).map_err(unreadable)?);
     for number in 1_u64.. {
         let mut line = Vec::new();
         if (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(unreadable)? == 0 {
@@ -346,27 +320,5 @@ pub fn audit(
             }
             Ok(0)
         }),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_is_date_utc_time_or_duration_before_now() {
-        let day_ms = 1_764_547_200_000;
-        assert_eq!(time_ms("2025-12-01"), Ok(day_ms));
-        for text in
-            ["2025-12-01T09:30", "2025-12-01 09:30", "2025-12-01T09:30:00Z", "2025-12-01T09:30:00.000Z"]
-                .into_iter()
-                .chain(["2025-12-01T10:30:00+01:00", "2025-12-01T09:30:00.000456Z", "2025-12-01 09:30 UTC"])
-        {
-            assert_eq!(time_ms(text), Ok(day_ms + 34_200_000), "{text}");
-        }
-        assert_eq!(time_ms_at("24h", day_ms), Ok(day_ms - 86_400_000));
-        for text in ["2025-13-01", "yesterday", "2025-12-01T09", ""] {
-            assert!(time_ms(text).unwrap_err().contains("2026-12-01"), "{text}");
-        }
     }
 }

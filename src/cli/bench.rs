@@ -13,12 +13,13 @@ use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskReq
 use serde::Serialize;
 
 use super::error::CliError;
-use super::hosting::start;
 use super::job::waiting_reason;
 use super::output::Output;
-use super::run::fresh_key;
-use super::session::{Remote, Target, runtime};
+use super::random::fresh_key;
+use super::session::{Remote, Target};
+use super::start::start;
 use super::stop_signals::StopSignals;
+use super::system::runtime;
 
 /// A job that waits for so long gets a note with its reason.
 const NOTE_AFTER: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::run::fresh_key;
+use super::random::fresh_key;
 use super::system::{is_own_connection, open_in_browser};
 
 /// The time for the browser to start and to ask for the link.

@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::doctor::{Finding, finding};
 use super::error::CliError;
+use super::finding::{Finding, finding};
 use super::output::Output;
 use super::session::Target;
 
@@ -106,21 +106,6 @@ pub fn rekey(_: &RekeyArguments, _: &Target, _: &Output) -> Refused {
     Err(refuse("cluster rekey"))
 }
 
-pub fn warning_for_root(_: &Path) -> Option<String> {
-    None
-}
-
-/// Refuses to start a local cluster.
-pub fn start(directory: &Path) -> Result<bool, CliError> {
-    let message = format!(
-        "no local cluster runs in {}, and this client-only build of grey cannot start one",
-        directory.display()
-    );
-    Err(CliError::unreachable(message).hint(
-        "name a cluster: --addr https://grey.example.com:7654 with GREY_CA and GREY_TOKEN, or `grey context add`",
-    ))
-}
-
 pub fn look_at_directory(_: &Path, _: &mut Vec<Finding>) {}
 
 pub fn look_at_sandbox(findings: &mut Vec<Finding>) {
@@ -146,12 +131,5 @@ mod tests {
         let error = refuse("server");
         assert_eq!(error.message, "`grey server` is not part of this client-only build");
         assert!(error.hint.unwrap().contains("cargo install"));
-    }
-
-    #[test]
-    fn client_without_cluster_names_the_options_that_choose_one() {
-        let error = start(Path::new("/data")).unwrap_err();
-        assert_eq!(error.exit_status, super::super::error::UNREACHABLE);
-        assert!(error.hint.unwrap().contains("--addr"));
     }
 }

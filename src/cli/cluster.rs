@@ -14,12 +14,11 @@ use super::hosting::{
     IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, SnapshotArguments,
 };
 use super::output::{Output, harmless};
-use super::root;
-use super::run::connect;
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
 use super::status::{faded, status};
+use super::system::runtime;
 use super::tenant_quota::{LimitArguments, limits_text};
-use super::units;
+use super::{root, units};
 
 const INIT_EXAMPLES: &str = "\
 Examples:

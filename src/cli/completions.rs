@@ -9,7 +9,8 @@ use grey_api::{JobList, ScheduleList, TaskList, TaskState};
 use super::contexts::Contexts;
 use super::error::CliError;
 use super::output::{Output, harmless};
-use super::session::{Target, runtime};
+use super::session::Target;
+use super::system::runtime;
 
 /// How long a shell waits for a cluster. Completion offers nothing of one that is slower.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -153,7 +154,7 @@ mod tests {
             (Shell::Fish, "__complete next"),
             (Shell::Zsh, "__complete next"),
         ] {
-            let command = <crate::cli::Arguments as clap::CommandFactory>::command();
+            let command = <crate::cli::arguments::Arguments as clap::CommandFactory>::command();
             let text = String::from_utf8(script(shell, command)).unwrap();
             assert!(text.contains("cancelled") && text.contains(live), "{shell}");
         }

@@ -5,31 +5,20 @@ use std::time::Duration;
 use grey_api::{ClientError, ClusterStatus};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
-use super::backup;
 use super::cluster::EARLIER_LOCAL;
 use super::error::{ANSWER_IS_NO, CliError};
+use super::finding::{Finding, finding};
 use super::hosting::{OFF, look_at_directory, look_at_sandbox};
 use super::output::{Output, harmless};
-use super::servers;
-use super::session::{Target, runtime};
+use super::session::Target;
 use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated, within};
+use super::system::runtime;
+use super::{backup, servers};
 
 /// The most names of workers in a finding.
 const NAMES_SHOWN: usize = 5;
 /// A cluster that gives no status within this time hangs. It is longer than the retries of a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Result of one check.
-#[derive(serde::Serialize)]
-pub struct Finding {
-    subject: &'static str,
-    well: bool,
-    says: String,
-}
-
-pub fn finding(subject: &'static str, well: bool, says: impl Into<String>) -> Finding {
-    Finding { subject, well, says: says.into() }
-}
 
 /// Checks the machine, the data directory and the cluster. Starts nothing.
 pub fn doctor(target: Result<&Target, &CliError>, output: &Output) -> Result<u8, CliError> {

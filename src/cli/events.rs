@@ -6,11 +6,12 @@ use grey_api::{Body, Client, ClientError, EventMessage, JobStatus};
 
 use super::error::CliError;
 use super::job::jobs_table;
+use super::outcome::failure;
 use super::output::{Output, harmless};
 use super::retry::again;
-use super::run::{connect, failure};
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
 use super::stop_signals::interrupts_while_printing;
+use super::system::runtime;
 
 pub const EXAMPLES: &str = "\
 Examples:

@@ -5,26 +5,27 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList, TaskStatus,
-    percent_encoded,
+    Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList, percent_encoded,
 };
 
 use super::destination::Destination;
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
-use super::events;
 use super::expired::Expired;
 use super::job_results::{save_proofs, save_results};
-use super::junit;
 use super::listing::{self, TaskPrinter};
 use super::logs::{self, Route};
+use super::outcome::outcome;
 use super::output::{Output, harmless, table};
+use super::random::fresh_key;
 use super::retry::again;
-use super::run::{connect, fresh_key, outcome};
-use super::session::{Target, runtime};
+use super::routes::segment;
+use super::session::{Target, connect};
 use super::stop_signals::StopSignals;
-use super::system::interrupts;
-use super::task::{cancel, change_timeout, segment};
-use super::units;
+use super::submission::note_duplicate;
+use super::system::{interrupts, runtime};
+use super::task::{cancel, change_timeout};
+use super::task_results::every_task;
+use super::{events, junit, units};
 
 /// Subcommands of `grey job`.
 #[derive(clap::Subcommand)]
@@ -285,26 +286,6 @@ fn webhook(status: &JobStatus) -> String {
     format!("webhook to {}: {state}{failures}\n", harmless(&webhook.host))
 }
 
-/// Visits every task of a job, a page at a time.
-pub async fn every_task(
-    client: &Client,
-    job: &str,
-    filter: &str,
-    mut visit: impl AsyncFnMut(TaskStatus) -> Result<(), CliError>,
-) -> Result<(), CliError> {
-    let mut from = String::new();
-    loop {
-        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
-        for task in list.tasks {
-            visit(task).await?;
-        }
-        match list.next {
-            Some(next) => from = format!("&from={next}"),
-            None => return Ok(()),
-        }
-    }
-}
-
 /// Runs a subcommand of `grey job`.
 pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
     runtime()?.block_on(async {
@@ -467,13 +448,6 @@ fn ranges(tasks: &[String]) -> Result<String, CliError> {
     let text = ranges.iter().map(text).collect::<Vec<_>>().join(",");
     grey_request::ranges(&text).map_err(|problem| ClientError::Refused(Box::new(problem)))?;
     Ok(text)
-}
-
-/// Notes that an earlier submission with the same key created the job.
-pub fn note_duplicate(created: &JobCreated, output: &Output) {
-    if created.duplicate {
-        output.note("the job was already submitted with this key");
-    }
 }
 
 /// One line: progress, and why nothing runs, or the rate and the remaining time.

@@ -10,8 +10,8 @@ use super::destination::Destination;
 use super::error::CliError;
 use super::expired::Expired;
 use super::output::Output;
-use super::task::{proof, relative, save_outputs};
-use super::verify::digest_of;
+use super::reading::digest_of;
+use super::task_results::{proof, relative, save_outputs};
 
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;

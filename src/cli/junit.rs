@@ -8,9 +8,9 @@ use grey_api::{Client, ClientError, ErrorCode, JobStatus, TaskStatus};
 
 use super::atomic_file::write_whole;
 use super::error::CliError;
-use super::job::every_task;
 use super::logs::Stream;
-use super::run::failure;
+use super::outcome::failure;
+use super::task_results::every_task;
 
 /// The most characters of a command that names a task.
 const MAX_COMMAND: usize = 80;

@@ -15,7 +15,7 @@ use super::error::CliError;
 use super::identity_provider::{ProviderClient, answer, outside};
 use super::login_by_browser::by_browser;
 use super::output::{Output, harmless};
-use super::session::runtime;
+use super::system::runtime;
 
 /// The interval between two questions for the result of a login, in seconds, if the provider names none (RFC 8628).
 const POLL_S: u64 = 5;

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::error::CliError;
 use super::identity_provider::{ProviderClient, Tokens, refused};
 use super::output::{Output, harmless};
-use super::run::fresh_key;
+use super::random::fresh_key;
 use super::system::{is_own_connection, open_in_browser};
 
 /// The time for a person to log in.

@@ -6,16 +6,14 @@ use grey_api::{Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatu
 use grey_proof::utc;
 
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use super::keys::SHOWN_DIGITS;
 use super::output::{Output, harmless, table};
-use super::run::connect;
+use super::routes::path_of;
 use super::servers::{keeps_up, stalled_removal};
-use super::session::{Target, runtime};
-use super::system::interrupts;
-use super::tenant::path_of;
+use super::session::{Target, connect};
+use super::system::{interrupts, runtime};
 use super::units;
 
-/// Number of digits of a node's identity in a table, enough to name it.
-pub const SHOWN_DIGITS: usize = 12;
 /// Poll interval for a worker that drains.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The time after `--wait` for the last request, which may meet an election.

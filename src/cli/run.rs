@@ -7,23 +7,26 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Address, BlobRequest, Client, ClusterStatus, ConstraintsRequest, JobCreated, JobRequest, MountRequest,
+    Address, BlobRequest, Client, ClusterStatus, ConstraintsRequest, JobRequest, MountRequest,
     TaskExplanation, TaskRequest, TaskResult, TaskStatus, TreeRequest,
 };
 use grey_taskfile::inputs::Inputs;
 
+use super::atomic_file::writable;
 use super::destination::{Destination, with_way_to_results};
 use super::error::{CliError, INTERRUPTED, RUN_FAILED};
-use super::job::note_duplicate;
 use super::live_output::LiveOutput;
-use super::object_storage::{must_be_local, with_objects};
+use super::object_storage::with_objects;
+use super::outcome::summarise;
 use super::output::{Output, harmless, is_stopping};
+use super::random::fresh_key;
 use super::retry::{again, has_ended};
 use super::run_advice::{advice, unsent_stdin};
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
 use super::stop_signals::StopSignals;
-use super::system::has_unread_input;
-use super::task::{save_outputs, save_proof};
+use super::submission::{note_duplicate, submit_job};
+use super::system::{has_unread_input, runtime};
+use super::task_results::{save_outputs, save_proof};
 use super::{units, upload};
 
 /// How long one request waits for the task to end, in milliseconds.
@@ -32,8 +35,6 @@ const REQUEST_WAIT_MS: u64 = 30_000;
 const SILENT_MS: u64 = 2_000;
 /// How often the time of a task without output is shown, in milliseconds.
 const PROGRESS_MS: u64 = 1_000;
-/// How long a submission is refused, such as by a cluster without a majority, until the command gives up.
-const REFUSED_FOR: Duration = Duration::from_secs(45);
 /// How long the remaining output of a cancelled task is printed. The task may take longer to stop.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cancel may still take after a second signal. Both signals can come at once.
@@ -226,28 +227,6 @@ impl RunArguments {
     }
 }
 
-/// A random idempotency key.
-pub fn fresh_key() -> Result<String, CliError> {
-    let mut bytes = [0u8; 16];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| CliError::failed(format!("cannot generate a random key: {error}")))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
-/// Connects to the cluster, and notes its address or data directory.
-pub async fn connect(target: &Target, output: &Output) -> Result<Client, CliError> {
-    let (client, started) = target.connect(output).await?;
-    match target {
-        Target::Remote(remote) => output.note(&format!("cluster at {remote}")),
-        Target::Local(directory) => {
-            if started {
-                output.note(&format!("started the local cluster, its data in {}", directory.display()));
-            }
-        }
-    }
-    Ok(client)
-}
-
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     writable("--proof", arguments.proof.as_deref())?;
     let constraints = &arguments.constraints;
@@ -414,48 +393,6 @@ async fn check_devices(client: &Client, asked: &[(String, u32)]) -> Result<(), C
         }
     }
     Ok(())
-}
-
-/// Checks the path of a file that an option names, so that a wrong path does not cost a run.
-pub fn writable(option: &str, path: Option<&Path>) -> Result<(), CliError> {
-    let Some(path) = path else { return Ok(()) };
-    must_be_local(path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if path.is_dir() || !directory.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator) {
-        return Err(CliError::usage(format!(
-            "{option} {}: the file cannot be written there",
-            path.display()
-        )));
-    }
-    Ok(())
-}
-
-/// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
-/// it. Restarts a local cluster that has ended meanwhile.
-pub async fn submit_job(
-    target: &Target,
-    client: &Client,
-    request: &JobRequest,
-    key: Option<&str>,
-    output: &Output,
-) -> Result<JobCreated, CliError> {
-    let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
-    let (mut tries, begun) = (0, Instant::now());
-    loop {
-        match client.post("/v1/jobs", request, Some(&key)).await {
-            Ok(created) => return Ok(created),
-            Err(error) => {
-                // The client has already retried a refused request for this long.
-                if error.problem().is_some() && begun.elapsed() >= REFUSED_FOR {
-                    return Err(error.into());
-                }
-                again(client, &mut tries, error, output).await?;
-                if has_ended(client) {
-                    target.connect(output).await?;
-                }
-            }
-        }
-    }
 }
 
 /// Waits for a task. The first signal cancels it. The second one stops waiting, and the result is `None`.
@@ -637,39 +574,4 @@ async fn finish(
         output.note(&format!("next: grey task proof {} --out proof.json", result.task));
     }
     saved.map(|()| result.exit_code).map_err(|error| with_way_to_results(error, &result.job))
-}
-
-/// Why an attempt failed, in a few words.
-pub fn failure(outcome: &str, exit_code: u8) -> String {
-    match outcome {
-        "exited" => format!("exit code {exit_code}"),
-        "signaled" => format!("signal {}", exit_code.saturating_sub(128)),
-        other => other.replace('_', " "),
-    }
-}
-
-/// How an attempt ended, in words.
-pub fn outcome(result: &TaskResult) -> String {
-    match result.outcome.as_str() {
-        "exited" => format!("exited with {}", result.exit_code),
-        "signaled" => format!("ended by signal {}", result.exit_code.saturating_sub(128)),
-        other => other.replace('_', " "),
-    }
-}
-
-/// Outcome, time, attempt, memory, sandbox. If Grey ended the program or could not start it, `--quiet` keeps the reason.
-pub fn summarise(result: &TaskResult, output: &Output) {
-    let is_of_program = ["exited", "signaled"].contains(&result.outcome.as_str());
-    let say = |text: &str| if is_of_program { output.note(text) } else { output.line_on_stderr(text) };
-    let outcome = outcome(result);
-    say(&format!(
-        "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
-        units::shown_time(result.duration_us),
-        result.attempt,
-        units::shown_size(result.peak_memory_bytes),
-        result.sandbox,
-    ));
-    if !result.message.is_empty() {
-        say(&harmless(&result.message));
-    }
 }

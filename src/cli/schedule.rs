@@ -10,15 +10,14 @@ use grey_request::Calendar;
 use grey_taskfile::Prepared;
 use grey_taskfile::inputs::Inputs;
 
-use super::audit::time_ms;
+use super::clock::{time_ms, wall_ms};
 use super::error::CliError;
 use super::object_storage::with_objects;
 use super::output::{Output, harmless, table};
-use super::run::connect;
+use super::routes::path_of;
 use super::run_advice::unsent_program;
-use super::session::{Target, runtime};
-use super::tenant::path_of;
-use super::token::wall_ms;
+use super::session::{Target, connect};
+use super::system::runtime;
 use super::upload;
 
 /// Subcommands of `grey schedule`.

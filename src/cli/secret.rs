@@ -13,10 +13,9 @@ use grey_request::{limits, text};
 
 use super::error::{CliError, INTERRUPTED};
 use super::output::{Output, harmless, table};
-use super::run::connect;
-use super::session::{Target, runtime};
-use super::system::{InputMode, interrupts};
-use super::tenant::path_of;
+use super::routes::path_of;
+use super::session::{Target, connect};
+use super::system::{InputMode, interrupts, runtime};
 
 /// How often the command looks whether all secrets have the next key.
 const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);

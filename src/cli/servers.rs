@@ -2,8 +2,8 @@
 
 use grey_api::{ClusterStatus, ReplicationStatus, ServerStatus, losses_in_words};
 
+use super::clock::wall_ms;
 use super::output::harmless;
-use super::token::wall_ms;
 
 /// A rounded time.
 fn about(time_ms: u64) -> String {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use grey_api::{Address, Client, ClientError, ClusterStatus, Trust};
 
-use super::Global;
 use super::choice::{Choice, Said};
 use super::contexts::{self, Context, Contexts};
 use super::error::CliError;
-use super::hosting::{start, warning_for_root};
+use super::global::Global;
 use super::output::Output;
+use super::start::{start, warning_for_root};
 use super::system::home;
 
 /// How long the background process may take to start, or another one to end.
@@ -279,10 +279,16 @@ fn data_dir(said: &Said) -> Result<PathBuf, CliError> {
     std::path::absolute(&directory).map_err(|error| CliError::io("use", directory.display(), &error))
 }
 
-/// The runtime of a client command.
-pub fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| CliError::io("start", "the runtime", &error))
+/// Connects to the cluster, and notes its address or data directory.
+pub async fn connect(target: &Target, output: &Output) -> Result<Client, CliError> {
+    let (client, started) = target.connect(output).await?;
+    match target {
+        Target::Remote(remote) => output.note(&format!("cluster at {remote}")),
+        Target::Local(directory) => {
+            if started {
+                output.note(&format!("started the local cluster, its data in {}", directory.display()));
+            }
+        }
+    }
+    Ok(client)
 }

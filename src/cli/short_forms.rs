@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn short_form_becomes_command_of_named_task_or_job() {
-        let command = <crate::cli::Arguments as clap::CommandFactory>::command();
+        let command = <crate::cli::arguments::Arguments as clap::CommandFactory>::command();
         for (short, long) in [
             ("ps", Some("task list")),
             ("ps --state failed", Some("task list --state failed")),

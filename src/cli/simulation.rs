@@ -6,8 +6,8 @@ use grey_api::{Outlook, TenantWhatIf, WhatIf, WhatIfRequest};
 
 use super::error::CliError;
 use super::output::{Output, harmless, table};
-use super::run::connect;
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
+use super::system::runtime;
 use super::units;
 
 const EXAMPLES: &str = "\

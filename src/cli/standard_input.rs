@@ -7,7 +7,7 @@ use grey_taskfile::{Format, MAX_FILE_BYTES, PipedFile, of_other_system};
 use serde::de::IgnoredAny;
 
 use super::error::CliError;
-use super::stream::as_utf8;
+use super::reading::as_utf8;
 
 /// The most bytes up to the end of the first line that is neither blank nor a comment. The longest task has as many.
 const MAX_HEAD_BYTES: usize = 1024 * 1024;

@@ -4,18 +4,15 @@
 use std::time::Duration;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, IssuingKeyStatus, RetentionStatus, RetryOptions,
-    SecretsKeyStatus,
+    Client, ClientError, ClusterStatus, ErrorCode, RetentionStatus, RetryOptions, SecretsKeyStatus,
 };
 use serde::Serialize;
 
-use super::backup;
 use super::cluster::{isolated, networked};
 use super::error::{CliError, UNREACHABLE};
+use super::keys::issuing_key;
 use super::output::{Output, harmless, table};
-use super::servers;
-use super::token::until;
-use super::units;
+use super::{backup, servers, units};
 
 /// Timeout to find a leader. An election takes less.
 const ASKED_FOR: Duration = Duration::from_secs(4);
@@ -74,14 +71,6 @@ impl Shown {
     }
 }
 
-/// Number and expiry of an issuing key, and a warning when a new key is due.
-pub fn issuing_key(key: &IssuingKeyStatus) -> String {
-    let here = if key.here { "" } else { "; this server does not have it yet" };
-    let warning =
-        key.warning.as_ref().map(|warning| format!("\n          {}", harmless(warning))).unwrap_or_default();
-    format!("number {}, ends {}{here}{warning}", key.serial, until(key.not_after_ms))
-}
-
 /// Prints the cluster's status. Without a leader in contact with a majority, prints one server's local status
 /// and returns exit status 4.
 pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, CliError> {
@@ -109,7 +98,7 @@ pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, C
         Err(_) => return Err(error.into()),
     };
     let has_expired =
-        status.issuing_key.as_ref().is_some_and(|key| key.not_after_ms <= super::token::wall_ms());
+        status.issuing_key.as_ref().is_some_and(|key| key.not_after_ms <= crate::cli::clock::wall_ms());
     let instead = Instead { asked: client.address().to_string(), trouble: error.to_string(), has_expired };
     output.note(&instead.says());
     let shown = Shown { agreed: false, instead: Some(instead), status };
@@ -156,8 +145,9 @@ pub fn kept(retention: &RetentionStatus) -> (String, String) {
     );
     let takes = match (retention.blobs, retention.blob_bytes) {
         (Some(blobs), Some(bytes)) => {
-            let age_s =
-                retention.looked_at_ms.map(|at_ms| super::token::wall_ms().saturating_sub(at_ms) / 1_000);
+            let age_s = retention
+                .looked_at_ms
+                .map(|at_ms| crate::cli::clock::wall_ms().saturating_sub(at_ms) / 1_000);
             let age = age_s.map(|age_s| format!(", measured {age_s} s ago")).unwrap_or_default();
             format!("{} in {blobs} blob(s){age}", units::shown_size(bytes))
         }

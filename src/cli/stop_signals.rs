@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::error::{CliError, INTERRUPTED, TERMINATED};
 use super::output::{Output, note_stop_signal};
-use super::session::runtime;
-use super::system::{EndRequests, Interrupts, interrupts, watch_end_requests};
+use super::system::{EndRequests, Interrupts, interrupts, runtime, watch_end_requests};
 
 /// The time in which a command removes its unfinished files, or restores the terminal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,18 +1,18 @@
 //! Submits a file with one task per line, while it is read.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Cursor, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use grey_api::{Client, StreamEnd, TaskStream, TaskStreamError};
-use grey_request::text;
 use tokio::sync::mpsc;
 
 use super::error::CliError;
 use super::output::{Output, harmless};
-use super::run::fresh_key;
+use super::random::fresh_key;
+use super::reading::{as_utf8, invalid};
 use super::submit::SubmitArguments;
 use super::system::interrupts;
 
@@ -21,8 +21,6 @@ const PIECE_BYTES: usize = 256 * 1024;
 const MAX_LINE_BYTES: u64 = 1024 * 1024;
 /// A line that is no task.
 const REFUSED_LINE: &[u8] = b"null\n";
-/// The most bytes of a UTF-16 file, which is converted as a whole.
-const MAX_UTF16_BYTES: u64 = 256 * 1024 * 1024;
 /// Maximum number of pieces in the queue.
 const PIECES_WAITING: usize = 4;
 
@@ -33,33 +31,6 @@ const MAX_SHOWN_PROBLEMS: usize = 50;
 pub fn is_one(file: &Path) -> bool {
     let extension = file.extension().map(|extension| extension.to_ascii_lowercase());
     extension.is_some_and(|extension| extension == "ndjson" || extension == "jsonl")
-}
-
-fn invalid(message: impl Into<String>) -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::InvalidData, message.into())
-}
-
-/// Drops a byte order mark, and converts UTF-16 text.
-pub fn as_utf8(mut reader: impl Read + Send + 'static) -> std::io::Result<Box<dyn Read + Send>> {
-    let mut mark = Vec::new();
-    reader.by_ref().take(3).read_to_end(&mut mark)?;
-    if mark == [0xEF, 0xBB, 0xBF] {
-        return Ok(Box::new(reader));
-    }
-    let is_utf16 = mark.starts_with(&[0xFF, 0xFE]) || mark.starts_with(&[0xFE, 0xFF]);
-    // `decode` explains UTF-16 without a mark.
-    let is_utf16 = is_utf16 || matches!(mark[..], [0, _, ..] | [_, 0, ..]);
-    let mut whole = Cursor::new(mark).chain(reader);
-    if !is_utf16 {
-        return Ok(Box::new(whole));
-    }
-    let mut bytes = Vec::new();
-    whole.by_ref().take(MAX_UTF16_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_UTF16_BYTES {
-        return Err(invalid("the text is UTF-16 and too long; save it as UTF-8"));
-    }
-    let text = text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
-    Ok(Box::new(Cursor::new(text.into_bytes())))
 }
 
 /// The lines of a reader in the form of the HTTP API.

@@ -7,16 +7,17 @@ use grey_api::{Client, JobCreated, JobStatus};
 use grey_taskfile::{PipedFile, Prepared};
 use serde::Serialize;
 
+use super::atomic_file::writable;
 use super::destination::{Destination, with_way_to_results};
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
-use super::job::{note_duplicate, wait, wait_for_one_of_many};
+use super::job::{wait, wait_for_one_of_many};
 use super::job_results::save_results;
 use super::object_storage::with_objects;
 use super::output::Output;
-use super::run::{connect, submit_job, writable};
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
 use super::standard_input::StandardInput;
-use super::system::interrupts;
+use super::submission::{note_duplicate, submit_job};
+use super::system::{interrupts, runtime};
 use super::{junit, stream, units, upload};
 
 /// Arguments of `grey submit`.

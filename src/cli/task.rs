@@ -1,30 +1,27 @@
 //! `grey task`: one task at a time.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use grey_api::{
-    CancelResponse, Client, ExecutionKey, FileStatus, TaskExplanation, TaskList, TaskResult, TaskStatus,
-    TimeoutChanged, TimeoutRequest,
+    CancelResponse, Client, ExecutionKey, TaskExplanation, TaskList, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
 };
-use grey_proof::{DIRECTORY_MARK, RootFile};
 
-use super::atomic_file::write_whole;
 use super::destination::Destination;
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
-use super::expired::Expired;
-use super::listing;
+use super::keys::SHOWN_DIGITS;
 use super::logs::{self, Route};
-use super::node::SHOWN_DIGITS;
-use super::object_storage::must_be_local;
+use super::outcome::{failure, summarise};
 use super::output::{About, Output, harmless};
 use super::retry::get_patiently;
-use super::run::{connect, failure, summarise};
-use super::session::{Target, runtime};
+use super::routes::segment;
+use super::session::{Target, connect};
 use super::stop_signals::StopSignals;
-use super::system::{interrupts, path_of};
+use super::system::{interrupts, runtime};
+use super::task_results::{proof, save_outputs, save_proof};
 use super::task_verify::{self, VerifyTaskArguments};
-use super::units;
+use super::{listing, units};
 
 /// Subcommands of `grey task`.
 #[derive(clap::Subcommand)]
@@ -120,58 +117,6 @@ pub enum TaskCommand {
         #[arg(value_parser = units::duration_ms, value_name = "TIME")]
         time: u64,
     },
-}
-
-/// Fetches a proof into a file. Returns the class of the root that signed it.
-pub async fn save_proof(
-    client: &Client,
-    task: &str,
-    attempt: Option<u32>,
-    path: &Path,
-) -> Result<&'static str, CliError> {
-    must_be_local(path)?;
-    let bytes = proof(client, task, attempt).await?;
-    write_whole(path, &bytes)?;
-    let root = client.get_bytes("/v1/cluster/root").await?;
-    let root = RootFile::decode(&root).map_err(|error| CliError::failed(error.to_string()))?;
-    Ok(root.class.name())
-}
-
-pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<Vec<u8>, CliError> {
-    let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-    Ok(client.get_bytes(&format!("/v1/tasks/{task}/proof{query}")).await?.to_vec())
-}
-
-/// Relative path of an output file; `None` if it would lead out of its directory.
-pub fn relative(file: &FileStatus) -> Option<PathBuf> {
-    let raw = match &file.path_hex {
-        None => file.path.clone().into_bytes(),
-        Some(hex) => (0..hex.len() / 2)
-            .map(|at| hex.get(2 * at..2 * at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
-            .collect::<Option<Vec<u8>>>()?,
-    };
-    let relative = path_of(raw)?;
-    let inside = relative.components().all(|part| matches!(part, Component::Normal(_)));
-    (inside && relative.components().next().is_some()).then_some(relative)
-}
-
-/// Fetches an attempt's output files.
-pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), CliError> {
-    to.create(Path::new(""))?;
-    let expired = Expired::default();
-    for file in &result.files {
-        let path = relative(file).ok_or_else(|| {
-            CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
-        })?;
-        let is_plain_and_empty = file.size_bytes == 0 && !file.executable;
-        if is_plain_and_empty && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
-            to.create(path.parent().unwrap_or(Path::new("")))?;
-            continue;
-        }
-        let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
-        expired.tolerate(to.download(&path, file.size_bytes, file.executable, (client, &source)).await)?;
-    }
-    expired.finish()
 }
 
 pub fn tasks_header(wide: bool) -> Vec<&'static str> {
@@ -489,10 +434,4 @@ async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, Cl
         (Some(result), _) => result.exit_code,
         (None, _) => 125,
     })
-}
-
-/// Checks an identifier for use as a path segment.
-pub fn segment(text: &str) -> Result<&str, CliError> {
-    let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if plain { Ok(text) } else { Err(CliError::usage(format!("`{}` is not an identifier", harmless(text)))) }
 }

@@ -7,8 +7,8 @@ use grey_api::{Client, TaskVerification, VerifyRequest};
 use super::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
 use super::output::{Output, harmless, table};
 use super::retry::get_patiently;
+use super::routes::segment;
 use super::system::interrupts;
-use super::task::segment;
 
 /// Arguments of `grey task verify`.
 #[derive(clap::Args)]

@@ -6,8 +6,9 @@ use grey_api::{SandboxName, TenantDefaults, TenantList, TenantRequest, TenantSta
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::error::CliError;
 use super::output::{Output, harmless, table};
-use super::run::connect;
-use super::session::{Target, runtime};
+use super::routes::path_of;
+use super::session::{Target, connect};
+use super::system::runtime;
 use super::tenant_quota::{LimitArguments, QUOTA_EXAMPLES, QuotaArguments, limits_text};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
 use super::units;
@@ -161,15 +162,6 @@ fn listed(tenants: &[TenantStatus]) -> String {
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
     table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "QUOTA"], &rows)
-}
-
-/// The API path of a named item. Refuses names that would lead to another path.
-pub fn path_of(collection: &str, name: &str, what: &str) -> Result<String, CliError> {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    if !name.is_empty() && name.bytes().all(plain) && name != "." && name != ".." {
-        return Ok(format!("/v1/{collection}/{name}"));
-    }
-    Err(CliError::usage(format!("`{}` is not {what}", harmless(name))))
 }
 
 /// Runs a subcommand of `grey tenant`.

@@ -6,7 +6,7 @@ use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, pe
 use grey_proof::{Proof, utc, utc_ms};
 
 use super::atomic_file::AtomicFile;
-use super::audit::time_ms;
+use super::clock::time_ms;
 use super::error::CliError;
 use super::output::{Output, harmless, table};
 use super::units;
@@ -268,7 +268,7 @@ fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
 pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
     let report: UsageReport = client.get(&arguments.path()).await?;
     output.note(&match minute(report.from_ms) {
-        from if report.from_ms > super::token::wall_ms() => {
+        from if report.from_ms > crate::cli::clock::wall_ms() => {
             format!("the period begins in the future, at {from} UTC")
         }
         from => format!("from {from} to {} UTC", minute(report.until_ms)),

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_api::{
     Client, ErrorCode, JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList,
@@ -11,11 +10,12 @@ use grey_api::{
 };
 use grey_proof::{Digest, SigningKey};
 
+use super::clock::{until, wall_ms};
 use super::error::CliError;
 use super::output::{Output, harmless, table};
-use super::run::connect;
-use super::session::{Target, runtime};
-use super::tenant::path_of;
+use super::routes::path_of;
+use super::session::{Target, connect};
+use super::system::runtime;
 use super::units;
 
 /// Number of digits of a token's identity in a table, enough to revoke it.
@@ -82,7 +82,7 @@ fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginReque
     }
     let mut bytes = Vec::new();
     let read = File::open(file)
-        .and_then(|opened| super::stream::as_utf8(opened.take(MAX_KEY_BYTES)))
+        .and_then(|opened| crate::cli::reading::as_utf8(opened.take(MAX_KEY_BYTES)))
         .and_then(|mut text| text.read_to_end(&mut bytes));
     read.map_err(|error| CliError::io("read", file.display(), &error))?;
     let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
@@ -95,20 +95,6 @@ fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginReque
         arguments.valid,
         wall_ms(),
     ))
-}
-
-/// This machine's clock, milliseconds since 1970.
-pub fn wall_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Time until `at_ms` in words, in its largest unit.
-pub fn until(at_ms: u64) -> String {
-    let left_ms = at_ms.saturating_sub(wall_ms());
-    const UNITS: [(u64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
-    let unit = UNITS.iter().find(|(unit_ms, _)| left_ms >= *unit_ms);
-    unit.map_or_else(|| "past".to_owned(), |(unit_ms, name)| format!("in {} {name}", left_ms / unit_ms))
 }
 
 fn shown_id(id: &str, wide: bool) -> String {

@@ -3,17 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use grey_api::{TrustPolicyChange, TrustPolicyStatus};
-use grey_request::text;
-use grey_taskfile::inputs::read_bounded;
 
 use super::error::CliError;
 use super::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
 use super::output::{Output, harmless};
-use super::run::connect;
-use super::session::{Target, runtime};
-
-/// The most bytes of a policy that a server accepts.
-const POLICY_BYTES: u64 = 64 * 1024;
+use super::reading::read_policy_text;
+use super::session::{Target, connect};
+use super::system::runtime;
 
 /// The default policy as a file. A file that sets nothing is refused.
 const DEFAULT_POLICY: &str =
@@ -55,12 +51,6 @@ pub enum PolicyCommand {
         #[arg(long, conflicts_with = "file")]
         default: bool,
     },
-}
-
-/// Reads a policy file as people save it.
-pub fn read_policy_text(file: &Path) -> Result<String, CliError> {
-    let bytes = read_bounded(file, POLICY_BYTES)?;
-    text::decode(bytes).map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
 }
 
 /// Whether a value is more than empty tables and lists.

@@ -7,8 +7,8 @@ use grey_api::{Address, Client, Identity, WebPage};
 use super::browser;
 use super::error::CliError;
 use super::output::Output;
-use super::run::connect;
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
+use super::system::runtime;
 
 /// Arguments of `grey ui`.
 #[derive(clap::Args)]

@@ -6,17 +6,16 @@ use std::path::{Path, PathBuf};
 
 use grey_proof::{
     DIRECTORY_MARK, Digest, Evidence, EvidenceFile, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile,
-    Salt, StreamDigest, Verification,
+    Salt, Verification,
 };
 
-use super::error::{ANSWER_IS_NO, CliError, USAGE};
-use super::object_storage::must_be_local;
+use super::error::{ANSWER_IS_NO, CliError};
 use super::output::{Output, harmless};
-use super::root;
-use super::run::fresh_key;
+use super::random::fresh_key;
+use super::reading::{digest_of, read_text, unreadable};
 use super::session::Target;
 use super::system::{bytes_of, is_executable, path_of_descriptor, private};
-use super::{units, verify_usage};
+use super::{root, units, verify_usage};
 
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;
@@ -57,26 +56,6 @@ pub struct VerifyArguments {
     /// Secret salt of the execution key, which proofs of version 2 need
     #[arg(long, value_name = "SALT", requires = "exec_key")]
     exec_salt: Option<Salt>,
-}
-
-pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> CliError {
-    must_be_local(path)
-        .err()
-        .unwrap_or_else(|| CliError { exit_status: USAGE, ..CliError::io("read", path.display(), error) })
-}
-
-/// Length and digest of a file, read piece by piece.
-pub(super) fn digest_of(path: &Path) -> Result<(u64, Digest), CliError> {
-    let mut file = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
-    let mut digest = StreamDigest::new();
-    let mut piece = vec![0; 1 << 20];
-    loop {
-        let read = file.read(&mut piece).map_err(|error| unreadable(path, &error))?;
-        if read == 0 {
-            return Ok(digest.finish());
-        }
-        digest.update(piece.get(..read).unwrap_or_default());
-    }
 }
 
 /// The path of the proof below the directory of the results, if `grey run` has written it there.
@@ -212,7 +191,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
         }
         return verify_usage::verify_all(path, &arguments.proof, &root, arguments.quorum, output);
     }
-    let bytes = root::read_text(path, MAX_BUNDLE_BYTES as u64)?;
+    let bytes = read_text(path, MAX_BUNDLE_BYTES as u64)?;
     let proof = Proof::decode(&bytes).map_err(|error| {
         let message = format!("{}: {error}", arguments.proof.display());
         CliError { code: Some("proof_unreadable"), ..CliError::failed(message) }

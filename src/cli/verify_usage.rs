@@ -10,9 +10,8 @@ use grey_proof::{Evidence, MAX_BUNDLE_BYTES, Proof, RootFile, utc};
 
 use super::error::{ANSWER_IS_NO, CliError};
 use super::output::{Output, harmless};
-use super::stream::as_utf8;
+use super::reading::{as_utf8, unreadable};
 use super::tenant_usage::shown;
-use super::verify::unreadable;
 
 /// Outcome of an attempt that failed because of the cluster. It costs nothing.
 const INFRASTRUCTURE: &str = "infrastructure";

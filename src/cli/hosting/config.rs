@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use grey_node::config::{Configuration, NodeKind};
 use serde::Serialize;
 
-use super::error::{ANSWER_IS_NO, CliError};
 use super::node_config::wrong;
-use super::output::Output;
 use crate::cli::contexts::read_trust;
+use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::output::Output;
 
 /// Subcommands of `grey config`.
 #[derive(clap::Subcommand)]

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use grey_proof::RootClass;
 use serde::Serialize;
 
-use super::error::{CliError, REFUSED};
 use super::node_config::ServerArguments;
-use super::output::{Output, harmless};
-use super::system::create_private_directory;
+use crate::cli::error::{CliError, REFUSED};
+use crate::cli::output::{Output, harmless};
+use crate::cli::system::create_private_directory;
 
 /// Arguments of `grey cluster init`.
 #[derive(Debug, clap::Args)]

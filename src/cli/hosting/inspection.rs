@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use grey_node::{Inspection, disk_floor_bytes, lacks_inodes};
 
-use super::doctor::{Finding, finding};
 use super::serve::LAUNCHER;
-use super::start::check_directory;
-use super::units;
+use crate::cli::finding::{Finding, finding};
+use crate::cli::start::check_directory;
+use crate::cli::units;
 
 /// The state of a local cluster that does not answer.
 pub const OFF: &str = "the local cluster does not run; the first command starts it";

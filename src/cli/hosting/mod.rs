@@ -11,7 +11,6 @@ mod rekey;
 mod serve;
 mod shell_limits;
 mod sim;
-mod start;
 mod trust;
 
 pub use config::{ConfigCommand, config};
@@ -23,10 +22,7 @@ pub use recovery::{RecoverArguments, RestoreArguments, SnapshotArguments, recove
 pub use rekey::{RekeyArguments, rekey};
 pub use serve::{LocalArguments, local, server, worker};
 pub use sim::{SimArguments, sim};
-pub use start::{start, warning_for_root};
 pub use trust::{AppraiseArguments, PolicyFile, appraise, check_policy};
-
-use super::{doctor, error, output, run, session, status, system, units};
 
 /// Whether this build lacks the commands of this module.
 pub const IS_ABSENT: bool = false;

@@ -7,8 +7,8 @@ use grey_node::config::{
     ConfigError, Configuration, HTTP_PATH, NodeKind, ServerConfig, TracesConfig, WorkerConfig,
 };
 
-use super::error::CliError;
-use super::units;
+use crate::cli::error::CliError;
+use crate::cli::units;
 
 /// Arguments common to servers and workers.
 #[derive(Debug, Default, clap::Args)]

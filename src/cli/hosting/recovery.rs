@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use grey_node::SnapshotSummary;
 use serde::Serialize;
 
-use super::error::CliError;
 use super::node_config::ServerArguments;
-use super::output::{Output, harmless};
-use super::run::connect;
-use super::session::{Target, runtime};
-use super::units;
 use crate::cli::atomic_file::is_replaceable;
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, harmless};
+use crate::cli::session::{Target, connect};
+use crate::cli::system::runtime;
+use crate::cli::units;
 
 /// Suffix of an incomplete backup's name.
 const UNFINISHED: &str = "part";

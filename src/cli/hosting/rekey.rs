@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use grey_api::{IssuingKeyAsked, IssuingKeyStatus};
 
-use super::error::CliError;
-use super::output::Output;
-use super::run::connect;
-use super::session::{Target, runtime};
-use super::status::issuing_key;
+use crate::cli::error::CliError;
+use crate::cli::keys::issuing_key;
+use crate::cli::output::Output;
+use crate::cli::session::{Target, connect};
+use crate::cli::system::runtime;
 
 /// Arguments of `grey cluster rekey`.
 #[derive(clap::Args)]

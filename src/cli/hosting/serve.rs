@@ -11,11 +11,12 @@ use grey_node::{Intake, LocalOptions, NodeError, Ready, Retention, run_local, ru
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::error::{ANSWER_IS_NO, CliError, REFUSED};
 use super::node_config::{self, ServerArguments, wrong};
-use super::start::StartReport;
-use super::system::create_private_directory;
-use super::{shell_limits, units};
+use super::shell_limits;
+use crate::cli::error::{ANSWER_IS_NO, CliError, REFUSED};
+use crate::cli::start::StartReport;
+use crate::cli::system::create_private_directory;
+use crate::cli::units;
 
 /// Time without requests and tasks after which the background process ends.
 const IDLE_EXIT: Duration = Duration::from_secs(15 * 60);

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use grey_sim::{Broken, Counters, Fault, Options, RunOutcome, STORM_SECONDS, run, shrink};
 use serde::Serialize;
 
-use super::error::{ANSWER_IS_NO, CliError};
-use super::output::Output;
+use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::output::Output;
 
 /// Maximum number of runs to reduce a failure.
 const SHRINK_RUNS: u32 = 300;

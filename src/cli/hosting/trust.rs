@@ -11,11 +11,10 @@ use grey_request::text;
 use grey_taskfile::inputs::read_bounded;
 use serde::Serialize;
 
-use super::error::{ANSWER_IS_NO, CliError};
-use super::output::{Output, harmless};
-use crate::cli::audit::time_ms;
-use crate::cli::token::wall_ms;
-use crate::cli::trust::read_policy_text;
+use crate::cli::clock::{time_ms, wall_ms};
+use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::output::{Output, harmless};
+use crate::cli::reading::read_policy_text;
 
 /// The most bytes of a file with evidence. Hexadecimal digits take twice the space.
 const EVIDENCE_BYTES: u64 = 2 * grey_attest::EVIDENCE_BYTES as u64;

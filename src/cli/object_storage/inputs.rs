@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 
 use grey_proof::StreamDigest;
+use grey_taskfile::Error;
+use grey_taskfile::inputs::{Inputs, Location, ObjectCopy, Objects};
 use tokio::runtime::Runtime;
 
 use super::bucket::Bucket;
 use crate::cli::error::CliError;
-use crate::cli::session::runtime;
-use grey_taskfile::Error;
-use grey_taskfile::inputs::{Inputs, Location, ObjectCopy, Objects};
+use crate::cli::system::runtime;
 
 /// Empty inputs that can take objects.
 pub fn with_objects() -> Inputs {

@@ -17,3 +17,11 @@ use super::error::CliError;
 pub fn interrupts() -> Result<Interrupts, CliError> {
     watch_interrupts().map_err(|error| CliError::io("watch", "for Ctrl-C", &error))
 }
+
+/// The runtime of a client command.
+pub fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::io("start", "the runtime", &error))
+}

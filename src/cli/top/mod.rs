@@ -8,18 +8,17 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use grey_api::{Client, ClientError};
+use screen::screen;
+use snapshot::Snapshot;
+use terminal::{Keys, Terminal};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::error::CliError;
 use super::output::Output;
-use super::run::connect;
-use super::session::{Target, runtime};
+use super::session::{Target, connect};
 use super::status::RETRIES;
-use super::system::{Interrupts, Terminations, interrupts};
+use super::system::{Interrupts, Terminations, interrupts, runtime};
 use super::units;
-use screen::screen;
-use snapshot::Snapshot;
-use terminal::{Keys, Terminal};
 
 /// Timeout of a refresh.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);

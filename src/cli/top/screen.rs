@@ -1,7 +1,7 @@
 //! The view of a cluster as lines of text. It depends only on the arguments.
 
-use super::super::output::{harmless, table};
 use super::snapshot::{JOBS_SHOWN, JobView, Load, NodeView, Snapshot, TenantView};
+use crate::cli::output::{harmless, table};
 
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;

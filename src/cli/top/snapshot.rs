@@ -8,8 +8,8 @@ use grey_api::{
 };
 use serde::Serialize;
 
-use super::super::job::{is_stopping, waiting_reason};
-use super::super::node::doing;
+use crate::cli::job::{is_stopping, waiting_reason};
+use crate::cli::node::doing;
 
 /// The most jobs in a view.
 pub const JOBS_SHOWN: usize = 20;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::mpsc;
 
-use super::super::system::{InputMode, window_size};
 use super::screen::Size;
+use crate::cli::system::{InputMode, window_size};
 
 /// Switch to the alternate screen and hide the cursor; and back.
 const ENTER: &str = "\u{1b}[?1049h\u{1b}[?25l";

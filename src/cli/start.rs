@@ -42,7 +42,7 @@ fn logged_error(log: &Path, begin: u64) -> Option<String> {
 }
 
 /// Refuses a directory in which this user can neither start nor reach a local cluster.
-pub(super) fn check_directory(directory: &Path) -> Result<(), CliError> {
+pub fn check_directory(directory: &Path) -> Result<(), CliError> {
     let shown = directory.display();
     grey_node::check_local_directory(directory).map_err(|error| CliError::usage(error.to_string()))?;
     if directory.symlink_metadata().is_ok() && !directory.is_dir() {
