@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use super::connection::session::Target;
 use super::error::CliError;
-use super::finding::{Finding, finding};
 use super::output::Output;
-use super::session::Target;
+use super::output::finding::{Finding, finding};
 
 /// Whether this build lacks the commands of this module.
 pub const IS_ABSENT: bool = true;

@@ -1,86 +1,22 @@
 //! The command line: parses the arguments, and runs the command.
 
-mod arguments;
-mod atomic_file;
-mod audit;
-mod backup;
-mod bench;
-mod browser;
-mod choice;
 #[cfg(any(test, not(feature = "hosting")))]
 #[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
 mod client_only;
 mod clock;
-mod cluster;
-mod command_line;
-mod completions;
-mod context;
-mod contexts;
-mod destination;
-mod doctor;
+mod commands;
+mod connection;
 mod error;
-mod events;
-mod exec;
-mod expired;
-mod field_options;
-mod finding;
-mod global;
+mod files;
 #[cfg(feature = "hosting")]
 mod hosting;
-mod identity_provider;
-mod job;
-mod job_results;
-mod junit;
 mod keys;
-mod listing;
-mod live_output;
-mod login;
-mod login_by_browser;
-mod logs;
-#[cfg(any(test, not(feature = "hosting")))]
-#[cfg_attr(feature = "hosting", allow(dead_code, reason = "only its tests use it"))]
-mod no_start;
-mod node;
-mod object_storage;
-mod outcome;
 mod output;
 mod random;
-mod reading;
-mod retry;
-mod root;
-mod routes;
-mod run;
-mod run_advice;
-mod schedule;
-mod secret;
-mod servers;
-mod session;
-mod short_forms;
-mod simulation;
-mod standard_input;
-#[cfg(feature = "hosting")]
-mod start;
-mod status;
-mod stop_signals;
-mod stream;
-mod submission;
-mod submit;
+mod results;
 mod system;
-mod task;
-mod task_results;
-mod task_verify;
-mod tenant;
-mod tenant_quota;
-mod tenant_usage;
-mod token;
-mod top;
-mod transcript;
-mod trust;
-mod ui;
 mod units;
-mod upload;
-mod verify;
-mod verify_usage;
+mod usage;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -88,15 +24,18 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
 
-use arguments::{Arguments, Command};
 #[cfg(not(feature = "hosting"))]
 use client_only as hosting;
+use commands::access::{context, login, ui};
+use commands::evidence::{audit, verify};
+use commands::operate::{bench, cluster, doctor, node, simulation, tenant, token, top, trust};
+use commands::work::{events, job, run, schedule, secret, submit, task};
+use connection::global::node_directory;
+use connection::session::{self, Target};
 use error::CliError;
-use global::node_directory;
-#[cfg(not(feature = "hosting"))]
-use no_start as start;
 use output::{Format, Output};
-use session::Target;
+use usage::arguments::{Arguments, Command};
+use usage::{command_line, completions, field_options, short_forms};
 
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {

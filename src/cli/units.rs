@@ -2,6 +2,7 @@
 
 pub use grey_request::amount::time as shown_span;
 use grey_request::units::with_unit;
+
 pub use grey_taskfile::words::*;
 
 /// The name of a state, as the API spells it.

@@ -10,7 +10,7 @@ use super::{files, root, sources};
 /// The only production files that start a process. The first 2 start this binary again, and the others the user's browser.
 const START_PROCESSES: [&str; 4] = [
     "crates/grey-exec/src/shim_client/mod.rs",
-    "src/cli/hosting/start.rs",
+    "src/cli/connection/start.rs",
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
 ];

@@ -7,7 +7,7 @@ use grey_node::config::{Configuration, NodeKind};
 use serde::Serialize;
 
 use super::node_config::wrong;
-use crate::cli::contexts::read_trust;
+use crate::cli::connection::contexts::read_trust;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::output::Output;
 
@@ -118,7 +118,7 @@ mod tests {
             ca_file.display()
         );
         std::fs::write(&file, text).unwrap();
-        let output = Output::new(super::super::output::Format::Table, true);
+        let output = Output::new(crate::cli::output::Format::Table, true);
         let check = || config(&ConfigCommand::Check { file: file.clone() }, &output);
         assert_eq!(check().unwrap(), 0);
         std::fs::write(&ca_file, [0x30, 0x82]).unwrap();
@@ -130,7 +130,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("grey.toml");
         std::fs::write(&file, "[server]\nlisten = \"0.0.0.0\"\n").unwrap();
-        let output = Output::new(super::super::output::Format::Table, true);
+        let output = Output::new(crate::cli::output::Format::Table, true);
         let error = config(&ConfigCommand::Check { file }, &output).unwrap_err();
         assert_eq!(error.exit_status, ANSWER_IS_NO);
         assert!(error.message.contains("`server.data_dir`") && error.message.contains("`server.advertise`"));

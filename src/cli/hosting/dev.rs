@@ -12,9 +12,9 @@ use super::node_config::TracesArguments;
 use super::serve::{
     IntakeArguments, LAUNCHER, RetentionArguments, WebhookArguments, WorkerArguments, log_to_stderr,
 };
+use crate::cli::connection::session::Target;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::session::Target;
 use crate::cli::system::{is_locked, runtime};
 
 /// How long `grey down` waits for the process to end.
@@ -133,7 +133,7 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             Err(ClientError::Broken { .. }) if !is_locked(&directory) => return Ok(0),
             Err(ClientError::Unreachable { .. }) => {
                 if is_locked(&directory) && grey_node::check_local_directory(&directory).is_ok() {
-                    crate::cli::start::check_directory(&directory)?;
+                    crate::cli::connection::start::check_directory(&directory)?;
                 }
                 output.note(&format!("no local cluster runs in {}", directory.display()));
                 return Ok(0);

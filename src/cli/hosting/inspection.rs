@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use grey_node::{Inspection, disk_floor_bytes, lacks_inodes};
 
 use super::serve::LAUNCHER;
-use crate::cli::finding::{Finding, finding};
-use crate::cli::start::check_directory;
+use crate::cli::connection::start::check_directory;
+use crate::cli::output::finding::{Finding, finding};
 use crate::cli::units;
 
 /// The state of a local cluster that does not answer.

@@ -9,10 +9,10 @@ use grey_node::SnapshotSummary;
 use serde::Serialize;
 
 use super::node_config::ServerArguments;
-use crate::cli::atomic_file::is_replaceable;
+use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
+use crate::cli::files::atomic_file::is_replaceable;
 use crate::cli::output::{Output, harmless};
-use crate::cli::session::{Target, connect};
 use crate::cli::system::runtime;
 use crate::cli::units;
 

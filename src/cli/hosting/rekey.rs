@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use grey_api::{IssuingKeyAsked, IssuingKeyStatus};
 
+use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::keys::issuing_key;
 use crate::cli::output::Output;
-use crate::cli::session::{Target, connect};
 use crate::cli::system::runtime;
 
 /// Arguments of `grey cluster rekey`.

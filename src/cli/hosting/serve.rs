@@ -13,8 +13,8 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::node_config::{self, ServerArguments, wrong};
 use super::shell_limits;
+use crate::cli::connection::start::StartReport;
 use crate::cli::error::{ANSWER_IS_NO, CliError, REFUSED};
-use crate::cli::start::StartReport;
 use crate::cli::system::create_private_directory;
 use crate::cli::units;
 

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::cli::clock::{time_ms, wall_ms};
 use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::files::reading::read_policy_text;
 use crate::cli::output::{Output, harmless};
-use crate::cli::reading::read_policy_text;
 
 /// The most bytes of a file with evidence. Hexadecimal digits take twice the space.
 const EVIDENCE_BYTES: u64 = 2 * grey_attest::EVIDENCE_BYTES as u64;

@@ -1,0 +1,149 @@
+//! Requests of the command line to an identity provider (OpenID Connect).
+
+use std::time::Duration;
+
+use grey_api::LoginProvider;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::cli::error::CliError;
+use crate::cli::output::harmless;
+
+/// Time limit for a request to a provider.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most bytes of a provider's answer.
+const ANSWER_BYTES: usize = 512 * 1024;
+/// How much of the description of a provider's error is shown.
+const DESCRIPTION_CHARACTERS: usize = 300;
+
+/// The endpoints of a provider for this program.
+#[derive(Deserialize)]
+pub struct Endpoints {
+    pub authorization_endpoint: Option<String>,
+    pub device_authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
+}
+
+/// The answer of a token endpoint.
+#[derive(Deserialize)]
+pub struct Tokens {
+    pub id_token: Option<String>,
+    pub error: Option<String>,
+    pub error_description: Option<String>,
+}
+
+impl Tokens {
+    /// The error for an answer without an ID token.
+    pub fn refusal(&self) -> CliError {
+        let mut error = refused(self.error.as_deref());
+        if let Some(description) = &self.error_description {
+            let shown: String = harmless(description).chars().take(DESCRIPTION_CHARACTERS).collect();
+            error.message = format!("{}: {shown}", error.message);
+        }
+        if self.error.as_deref() == Some("invalid_client") || error.message.contains("client_secret") {
+            return error.hint("an operator can give the command line its own client: `cli_client_id`, and `cli_client_secret`");
+        }
+        error
+    }
+}
+
+/// A client for identity providers. Certificates must lead to a root of this machine.
+pub fn outside() -> Result<reqwest::Client, CliError> {
+    let client = reqwest::Client::builder()
+        .timeout(REQUEST_TIMEOUT)
+        .redirect(reqwest::redirect::Policy::none())
+        .user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
+        .build();
+    client.map_err(|error| CliError::failed(format!("cannot connect to identity providers: {error}")))
+}
+
+/// The error of a request, with its first cause.
+fn no_answer(error: reqwest::Error) -> CliError {
+    // The path and the query of a request can have a secret.
+    let at = error.url().map(|url| format!(" at {}", url.origin().ascii_serialization())).unwrap_or_default();
+    let error = error.without_url();
+    let causes = core::iter::successors(Some(&error as &dyn core::error::Error), |cause| cause.source());
+    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+    let failed = CliError::failed(format!("the identity provider{at} does not answer: {}", harmless(&cause)));
+    match cause.contains("UnknownIssuer") {
+        true => failed.hint("SSL_CERT_FILE must name a PEM file with the root certificate of the provider"),
+        false => failed,
+    }
+}
+
+/// Sends a request and reads a JSON document. Answers with an error are documents, too.
+pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, CliError> {
+    let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
+    let (status, mut body) = (response.status(), Vec::new());
+    while let Some(part) = response.chunk().await.map_err(no_answer)? {
+        body.extend_from_slice(&part);
+        if body.len() > ANSWER_BYTES {
+            return Err(CliError::failed("the identity provider's answer is too long"));
+        }
+    }
+    // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
+    serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
+        Ok(answer) if answer.error.is_some() => answer.refusal(),
+        _ if [401, 403].contains(&status.as_u16()) => CliError::failed(format!(
+            "the identity provider refused the credentials of the request: {status}"
+        )),
+        _ if error.is_data() => {
+            let shown: String = harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
+            CliError::failed(format!(
+                "the identity provider answered {status}, in another form than expected: {shown}"
+            ))
+        }
+        _ => {
+            CliError::failed(format!("the identity provider answered {status}, and nothing that can be read"))
+        }
+    })
+}
+
+/// An error with the reason of a provider.
+pub fn refused(reason: Option<&str>) -> CliError {
+    match reason {
+        Some("access_denied") => CliError::failed("the login was refused in the browser"),
+        reason => {
+            let reason = reason.unwrap_or("nothing that can be used");
+            CliError::failed(format!("the identity provider answered {}", harmless(reason)))
+        }
+    }
+}
+
+/// A provider that lets people log in to Grey.
+pub struct ProviderClient {
+    client: reqwest::Client,
+    pub client_id: String,
+    pub client_secret: Option<String>,
+    pub scopes: Vec<String>,
+    pub endpoints: Endpoints,
+}
+
+impl ProviderClient {
+    /// Reads the provider's endpoints.
+    pub async fn new(provider: &LoginProvider) -> Result<ProviderClient, CliError> {
+        let client_id = provider.client_id.clone().ok_or_else(|| {
+            CliError::usage(format!("the provider {} is for programs only", harmless(&provider.name)))
+                .hint("CI jobs use --id-token-env or --github-actions")
+        })?;
+        let client = outside()?;
+        let published = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
+        let endpoints = answer(client.get(published)).await?;
+        let (client_secret, scopes) = (provider.client_secret.clone(), provider.scopes.clone());
+        Ok(ProviderClient { client, client_id, client_secret, scopes, endpoints })
+    }
+
+    /// Sends a form to an endpoint.
+    pub async fn post<T: DeserializeOwned>(&self, url: &str, form: &str) -> Result<T, CliError> {
+        let request = self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
+        answer(request.body(form.to_owned())).await
+    }
+
+    /// Asks for tokens.
+    pub async fn tokens(&self, form: &str) -> Result<Tokens, CliError> {
+        match &self.endpoints.token_endpoint {
+            Some(url) => self.post(url, form).await,
+            None => Err(CliError::failed("the identity provider has no endpoint for tokens")),
+        }
+    }
+}

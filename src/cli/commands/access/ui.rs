@@ -1,0 +1,95 @@
+//! `grey ui`: opens the cluster's web page in a browser, and logs the user in.
+
+use std::io::IsTerminal;
+
+use grey_api::{Address, Client, Identity, WebPage};
+
+use super::browser;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::cli::system::runtime;
+
+/// Arguments of `grey ui`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey ui                     open the jobs of the cluster
+  grey ui j17                 open a job, or a task such as t42
+  grey ui --no-browser        only print the link
+
+The link has your token behind `#`. Browsers do not send that part to servers, and the page removes it from the address.
+Do not pass the link on.")]
+pub struct UiArguments {
+    /// A job or a task to show, such as j17 or t42
+    id: Option<String>,
+    /// Print the link, and open no browser
+    #[arg(long)]
+    no_browser: bool,
+}
+
+/// The page of a job or a task.
+fn page(id: &str) -> Result<String, CliError> {
+    let digits = id.get(1..).unwrap_or_default();
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    match id.chars().next() {
+        Some('j') if is_number => Ok(format!("/ui/jobs/{id}")),
+        Some('t') if is_number => Ok(format!("/ui/tasks/{id}")),
+        _ => Err(CliError::usage(format!("`{id}` is neither a job nor a task"))
+            .hint("name one such as j17 or t42, or leave it out to see all jobs")),
+    }
+}
+
+/// The link to a page, with the token behind `#` if there is one.
+fn link(address: &str, page: Option<&str>, token: Option<&str>) -> String {
+    let next = page.map(|page| format!("?next={page}")).unwrap_or_default();
+    let token = token.map(|token| format!("#{token}")).unwrap_or_default();
+    format!("{address}/ui/login{next}{token}")
+}
+
+/// The address of the cluster for browsers, and the token.
+async fn place(client: &Client, target: &Target) -> Result<(String, Option<String>), CliError> {
+    if let Address::Unix(_) = client.address() {
+        // A browser cannot open the socket, so the cluster also listens on the loopback interface.
+        let page: WebPage = client.post("/v1/cluster/web", &serde_json::json!({}), None).await?;
+        return Ok((page.address, Some(page.token)));
+    }
+    // Fails if the token is not valid.
+    client.get::<Identity>("/v1/identity").await?;
+    Ok((client.address().to_string(), target.token().map(str::to_owned)))
+}
+
+/// Prints the link to the web page, and opens it if a person is there to see it.
+pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let page = arguments.id.as_deref().map(page).transpose()?;
+    let (address, token) = runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        place(&client, target).await
+    })?;
+    let link = link(&address, page.as_deref(), token.as_deref());
+    let shown = serde_json::json!({ "address": address, "link": link });
+    output.result(&shown, || format!("{link}\n"))?;
+    if address.starts_with("https:") {
+        output.note("if the browser does not trust this address, give it the certificate `browser-ca.pem` of a server");
+    }
+    if arguments.no_browser || output.is_for_programs() || !std::io::stdout().is_terminal() {
+        return Ok(0);
+    }
+    if !browser::open(&link) {
+        output.note("no browser could be opened; open the link yourself");
+    }
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn link_has_token_where_no_server_sees_it() {
+        let page = page("j17").unwrap();
+        let link = link("http://127.0.0.1:7654", Some(&page), Some("secret"));
+        assert_eq!(link, "http://127.0.0.1:7654/ui/login?next=/ui/jobs/j17#secret");
+        assert!(super::page("17").is_err() && super::page("j").is_err() && super::page("").is_err());
+    }
+}

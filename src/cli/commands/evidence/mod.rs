@@ -1,0 +1,5 @@
+//! Commands that check proofs and audit records.
+
+pub mod audit;
+pub mod verify;
+mod verify_usage;

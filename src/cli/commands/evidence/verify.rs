@@ -1,0 +1,259 @@
+//! `grey verify`: the offline check of a proof.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use grey_proof::{
+    DIRECTORY_MARK, Digest, Evidence, EvidenceFile, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile,
+    Salt, Verification,
+};
+
+use super::verify_usage;
+use crate::cli::connection::session::Target;
+use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::files::reading::{digest_of, read_text, unreadable};
+use crate::cli::files::root;
+use crate::cli::output::{Output, harmless};
+use crate::cli::random::fresh_key;
+use crate::cli::system::{bytes_of, is_executable, path_of_descriptor, private};
+use crate::cli::units;
+
+/// Maximum number of files of a result, and so of files to compare.
+const MAX_FILES: usize = 100_000;
+
+/// The most bytes that are read from a pipe: about a million proofs.
+const MAX_PIPE_BYTES: u64 = 4 << 30;
+
+/// Arguments of `grey verify`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey cluster root > root.json                       on the cluster, once
+  grey verify --root root.json proof.json             anywhere, without a network
+  grey verify --root root.json --stdout out.txt --results plots proof.json
+  grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
+  grey verify --root root.json bill.jsonl             the proofs of `grey tenant usage --proofs`, and their sums
+
+The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
+pub struct VerifyArguments {
+    /// The proof, or a file with one proof per line
+    #[arg(value_name = "PROOF")]
+    proof: PathBuf,
+    /// Root file to trust [default: the local cluster's]
+    #[arg(long, value_name = "FILE")]
+    root: Option<PathBuf>,
+    /// Standard output to compare with the signed digest
+    #[arg(long, value_name = "FILE")]
+    stdout: Option<PathBuf>,
+    /// Directory of output files to compare with the signed digests
+    #[arg(long, value_name = "DIR")]
+    results: Option<PathBuf>,
+    /// Minimum number of servers that must have signed the log's root, such as 2 of 3
+    #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..))]
+    quorum: Option<u32>,
+    /// Execution key to compare with the signed one; docs/proofs.md describes how to compute it
+    #[arg(long, value_name = "KEY")]
+    exec_key: Option<Digest>,
+    /// Secret salt of the execution key, which proofs of version 2 need
+    #[arg(long, value_name = "SALT", requires = "exec_key")]
+    exec_salt: Option<Salt>,
+}
+
+/// The path of the proof below the directory of the results, if `grey run` has written it there.
+fn own_path(proof: &Path, results: Option<&Path>) -> Option<Vec<u8>> {
+    let (proof, results) = (proof.canonicalize().ok()?, results?.canonicalize().ok()?);
+    proof.strip_prefix(results).ok().map(bytes_of)
+}
+
+/// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
+fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, CliError> {
+    let mut files = Vec::new();
+    let mut folders = vec![directory.to_path_buf()];
+    let relative = |path: &Path| bytes_of(path.strip_prefix(directory).unwrap_or(path));
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))? {
+            let path = entry.map_err(|error| unreadable(&folder, &error))?.path();
+            let facts = path.symlink_metadata().map_err(|error| unreadable(&path, &error))?;
+            if facts.is_dir() {
+                folders.push(path);
+                continue;
+            }
+            if files.len() >= MAX_FILES {
+                return Err(CliError::usage(format!(
+                    "{} has more than {MAX_FILES} files",
+                    directory.display()
+                )));
+            }
+            // A result has no links and no pipes. No signed file has this size, so the check fails.
+            let (size_bytes, digest) =
+                if facts.is_file() { digest_of(&path)? } else { (u64::MAX, Digest::of(&[])) };
+            let path = relative(&path);
+            let executable = is_executable(&facts);
+            files.push(EvidenceFile { path, executable, size_bytes, digest });
+        }
+        let mark = folder.join(DIRECTORY_MARK);
+        let path = relative(&mark);
+        if signed.contains(path.as_slice()) && !mark.exists() {
+            files.push(EvidenceFile { path, executable: false, size_bytes: 0, digest: Digest::of(&[]) });
+        }
+    }
+    Ok(files)
+}
+
+/// The given root file, or that of the local cluster.
+pub fn trusted_root(
+    path: Option<&Path>,
+    target: Option<&Target>,
+    output: &Output,
+) -> Result<RootFile, CliError> {
+    if let Some(path) = path {
+        return root::read(path);
+    }
+    match target {
+        Some(Target::Local(directory)) if directory.join("root.json").exists() => {
+            let path = directory.join("root.json");
+            output.note(&format!("trusting the local cluster's root, {}", path.display()));
+            root::read(&path)
+        }
+        _ => Err(CliError::usage("there is no root to trust")
+            .hint("give --root FILE; `grey cluster root > root.json` writes one, on the cluster")),
+    }
+}
+
+/// A copy of what a pipe contains, because proofs are read more than once. It is removed with the value.
+struct PipeCopy {
+    path: PathBuf,
+    file: std::fs::File,
+    has_name: bool,
+}
+
+impl PipeCopy {
+    /// `None` for a regular file.
+    fn of(path: &Path) -> Result<Option<PipeCopy>, CliError> {
+        let facts = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?;
+        if facts.is_file() || facts.is_dir() {
+            return Ok(None);
+        }
+        let pipe = std::fs::File::open(path).map_err(|error| unreadable(path, &error))?;
+        let path_of_copy = std::env::temp_dir().join(format!("grey-proofs-{}", fresh_key()?));
+        let failed = |error: std::io::Error| CliError::io("write", path_of_copy.display(), &error);
+        let mut options = std::fs::OpenOptions::new();
+        let file = private(options.write(true).create_new(true)).open(&path_of_copy).map_err(failed)?;
+        // Without a name, the file also disappears when a signal ends the process.
+        let unnamed = path_of_descriptor(&file).filter(|_| std::fs::remove_file(&path_of_copy).is_ok());
+        let mut copy = PipeCopy {
+            has_name: unnamed.is_none(),
+            path: unnamed.unwrap_or_else(|| path_of_copy.clone()),
+            file,
+        };
+        let copied = std::io::copy(&mut pipe.take(MAX_PIPE_BYTES + 1), &mut copy.file).map_err(failed)?;
+        if copied > MAX_PIPE_BYTES {
+            let size = units::shown_size(MAX_PIPE_BYTES);
+            let message =
+                format!("{} has more than {size}; write the proofs to a file, and name it", path.display());
+            return Err(CliError::usage(message));
+        }
+        Ok(Some(copy))
+    }
+}
+
+impl Drop for PipeCopy {
+    fn drop(&mut self) {
+        if self.has_name {
+            // Nothing is left to do about a file that cannot be removed.
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+}
+
+pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<u8, CliError> {
+    if arguments.proof.is_dir() {
+        let directory = arguments.proof.display();
+        let error = CliError::usage(format!("{directory} is a directory, not a proof"));
+        let find = format!("find {directory} -name proof.json -o -name 't[0-9]*.json'");
+        return Err(
+            error.hint(format!("for all tasks, with the same options: {find} | xargs -n1 grey verify"))
+        );
+    }
+    let root = trusted_root(arguments.root.as_deref(), target, output)?;
+    let copy = PipeCopy::of(&arguments.proof)?;
+    let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
+    let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
+    let has_several = verify_usage::has_several_proofs(path)?;
+    if has_several
+        || (!compares && verify_usage::is_bill(&arguments.proof) && !verify_usage::is_indented(path)?)
+    {
+        if compares {
+            let message = format!(
+                "{} has several proofs; --stdout, --results and --exec-key compare one",
+                arguments.proof.display()
+            );
+            return Err(CliError::usage(message));
+        }
+        return verify_usage::verify_all(path, &arguments.proof, &root, arguments.quorum, output);
+    }
+    let bytes = read_text(path, MAX_BUNDLE_BYTES as u64)?;
+    let proof = Proof::decode(&bytes).map_err(|error| {
+        let message = format!("{}: {error}", arguments.proof.display());
+        CliError { code: Some("proof_unreadable"), ..CliError::failed(message) }
+    })?;
+    let signed: BTreeSet<&[u8]> = proof.result().files.iter().map(|file| file.path.as_slice()).collect();
+    let mut files = arguments.results.as_deref().map(|results| files_below(results, &signed)).transpose()?;
+    if let Some(files) = &mut files {
+        let proof_path = own_path(&arguments.proof, arguments.results.as_deref());
+        files.retain(|file| Some(&file.path) != proof_path.as_ref() || signed.contains(file.path.as_slice()));
+    }
+    let evidence = Evidence {
+        stdout: arguments.stdout.as_deref().map(digest_of).transpose()?,
+        files,
+        quorum: arguments.quorum,
+        execution: arguments
+            .exec_key
+            .map(|exec_key| ExecutionEvidence { exec_key, salt: arguments.exec_salt }),
+    };
+    let verification = proof.verify(&root, &evidence);
+    let report = serde_json::json!({
+        "holds": verification.holds(),
+        "root_class": root.class.name(),
+        "task": format!("t{}", proof.claims().task_id),
+        "checks": verification.checks,
+        "cosigners": verification.cosigners,
+        "not_checked": verification.not_checked,
+        "statement": proof.statement_json(),
+    });
+    output.result(&report, || shown(&proof, &root, &verification))?;
+    Ok(if verification.holds() { 0 } else { ANSWER_IS_NO })
+}
+
+fn shown(proof: &Proof, root: &RootFile, verification: &Verification) -> String {
+    let statement = proof.claims();
+    let mut text = format!(
+        "task t{} of job j{}, tenant {}, attempt {}: {}{}\n\n",
+        statement.task_id,
+        statement.job_id,
+        harmless(statement.tenant),
+        statement.attempt_epoch,
+        harmless(statement.outcome),
+        statement.exit_code.map(|code| format!(" with {code}")).unwrap_or_default(),
+    );
+    for check in &verification.checks {
+        match &check.refusal {
+            None => text.push_str(&format!("  holds    {:12} {}\n", check.name, check.meaning)),
+            Some(refusal) => text.push_str(&format!("  REFUSED  {:12} {}\n", check.name, harmless(refusal))),
+        }
+    }
+    if !verification.cosigners.is_empty() {
+        text.push_str("\nServers that signed the log's root:\n");
+        for server in &verification.cosigners {
+            text.push_str(&format!("  {server}\n"));
+        }
+    }
+    text.push_str("\nNot checked:\n");
+    for sentence in &verification.not_checked {
+        text.push_str(&format!("  {sentence}\n"));
+    }
+    let verdict = if verification.holds() { "The proof holds" } else { "The proof does not hold" };
+    text.push_str(&format!("\n{verdict}, under a {} root.\n", root.class.name()));
+    text
+}

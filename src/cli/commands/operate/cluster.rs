@@ -1,0 +1,369 @@
+//! `grey cluster`.
+
+use std::ops::RangeInclusive;
+
+use clap::builder::PossibleValuesParser;
+use grey_api::{
+    FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred, LeastIsolation, NodeList,
+    QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork,
+};
+use grey_request::NEWEST_FEATURE_LEVEL;
+
+use super::status::{faded, status};
+use super::tenant_quota::{LimitArguments, limits_text};
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::CliError;
+use crate::cli::files::root;
+use crate::cli::hosting::{
+    IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, SnapshotArguments,
+};
+use crate::cli::output::{Output, harmless};
+use crate::cli::system::runtime;
+use crate::cli::units;
+
+const INIT_EXAMPLES: &str = "\
+Examples:
+  grey cluster init --data-dir /var/lib/grey --advertise 10.0.0.1:7654
+  grey server --data-dir /var/lib/grey --advertise 10.0.0.1:7654";
+const TOKEN_EXAMPLES: &str = "\
+Examples:
+  grey cluster token --role server > server.token
+  grey cluster token --role worker --valid 10m";
+const SNAPSHOT_EXAMPLES: &str = "\
+Examples:
+  grey cluster snapshot monday.snapshot
+  grey cluster snapshot --check monday.snapshot";
+const TRANSFER_EXAMPLES: &str = "\
+Examples:
+  grey cluster transfer
+  grey cluster transfer grey2";
+const HALF_LIFE_EXAMPLES: &str = "\
+Examples:
+  grey cluster half-life 7d
+  grey cluster half-life none";
+const ISOLATION_EXAMPLES: &str = "\
+Examples:
+  grey cluster isolation full
+  grey cluster isolation limits
+  grey cluster isolation none";
+const RETENTION_EXAMPLES: &str = "\
+Examples:
+  grey cluster retention
+  grey cluster retention --logs 7d --results 90d --history 180d";
+const CLUSTER_QUOTA_EXAMPLES: &str = "\
+Examples:
+  grey cluster quota
+  grey cluster quota --max-memory 16GiB --max-concurrent 100";
+const REKEY_EXAMPLES: &str = "\
+Examples:
+  grey cluster rekey --root-key safe/root.key";
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  grey cluster restore monday.snapshot --root-key /safe/root.key --data-dir /var/lib/grey --advertise 10.0.0.1:7654
+  grey server --data-dir /var/lib/grey --advertise 10.0.0.1:7654";
+const RECOVER_EXAMPLES: &str = "\
+Examples:
+  grey cluster recover --yes --data-dir /var/lib/grey
+  grey server --data-dir /var/lib/grey --advertise 10.0.0.1:7654";
+
+/// Arguments of `grey cluster token`.
+#[derive(clap::Args)]
+pub struct JoinTokenArguments {
+    /// Role of the joining node
+    #[arg(long, value_parser = ["server", "worker"])]
+    role: String,
+    /// Lifetime of the token
+    #[arg(long, default_value = "1h", value_parser = units::duration_ms, value_name = "TIME")]
+    valid: u64,
+}
+
+/// Arguments of `grey cluster retention`.
+#[derive(clap::Args)]
+pub struct RetentionArguments {
+    /// Standard output and error, after the end of their job
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    logs: Option<u64>,
+    /// Output files, after the end of their job
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    results: Option<u64>,
+    /// Inputs of ended jobs, and uploaded content that no job uses; at least 1d
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    inputs: Option<u64>,
+    /// Records and proofs, after the end of their job
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    history: Option<u64>,
+    /// Audit records
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    audit: Option<u64>,
+}
+
+impl RetentionArguments {
+    fn request(&self) -> RetentionTimes {
+        RetentionTimes {
+            logs_ms: self.logs,
+            results_ms: self.results,
+            inputs_ms: self.inputs,
+            history_ms: self.history,
+            audit_ms: self.audit,
+        }
+    }
+}
+
+fn retention_text(times: &RetentionTimes) -> String {
+    let rows = [
+        ("logs", times.logs_ms),
+        ("results", times.results_ms),
+        ("inputs", times.inputs_ms),
+        ("history", times.history_ms),
+        ("audit", times.audit_ms),
+    ];
+    let lines = rows.iter().map(|(name, time_ms)| {
+        format!("{name:<10}{}\n", time_ms.map_or_else(|| "unknown".to_owned(), units::shown_span))
+    });
+    lines.collect()
+}
+
+/// Valid half-lives, in milliseconds.
+const HALF_LIVES_MS: RangeInclusive<u64> = 60_000..=365 * 24 * 3_600 * 1_000;
+
+/// A half-life, or none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HalfLife(Option<u64>);
+
+fn half_life(text: &str) -> Result<HalfLife, String> {
+    match text {
+        "none" => Ok(HalfLife(None)),
+        text => {
+            let time_ms = units::duration_ms(text).map_err(|error| format!("{error}; or write `none`"))?;
+            let is_in_bounds = HALF_LIVES_MS.contains(&time_ms);
+            is_in_bounds
+                .then_some(HalfLife(Some(time_ms)))
+                .ok_or_else(|| "a half-life must be from 1m to 365d".to_owned())
+        }
+    }
+}
+
+/// Subcommands of `grey cluster`.
+#[derive(clap::Subcommand)]
+pub enum ClusterCommand {
+    /// Create a new cluster in the data directory: its keys and its first token. Start it with `grey server`
+    #[command(after_help = INIT_EXAMPLES, hide = IS_ABSENT)]
+    Init(Box<InitArguments>),
+    /// Create a join token for one node
+    #[command(after_help = TOKEN_EXAMPLES)]
+    Token(JoinTokenArguments),
+    /// Show the cluster's status as the leader sees it. Without a leader, show this server's local status and
+    /// exit with 4
+    Status {
+        /// Show the status that the contacted server has; it may lag behind the leader's
+        #[arg(long)]
+        here: bool,
+    },
+    /// Transfer leadership to another server, and print its name
+    #[command(after_help = TRANSFER_EXAMPLES)]
+    Transfer {
+        /// The server's name or number [default: any voter that has caught up]
+        server: Option<String>,
+    },
+    /// Raise the feature level after all servers run the new version. This cannot be undone
+    Upgrade,
+    /// Set the half-life of tenants' past service in their fair shares
+    #[command(after_help = HALF_LIFE_EXAMPLES)]
+    HalfLife {
+        /// The half-life, from 1m to 365d; `none` keeps all past service, which is the default
+        #[arg(value_parser = half_life)]
+        time: HalfLife,
+    },
+    /// Set the least sandbox level of all tasks. It applies to jobs that are submitted afterwards
+    #[command(after_help = ISOLATION_EXAMPLES)]
+    Isolation {
+        /// The level; `none` lets tasks and tenants choose, which is the default
+        #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
+        level: String,
+    },
+    /// Set the widest network of tasks at the sandbox level `full`, for tenants without a setting of their own. It applies
+    /// to jobs that are submitted afterwards
+    Network {
+        /// The network; `default` is the same as `internet`
+        #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
+        network: String,
+    },
+    /// Show or change the retention times of the cluster's data. Omitted times stay
+    #[command(after_help = RETENTION_EXAMPLES)]
+    Retention(RetentionArguments),
+    /// Show or change the limits of tenants that have none of their own
+    #[command(after_help = CLUSTER_QUOTA_EXAMPLES)]
+    Quota(LimitArguments),
+    /// Write a backup of the whole cluster to a file
+    #[command(after_help = SNAPSHOT_EXAMPLES, hide = IS_ABSENT)]
+    Snapshot(SnapshotArguments),
+    /// Create the first server of a cluster from a backup in the data directory. Start it with `grey server`
+    #[command(after_help = RESTORE_EXAMPLES, hide = IS_ABSENT)]
+    Restore(Box<RestoreArguments>),
+    /// Continue the cluster with only the server in the data directory, after a permanent loss of the majority.
+    /// Start it with `grey server`
+    #[command(after_help = RECOVER_EXAMPLES, hide = IS_ABSENT)]
+    Recover(RecoverArguments),
+    /// Replace the issuing key by a new one. This machine certifies it with the root key
+    #[command(after_help = REKEY_EXAMPLES, hide = IS_ABSENT)]
+    Rekey(RekeyArguments),
+    /// Print the root file for `grey verify --root`
+    Root {
+        /// Minimum number of servers that must have signed each proof verified with this root [default: 1]
+        #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..))]
+        quorum: Option<u32>,
+    },
+}
+
+/// The setting for a level. `none` removes it.
+pub fn least_isolation(level: &str) -> LeastIsolation {
+    LeastIsolation { least: Some(level.to_owned()).filter(|level| level != "none") }
+}
+
+/// The networks that an operator can allow, and the word for no setting.
+pub const NETWORKS: [&str; 4] = ["none", "internet", "host", "default"];
+
+/// The setting for a network. `default` removes it.
+pub fn widest_network(network: &str) -> WidestNetwork {
+    WidestNetwork { widest: Some(network.to_owned()).filter(|network| network != "default") }
+}
+
+/// The widest network, for people.
+pub fn networked(widest: Option<&str>) -> String {
+    match widest {
+        Some("none") => "tasks at the sandbox level full have no network".to_owned(),
+        Some(widest) => format!("tasks at the sandbox level full may use the network {}", harmless(widest)),
+        None => "tasks at the sandbox level full may use the network internet".to_owned(),
+    }
+}
+
+/// The least sandbox level, for people.
+pub fn isolated(least: Option<&str>) -> String {
+    match least {
+        Some(least) => format!("tasks run at the sandbox level {} or above", harmless(least)),
+        None => "tasks choose their sandbox level".to_owned(),
+    }
+}
+
+/// The advice for a background process that outlived the installation of a new binary.
+pub const EARLIER_LOCAL: &str =
+    "the local cluster runs an earlier version; after `grey down` it starts with this one";
+
+/// The reason why the feature level stays at `level`.
+fn no_newer_level(level: u16, listed: &NodeList) -> String {
+    let servers = || listed.nodes.iter().filter(|node| node.server.is_some());
+    let newest = servers().filter_map(|node| node.feature_level).fold(NEWEST_FEATURE_LEVEL, u16::max);
+    if level >= newest {
+        return "this version has no newer feature level".to_owned();
+    }
+    if listed.nodes.is_empty() {
+        return EARLIER_LOCAL.to_owned();
+    }
+    let earlier = servers().filter(|node| node.feature_level.is_none_or(|understood| understood <= level));
+    let mut names: Vec<String> = earlier.map(|node| harmless(&node.name)).collect();
+    names.sort_unstable();
+    format!("these servers run an earlier version: {}", names.join(", "))
+}
+
+/// Runs a subcommand of `grey cluster`.
+pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    use ClusterCommand::{HalfLife, Isolation, Network, Quota, Retention, Upgrade};
+    if matches!(
+        command,
+        Upgrade | HalfLife { .. } | Isolation { .. } | Network { .. } | Retention(_) | Quota(_)
+    ) {
+        output.must_not_be_names()?;
+    }
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        match command {
+            // `dispatch` in `cli/mod.rs` handles these subcommands.
+            ClusterCommand::Init(_)
+            | ClusterCommand::Snapshot(_)
+            | ClusterCommand::Restore(_)
+            | ClusterCommand::Rekey(_)
+            | ClusterCommand::Recover(_) => {}
+            ClusterCommand::Token(arguments) => {
+                let request = JoinTokenRequest { role: arguments.role.clone(), valid_ms: arguments.valid };
+                let created: JoinTokenCreated = client.post("/v1/join-tokens", &request, None).await?;
+                output.result(&created, || format!("{}\n", created.token))?;
+            }
+            ClusterCommand::Status { here } => {
+                return status(client, *here, output).await;
+            }
+            ClusterCommand::Transfer { server } => {
+                let request = TransferRequest { to: server.clone() };
+                let now: LeadershipTransferred = client.post("/v1/cluster/transfer", &request, None).await?;
+                if now.leader == now.before {
+                    output.note("the server already leads; nothing was changed");
+                }
+                output.result(&now, || format!("{} leads, server {}\n", harmless(&now.name), now.leader))?;
+            }
+            ClusterCommand::Upgrade => {
+                let nothing = serde_json::json!({});
+                let now: FeatureLevelRaised = client.post("/v1/cluster/upgrade", &nothing, None).await?;
+                if now.feature_level == now.before {
+                    let why = no_newer_level(now.feature_level, &client.get("/v1/nodes").await?);
+                    output.note(&format!("nothing was changed: {why}"));
+                }
+                output.result(&now, || format!("feature level {} is in force\n", now.feature_level))?;
+            }
+            ClusterCommand::HalfLife { time } => {
+                let request = ServiceHalfLife { half_life_ms: time.0 };
+                let now: ServiceHalfLife = client.post_repeatable("/v1/cluster/half-life", &request).await?;
+                output.result(&now, || format!("{}\n", faded(now.half_life_ms)))?;
+            }
+            ClusterCommand::Isolation { level } => {
+                let now: LeastIsolation =
+                    client.post_repeatable("/v1/cluster/isolation", &least_isolation(level)).await?;
+                output.result(&now, || format!("{}\n", isolated(now.least.as_deref())))?;
+            }
+            ClusterCommand::Network { network } => {
+                let now: WidestNetwork =
+                    client.post_repeatable("/v1/cluster/network", &widest_network(network)).await?;
+                output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
+            }
+            ClusterCommand::Retention(arguments) => {
+                let request = arguments.request();
+                let now: RetentionTimes = if request == RetentionTimes::default() {
+                    client.get("/v1/cluster/retention").await?
+                } else {
+                    if let Target::Local(_) = target {
+                        output.note(
+                            "a local cluster keeps these times until it stops; for lasting ones, set variables such as \
+                             GREY_RETAIN_LOGS",
+                        );
+                    }
+                    client.post_repeatable("/v1/cluster/retention", &request).await?
+                };
+                output.result(&now, || retention_text(&now))?;
+            }
+            ClusterCommand::Quota(arguments) => {
+                let request = arguments.request()?;
+                let now: QuotaLimits = if request.is_empty() {
+                    client.get("/v1/cluster/quota").await?
+                } else {
+                    client.post_repeatable("/v1/cluster/quota", &request).await?
+                };
+                output.result(&now, || format!("{}\n", limits_text(&now)))?;
+            }
+            ClusterCommand::Root { quorum } => {
+                let bytes = client.get_bytes("/v1/cluster/root").await?;
+                output.bytes(&root::asking(&bytes, *quorum)?)?;
+            }
+        }
+        Ok(0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upgrade_of_an_earlier_local_cluster_advises_a_restart() {
+        let local: NodeList = serde_json::from_str(r#"{"nodes": []}"#).unwrap();
+        assert_eq!(no_newer_level(NEWEST_FEATURE_LEVEL - 1, &local), EARLIER_LOCAL);
+        assert_eq!(no_newer_level(NEWEST_FEATURE_LEVEL, &local), "this version has no newer feature level");
+    }
+}

@@ -1,0 +1,16 @@
+//! Commands that manage a cluster and its tenants.
+
+mod backup;
+pub mod bench;
+pub mod cluster;
+pub mod doctor;
+pub mod node;
+mod servers;
+pub mod simulation;
+mod status;
+pub mod tenant;
+mod tenant_quota;
+pub mod tenant_usage;
+pub mod token;
+pub mod top;
+pub mod trust;

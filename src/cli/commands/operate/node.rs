@@ -1,0 +1,438 @@
+//! `grey node`: the machines of a cluster.
+
+use std::time::{Duration, Instant};
+
+use grey_api::{Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus};
+use grey_proof::utc;
+
+use super::servers::{keeps_up, stalled_removal};
+use crate::cli::connection::routes::path_of;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::keys::SHOWN_DIGITS;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::{interrupts, runtime};
+use crate::cli::units;
+
+/// Poll interval for a worker that drains.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time after `--wait` for the last request, which may meet an election.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+const CORDON_EXAMPLES: &str = "\
+Examples:
+  grey node cordon worker1
+  grey node uncordon worker1";
+const DRAIN_EXAMPLES: &str = "\
+Examples:
+  grey node drain worker1
+  grey node drain worker1 --wait 10m && ssh worker1 systemctl stop grey-worker
+
+Exits with 1 when it still holds work after that time, or when somebody uncordons it meanwhile. It stays cordoned:
+`grey node uncordon` gives it work again.";
+
+const QUARANTINE_EXAMPLES: &str = "\
+Examples:
+  grey node quarantine worker1
+  grey node release worker1
+
+It lasts 30 s, the next time a minute, and so on; then a few tasks have to succeed on the worker before it gets as many as before. To keep work
+away for as long as you like, cordon it.";
+
+const PROMOTE_EXAMPLES: &str = "\
+Examples:
+  grey node promote grey4
+
+A spare is a server that was started with --spare, or one that was lost for so long that a spare took its place. It also votes, without this
+command, once another server has been lost for 10 minutes (--replace-lost-after).";
+
+/// Subcommands of `grey node`.
+#[derive(clap::Subcommand)]
+pub enum NodeCommand {
+    /// List nodes, servers first
+    List,
+    /// Show a node
+    #[command(alias = "status")]
+    Show {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Give a worker no new tasks. Running tasks continue; others move to other workers
+    #[command(after_help = CORDON_EXAMPLES)]
+    Cordon {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Give a cordoned worker tasks again
+    Uncordon {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Cordon a worker, and wait until it runs nothing, so that you can stop it
+    #[command(after_help = DRAIN_EXAMPLES)]
+    Drain {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+        /// Maximum time to wait, such as 10m [default: unlimited]
+        #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+        wait: Option<u64>,
+    },
+    /// Give a worker no new tasks for a while, and then a few at first. Running tasks continue
+    #[command(after_help = QUARANTINE_EXAMPLES)]
+    Quarantine {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// End a worker's quarantine or probation, and forget earlier ones
+    Release {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when its lease ends
+    Block {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
+    Remove {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Make a spare server a voter, after it has caught up
+    #[command(after_help = PROMOTE_EXAMPLES)]
+    Promote {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Unblock a node
+    Unblock {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+}
+
+/// Short description of a node's state.
+pub fn doing(node: &NodeStatus) -> String {
+    let does = match (&node.presence, node.server) {
+        (Some(presence), _) => match node.health.as_deref() {
+            None | Some("active") => harmless(presence),
+            Some("suspect") if presence == "lost" => harmless(presence),
+            Some("probation") => format!("{}, on probation", harmless(presence)),
+            Some(health) => format!("{}, {}", harmless(presence), harmless(health)),
+        },
+        (None, Some(_)) if node.leads && node.replication.is_none() => "leads".to_owned(),
+        (None, Some(_)) => keeps_up(node.replication.as_ref()),
+        (None, None) => "not announced".to_owned(),
+    };
+    match (node.standing.as_str(), node.cordoned) {
+        ("admitted", false) if node.slots == Some(0) && node.presence.as_deref() == Some("present") => {
+            format!("{does}, {}", super::status::closed(node.closure.as_deref()).0)
+        }
+        ("admitted", false) => does,
+        ("admitted", true) => format!("{does}, cordoned"),
+        (standing, _) => harmless(standing),
+    }
+}
+
+fn listed(nodes: &[NodeStatus], wide: bool) -> String {
+    let row = |node: &NodeStatus| {
+        let number = node.server.map(|number| number.to_string());
+        let version = node.version.as_ref().zip(node.feature_level);
+        vec![
+            if wide { node.id.clone() } else { node.id.chars().take(SHOWN_DIGITS).collect() },
+            harmless(&node.name),
+            harmless(&node.role),
+            number.or_else(|| node.worker.clone()).unwrap_or_default(),
+            doing(node),
+            harmless(&node.tier),
+            node.held.map(|held| held.to_string()).unwrap_or_default(),
+            version.map(|(name, level)| format!("{}, level {level}", harmless(name))).unwrap_or_default(),
+            node.address.as_deref().map(harmless).unwrap_or_default(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
+    table(&["NODE", "NAME", "ROLE", "NUMBER", "STATE", "TIER", "HELD", "VERSION", "ADDRESS"], &rows)
+}
+
+fn described(node: &NodeStatus) -> String {
+    let number = node.server.map(|number| format!(" {number}")).or_else(|| {
+        let worker = node.worker.as_ref()?;
+        Some(format!(" {}", harmless(worker)))
+    });
+    let mut text = format!(
+        "node      {}\nname      {}\nrole      {}{}\nstate     {}, trusted as {}\n",
+        node.id,
+        harmless(&node.name),
+        harmless(&node.role),
+        number.unwrap_or_default(),
+        doing(node),
+        harmless(&node.tier),
+    );
+    if let Some(address) = &node.address {
+        text.push_str(&format!("address   {}\n", harmless(address)));
+    }
+    if let (Some(version), Some(level)) = (&node.version, node.feature_level) {
+        text.push_str(&format!("version   {}, understands feature level {level}\n", harmless(version)));
+    }
+    if let Some(held) = node.held {
+        text.push_str(&format!("work      {held} attempt(s)\n"));
+    }
+    if let Some(sandbox) = &node.sandbox {
+        text.push_str(&format!("sandbox   up to {}\n", harmless(sandbox)));
+    }
+    if let Some(missing) = &node.limits_missing {
+        text.push_str(&format!("          not limits: {}\n", harmless(missing)));
+    }
+    if let Some(missing) = &node.full_missing {
+        text.push_str(&format!("          not full: {}\n", harmless(missing)));
+    }
+    if let Some(appraisal) = &node.appraisal {
+        text.push_str(&evidence(appraisal));
+    }
+    if !node.shut_executors.is_empty() {
+        let shut: Vec<String> = node.shut_executors.iter().map(|executor| harmless(executor)).collect();
+        text.push_str(&format!(
+            "shut      {}: failed too often lately, tried again within a minute\n",
+            shut.join(", ")
+        ));
+    }
+    text
+}
+
+/// The evidence of a node: its claim, the verified facts, and the policy.
+fn evidence(appraisal: &NodeAppraisalStatus) -> String {
+    let time = |unix_ms| utc(unix_ms).unwrap_or_default();
+    let mut text = format!(
+        "evidence  {}, appraised {} under policy {}\n",
+        harmless(&appraisal.claimed),
+        time(appraisal.appraised_at_ms),
+        appraisal.policy.chars().take(SHOWN_DIGITS).collect::<String>(),
+    );
+    if appraisal.lab {
+        text.push_str("          it rests on a root of a laboratory, whose owner can forge it\n");
+    }
+    if !appraisal.note.is_empty() {
+        text.push_str(&format!("          {}\n", harmless(&appraisal.note)));
+    }
+    for (name, value) in &appraisal.claims {
+        text.push_str(&format!("          {}: {}\n", harmless(name), harmless(value)));
+    }
+    if let Some(until_ms) = appraisal.valid_until_ms {
+        text.push_str(&format!("          valid until {}\n", time(until_ms)));
+    }
+    text
+}
+
+/// Number of attempts that a node holds; 0 before its worker registers.
+fn held(node: &NodeStatus) -> u32 {
+    node.held.unwrap_or(0)
+}
+
+/// Like [`cordon_and_wait`], and gives up shortly after `wait_ms` if the cluster does not answer.
+async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, CliError> {
+    let limit = wait_ms
+        .map_or(Duration::MAX, |wait_ms| Duration::from_millis(wait_ms).saturating_add(LAST_ANSWER_TIMEOUT));
+    let drained = tokio::time::timeout(limit, cordon_and_wait(client, path, wait_ms, output)).await;
+    drained.map_err(|_| CliError::unreachable("the cluster has not answered within the time of --wait"))?
+}
+
+/// Cordons a worker and waits until it holds nothing, with its progress on a terminal.
+async fn cordon_and_wait(
+    client: &Client,
+    path: &str,
+    wait_ms: Option<u64>,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let mut interrupts = interrupts()?;
+    let begun = Instant::now();
+    let longest = wait_ms.map(Duration::from_millis);
+    let mut status: NodeStatus =
+        client.post_repeatable(&format!("{path}/cordon"), &serde_json::json!({})).await?;
+    let had_attempts = held(&status) > 0;
+    while status.cordoned && held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
+        let left = longest.map_or(POLL_INTERVAL, |longest| longest.saturating_sub(begun.elapsed()));
+        output.progress(&format!("{} attempt(s) remain", held(&status)));
+        let look = async {
+            tokio::time::sleep(POLL_INTERVAL.min(left)).await;
+            client.get::<NodeStatus>(path).await
+        };
+        status = tokio::select! {
+            looked = look => looked?,
+            _ = interrupts.recv() => {
+                output.progress("");
+                output.note("the node stays cordoned");
+                return Ok(INTERRUPTED);
+            }
+        };
+    }
+    output.progress("");
+    output.result(&status, || described(&status))?;
+    if !status.cordoned {
+        output.note("somebody has uncordoned the node meanwhile, so it takes tasks again");
+        return Ok(ANSWER_IS_NO);
+    }
+    if held(&status) == 0 {
+        if had_attempts && status.presence.as_deref() == Some("lost") {
+            output.note(
+                "the worker is lost, so its attempts did not finish there; tasks with retries run again",
+            );
+        }
+        output.note("no attempts remain, and the node stays cordoned");
+        return Ok(0);
+    }
+    output.note(&format!("{} attempt(s) remain, and the node stays cordoned", held(&status)));
+    Ok(ANSWER_IS_NO)
+}
+
+/// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's lease has ended.
+async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStatus, ClientError> {
+    let (path, mut said) = (format!("{path}/remove"), String::new());
+    loop {
+        match client.post(&path, &serde_json::json!({}), None).await {
+            Err(ClientError::Refused(problem))
+                if problem.code == ErrorCode::Conflict && problem.retry_after_ms.is_some() =>
+            {
+                if problem.detail != said {
+                    output.note(&format!("{}; waiting until Ctrl-C", harmless(&problem.detail)));
+                }
+                tokio::time::sleep(Duration::from_millis(problem.retry_after_ms.unwrap_or(0))).await;
+                said = problem.detail;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// Notes that a removed server cannot leave yet.
+async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Output) {
+    let Some(number) = removed.server else { return };
+    // The removal is accepted without this fact.
+    let Ok(ClusterStatus { servers, .. }) = client.get("/v1/cluster").await else { return };
+    let removed = servers.iter().find(|server| server.server == number);
+    if let Some(words) = removed.and_then(|removed| stalled_removal(removed, &servers)) {
+        output.note(&words);
+    }
+}
+
+/// Runs a subcommand of `grey node`.
+pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let path = |node: &str| path_of("nodes", node, "a node's name or identity");
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        let nothing = serde_json::json!({});
+        let one: NodeStatus = match command {
+            NodeCommand::List => {
+                let list: NodeList = client.get("/v1/nodes").await?;
+                output.results(&list.nodes, || listed(&list.nodes, output.is_wide()))?;
+                if list.nodes.is_empty() {
+                    output.note("a local cluster is one process; `grey cluster status` shows it");
+                }
+                return Ok(0);
+            }
+            NodeCommand::Show { node } => client.get(&path(node)?).await?,
+            NodeCommand::Drain { node, wait } => return drain(&client, &path(node)?, *wait, output).await,
+            NodeCommand::Cordon { node } => {
+                client.post_repeatable(&format!("{}/cordon", path(node)?), &nothing).await?
+            }
+            NodeCommand::Uncordon { node } => {
+                client.post_repeatable(&format!("{}/uncordon", path(node)?), &nothing).await?
+            }
+            NodeCommand::Quarantine { node } => {
+                client.post(&format!("{}/quarantine", path(node)?), &nothing, None).await?
+            }
+            NodeCommand::Release { node } => {
+                client.post(&format!("{}/release", path(node)?), &nothing, None).await?
+            }
+            NodeCommand::Block { node } => {
+                client.post(&format!("{}/block", path(node)?), &nothing, None).await?
+            }
+            NodeCommand::Remove { node } => {
+                let removed = remove(&client, &path(node)?, output).await?;
+                note_stalled_removal(&client, &removed, output).await;
+                removed
+            }
+            NodeCommand::Promote { node } => {
+                client.post(&format!("{}/promote", path(node)?), &nothing, None).await?
+            }
+            NodeCommand::Unblock { node } => {
+                client.post(&format!("{}/unblock", path(node)?), &nothing, None).await?
+            }
+        };
+        output.result(&one, || described(&one))?;
+        if one.standing == "leaving" && held(&one) > 0 {
+            output.note("the worker leaves once its attempts have ended; `grey node unblock` keeps it");
+        }
+        Ok(0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(standing: &str, presence: Option<&str>, server: Option<u64>, leads: bool) -> NodeStatus {
+        NodeStatus {
+            id: "0".repeat(64),
+            name: "n".to_owned(),
+            role: "worker".to_owned(),
+            standing: standing.to_owned(),
+            cordoned: false,
+            server,
+            leads,
+            address: None,
+            version: None,
+            feature_level: None,
+            tier: "software".to_owned(),
+            admitted_at_ms: 0,
+            worker: None,
+            presence: presence.map(str::to_owned),
+            health: None,
+            held: None,
+            slots: None,
+            closure: None,
+            shut_executors: Vec::new(),
+            replication: None,
+            sandbox: None,
+            limits_missing: None,
+            full_missing: None,
+            appraisal: None,
+        }
+    }
+
+    #[test]
+    fn node_state_shows_standing_before_presence_and_role() {
+        for (node, state) in [
+            (status("admitted", Some("present"), None, false), "present"),
+            (status("blocked", Some("present"), None, false), "blocked"),
+            (
+                NodeStatus { cordoned: true, ..status("admitted", Some("present"), None, false) },
+                "present, cordoned",
+            ),
+            (
+                NodeStatus { slots: Some(0), ..status("admitted", Some("present"), None, false) },
+                "present, disk full or stopping",
+            ),
+            (NodeStatus { cordoned: true, ..status("blocked", Some("lost"), None, false) }, "blocked"),
+            (status("admitted", None, Some(1), true), "leads"),
+            (status("admitted", None, Some(1), false), "follows"),
+            (status("leaving", None, Some(1), false), "leaving"),
+            (status("admitted", None, None, false), "not announced"),
+        ] {
+            assert_eq!(doing(&node), state);
+        }
+        for (presence, health, state) in [
+            ("present", "active", "present"),
+            ("present", "suspect", "present, suspect"),
+            ("present", "quarantined", "present, quarantined"),
+            ("present", "probation", "present, on probation"),
+            ("lost", "suspect", "lost"),
+            ("lost", "quarantined", "lost, quarantined"),
+        ] {
+            let health = Some(health.to_owned());
+            let node = NodeStatus { health, ..status("admitted", Some(presence), None, false) };
+            assert_eq!(doing(&node), state);
+        }
+        let text = listed(&[status("admitted", Some("present"), None, false)], false);
+        assert!(text.contains("000000000000  n"), "{text}");
+    }
+}

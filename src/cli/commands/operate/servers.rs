@@ -1,0 +1,138 @@
+//! Replication state of servers in words, for `grey node list`, `grey cluster status` and `grey doctor`.
+
+use grey_api::{ClusterStatus, ReplicationStatus, ServerStatus, losses_in_words};
+
+use crate::cli::clock::wall_ms;
+use crate::cli::output::harmless;
+
+/// A rounded time.
+fn about(time_ms: u64) -> String {
+    match time_ms / 1_000 {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} d", seconds / 86_400),
+    }
+}
+
+/// Replication state of a server in words.
+pub fn keeps_up(replication: Option<&ReplicationStatus>) -> String {
+    let Some(found) = replication else { return "follows".to_owned() };
+    let disk = if found.disk_full { ", disk full" } else { "" };
+    format!("{}{disk}", replicates(found))
+}
+
+fn replicates(found: &ReplicationStatus) -> String {
+    let so_far = found
+        .since_ms
+        .map_or_else(String::new, |since_ms| format!(" for {}", about(wall_ms().saturating_sub(since_ms))));
+    let lacks = match found.behind_entries {
+        0 => String::new(),
+        1 => ", 1 entry behind".to_owned(),
+        entries => format!(", {entries} entries behind"),
+    };
+    let state = match found.state.as_str() {
+        "leads" => return "leads".to_owned(),
+        "in_step" if found.spare => return "spare".to_owned(),
+        "in_step" => return "follows".to_owned(),
+        "snapshot" => "catching up by a snapshot".to_owned(),
+        other => harmless(other),
+    };
+    let spare = if found.spare { "spare, " } else { "" };
+    format!("{spare}{state}{so_far}{lacks}")
+}
+
+fn is_troubled(server: &ServerStatus) -> bool {
+    !matches!(server.replication.state.as_str(), "leads" | "in_step")
+}
+
+/// One line per server that does not keep up, then the spares and the number of losses that the cluster tolerates.
+pub fn in_lines(status: &ClusterStatus) -> Vec<String> {
+    let troubled = status.servers.iter().filter(|server| is_troubled(server));
+    let mut lines: Vec<String> = troubled
+        .map(|server| format!("{} is {}", harmless(&server.name), replicates(&server.replication)))
+        .collect();
+    let full = status.servers.iter().filter(|server| server.replication.disk_full);
+    lines.extend(full.map(|server| format!("the disk of {} is full", harmless(&server.name))));
+    lines.extend(status.servers.iter().filter(|server| server.refused).map(|server| {
+        let name = harmless(&server.name);
+        format!("the trust policy refuses {name}, so its certificate expires within 1 h; see `grey node show {name}`")
+    }));
+    let leaving = status.servers.iter().filter(|server| server.leaving);
+    lines.extend(leaving.map(|server| {
+        stalled_removal(server, &status.servers)
+            .unwrap_or_else(|| format!("{} is leaving", harmless(&server.name)))
+    }));
+    lines.extend(spares(&status.servers));
+    lines.extend(status.losses_tolerated.map(losses_in_words));
+    lines
+}
+
+/// The words for a voter that cannot leave yet, because the other voters that answer would be no majority.
+pub fn stalled_removal(removed: &ServerStatus, servers: &[ServerStatus]) -> Option<String> {
+    let is_lost = |server: &&ServerStatus| server.replication.state == "lost";
+    let others = servers.iter().filter(|server| server.server != removed.server && server.replication.votes);
+    let (lost, answering): (Vec<_>, Vec<_>) = others.partition(is_lost);
+    let is_stalled = removed.replication.votes && !is_lost(&removed) && lost.len() >= answering.len().max(1);
+    is_stalled.then(|| {
+        let lost: Vec<String> = lost.iter().map(|server| harmless(&server.name)).collect();
+        let (name, lost) = (harmless(&removed.name), lost.join(" or "));
+        format!("{name} leaves once {lost} is back or removed, because the others would be no majority")
+    })
+}
+
+/// The spares, and whether one can replace a lost server.
+fn spares(servers: &[ServerStatus]) -> Option<String> {
+    let ready = servers.iter().filter(|server| server.replication.spare && !is_troubled(server));
+    let ready: Vec<String> = ready.map(|server| harmless(&server.name)).collect();
+    let is_lost = |server: &ServerStatus| server.replication.votes && server.replication.state == "lost";
+    match (ready.as_slice(), servers.iter().any(is_lost)) {
+        ([], false) => None,
+        ([], true) => Some("no spare server can replace a lost server".to_owned()),
+        (ready, false) => Some(format!("spare: {}", ready.join(", "))),
+        (ready, true) => Some(format!("spare: {}, for a server that stays lost", ready.join(", "))),
+    }
+}
+
+/// Whether no server is lost, behind, refused or without room. A server that catches up by a snapshot needs nothing but time.
+pub fn are_well(status: &ClusterStatus) -> bool {
+    let is_ill =
+        |found: &ReplicationStatus| found.disk_full || matches!(found.state.as_str(), "lost" | "behind");
+    !status.servers.iter().any(|server| server.refused || is_ill(&server.replication))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lagging_server_shows_duration_and_missing_entries() {
+        let found = |state: &str, for_ms: u64, behind_entries: u64| {
+            let since_ms = Some(wall_ms() - for_ms);
+            keeps_up(Some(&ReplicationStatus {
+                state: state.to_owned(),
+                since_ms,
+                behind_entries,
+                votes: true,
+                spare: false,
+                disk_full: false,
+            }))
+        };
+        assert_eq!(found("in_step", 5_000, 3), "follows");
+        assert_eq!(found("lost", 60_500, 12), "lost for 60 s, 12 entries behind");
+        assert_eq!(found("lost", 600_500, 0), "lost for 10 min");
+        assert_eq!(found("behind", 8_000_000, 9), "behind for 2 h, 9 entries behind");
+        assert_eq!(found("snapshot", 200_000_000, 9), "catching up by a snapshot for 2 d, 9 entries behind");
+        let spare = |state: &str| ReplicationStatus {
+            state: state.to_owned(),
+            since_ms: None,
+            behind_entries: 0,
+            votes: false,
+            spare: true,
+            disk_full: false,
+        };
+        assert_eq!(keeps_up(Some(&spare("in_step"))), "spare");
+        assert_eq!(keeps_up(Some(&spare("lost"))), "spare, lost");
+        assert_eq!(keeps_up(None), "follows", "a server of before says nothing of it");
+    }
+}

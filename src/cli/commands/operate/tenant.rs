@@ -1,0 +1,217 @@
+//! `grey tenant`: manages the tenants of a cluster.
+
+use clap::builder::PossibleValuesParser;
+use grey_api::{SandboxName, TenantDefaults, TenantList, TenantRequest, TenantStatus};
+
+use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
+use super::tenant_quota::{LimitArguments, QUOTA_EXAMPLES, QuotaArguments, limits_text};
+use super::tenant_usage::{self, FairnessArguments, UsageArguments};
+use crate::cli::connection::routes::path_of;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::runtime;
+use crate::cli::units;
+
+/// A weight below this, in thousandths, is probably meant as a factor.
+const SMALL_WEIGHT: u32 = 100;
+
+/// Subcommands of `grey tenant`.
+#[derive(clap::Subcommand)]
+pub enum TenantCommand {
+    /// Create a tenant
+    Create(CreateArguments),
+    /// List tenants with their running and waiting tasks
+    List,
+    /// Show a tenant
+    Show {
+        /// Name of the tenant
+        name: String,
+    },
+    /// Change a tenant's quota and weight. Omitted values stay, but --rate also sets the burst
+    #[command(after_help = QUOTA_EXAMPLES)]
+    Quota(QuotaArguments),
+    /// Show the usage of tenants: tasks, processor time, memory, output, waiting time and cost
+    #[command(after_help = tenant_usage::USAGE_EXAMPLES)]
+    Usage(UsageArguments),
+    /// Show each tenant's fair share, and what it was owed and got
+    #[command(after_help = tenant_usage::FAIRNESS_HELP)]
+    Fairness(FairnessArguments),
+    /// Set the least sandbox level of a tenant's tasks. It applies to jobs that are submitted afterwards
+    Isolation {
+        /// Name of the tenant
+        name: String,
+        /// The level; `none` leaves it to the cluster's setting
+        #[arg(value_parser = PossibleValuesParser::new(SandboxName::ALL))]
+        level: String,
+    },
+    /// Set the widest network of a tenant's tasks at the sandbox level `full`. It applies to jobs that are submitted
+    /// afterwards
+    Network {
+        /// Name of the tenant
+        name: String,
+        /// The network; `default` leaves it to the cluster's setting
+        #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
+        network: String,
+    },
+    /// Suspend a tenant: new submissions are refused, existing tasks continue
+    Suspend {
+        /// Name of the tenant
+        name: String,
+    },
+    /// Resume a suspended tenant
+    Resume {
+        /// Name of the tenant
+        name: String,
+    },
+}
+
+/// Arguments of `grey tenant create`.
+#[derive(clap::Args)]
+pub struct CreateArguments {
+    /// Name of the tenant: lower-case letters, digits and hyphens
+    name: String,
+    /// Weight in the fair share, in thousandths
+    #[arg(long, default_value_t = 1_000, value_parser = units::weight, value_name = "THOUSANDTHS")]
+    weight: u32,
+    /// Default processor share of a task, such as 500m or 2 [default: 1]
+    #[arg(long, value_parser = units::cpu_millicores, value_name = "CORES")]
+    cpu: Option<u64>,
+    /// Default memory of a task [default: 64MiB]
+    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
+    memory: Option<u64>,
+    /// Default maximum run time of an attempt [default: 24h]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    timeout: Option<u64>,
+    /// Default maximum output of an attempt [default: 64MiB]
+    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
+    output_limit: Option<u64>,
+    /// Default priority of a task [default: 100]
+    #[arg(long, value_name = "LEVEL")]
+    priority: Option<u8>,
+    #[command(flatten)]
+    limits: LimitArguments,
+}
+
+impl CreateArguments {
+    fn request(&self) -> Result<TenantRequest, CliError> {
+        let usual = TenantDefaults::default();
+        Ok(TenantRequest {
+            name: self.name.clone(),
+            weight_milli: self.weight,
+            defaults: TenantDefaults {
+                cpu_millicores: self.cpu.unwrap_or(usual.cpu_millicores),
+                memory_bytes: self.memory.unwrap_or(usual.memory_bytes),
+                disk_bytes: usual.disk_bytes,
+                timeout_ms: self.timeout.unwrap_or(usual.timeout_ms),
+                output_limit_bytes: self.output_limit.unwrap_or(usual.output_limit_bytes),
+                priority: self.priority.unwrap_or(usual.priority),
+            },
+            quota: self.limits.request()?,
+        })
+    }
+}
+
+fn standing(tenant: &TenantStatus) -> String {
+    if tenant.suspended { "suspended" } else { "active" }.to_owned()
+}
+
+fn described(tenant: &TenantStatus) -> String {
+    let defaults = &tenant.defaults;
+    let least = tenant.least_isolation.as_deref();
+    let least = least.map_or(String::new(), |least| format!("sandbox   {}\n", isolated(Some(least))));
+    let widest = tenant.widest_network.as_deref();
+    let widest = widest.map_or(String::new(), |widest| format!("network   {}\n", networked(Some(widest))));
+    let stored = tenant.stored.unwrap_or_default();
+    let text = format!(
+        "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of \
+         processors and {} of memory\nstorage   {} of logs, {} of output files, {} of inputs\ndefaults  {}m of processors, {} of memory, timeout {}, output limit \
+         {}, priority {}\n",
+        harmless(&tenant.name),
+        standing(tenant),
+        tenant.weight_milli,
+        limits_text(&tenant.quota.in_force()),
+        tenant.waiting_tasks(),
+        tenant.running_tasks.unwrap_or(tenant.held_tasks),
+        tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores),
+        units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
+        units::shown_size(stored.logs_bytes),
+        units::shown_size(stored.results_bytes),
+        units::shown_size(stored.inputs_bytes),
+        defaults.cpu_millicores,
+        units::shown_size(defaults.memory_bytes),
+        units::shown_span(defaults.timeout_ms),
+        units::shown_size(defaults.output_limit_bytes),
+        defaults.priority,
+    );
+    text + &least + &widest
+}
+
+fn listed(tenants: &[TenantStatus]) -> String {
+    let row = |tenant: &TenantStatus| {
+        vec![
+            harmless(&tenant.name),
+            standing(tenant),
+            tenant.weight_milli.to_string(),
+            tenant.waiting_tasks().to_string(),
+            tenant.running_tasks.unwrap_or(tenant.held_tasks).to_string(),
+            format!("{}m", tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores)),
+            units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
+            limits_text(&tenant.quota.in_force()),
+        ]
+    };
+    let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
+    table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "QUOTA"], &rows)
+}
+
+/// Runs a subcommand of `grey tenant`.
+pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let path = |name: &str| path_of("tenants", name, "a tenant's name");
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        let nothing = serde_json::json!({});
+        let one: TenantStatus = match command {
+            TenantCommand::List => {
+                let list: TenantList = client.get("/v1/tenants").await?;
+                output.results(&list.tenants, || listed(&list.tenants))?;
+                return Ok(0);
+            }
+            TenantCommand::Usage(arguments) => return tenant_usage::usage(&client, arguments, output).await,
+            TenantCommand::Fairness(arguments) => {
+                return tenant_usage::fairness(&client, arguments, output).await;
+            }
+            TenantCommand::Create(arguments) => {
+                client.post("/v1/tenants", &arguments.request()?, None).await?
+            }
+            TenantCommand::Quota(arguments) => {
+                let path = format!("{}/quota", path(&arguments.name)?);
+                client.post_repeatable(&path, &arguments.request()?).await?
+            }
+            TenantCommand::Show { name } => client.get(&path(name)?).await?,
+            TenantCommand::Isolation { name, level } => {
+                client.post_repeatable(&format!("{}/isolation", path(name)?), &least_isolation(level)).await?
+            }
+            TenantCommand::Network { name, network } => {
+                client.post_repeatable(&format!("{}/network", path(name)?), &widest_network(network)).await?
+            }
+            TenantCommand::Suspend { name } => {
+                client.post_repeatable(&format!("{}/suspend", path(name)?), &nothing).await?
+            }
+            TenantCommand::Resume { name } => {
+                client.post_repeatable(&format!("{}/resume", path(name)?), &nothing).await?
+            }
+        };
+        output.result(&one, || described(&one))?;
+        let has_weight = matches!(command, TenantCommand::Create(_) | TenantCommand::Quota(_));
+        if has_weight && one.weight_milli < SMALL_WEIGHT {
+            output.note(&format!(
+                "the weight {} is that many thousandths of the usual one; 2000 counts double",
+                one.weight_milli
+            ));
+        }
+        if matches!(command, TenantCommand::Create(_)) {
+            output.note(&format!("next: grey token create NAME --role submitter --tenant {}", one.name));
+        }
+        Ok(0)
+    })
+}

@@ -1,0 +1,212 @@
+//! Options and texts for quotas of tenants.
+
+use std::collections::BTreeMap;
+
+use grey_api::{QuotaLimits, QuotaRequest, SubmissionRate};
+
+use crate::cli::error::CliError;
+use crate::cli::units;
+
+pub const QUOTA_EXAMPLES: &str = "\
+Examples:
+  grey tenant quota team-a --max-memory 64GiB --max-cpu 16 --max-concurrent 100
+  grey tenant quota team-a --max-devices gpu=2 --max-memory none
+  grey tenant quota team-a --queued 10000 --rate 500 --burst 5000
+  grey tenant quota team-a --weight 2000 --rate none";
+
+/// The largest amount that a quota can name. No cluster has as much.
+const UNLIMITED: u64 = 1 << 48;
+
+/// The limit of waiting tasks that every tenant has.
+const MAX_QUEUED_TASKS: u64 = 2_000_000;
+
+/// A limit, or none.
+type Limit = Choice<u64>;
+
+/// A value, or `none`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Choice<T>(Option<T>);
+
+/// Reads `none`, `unlimited`, or an amount.
+fn limit(text: &str, amount: fn(&str) -> Result<u64, String>) -> Result<Limit, String> {
+    match text {
+        "none" => Ok(Choice(None)),
+        "unlimited" => Ok(Choice(Some(UNLIMITED))),
+        text => {
+            let amount = amount(text).map_err(|error| format!("{error}; or write `none` or `unlimited`"))?;
+            Ok(Choice(Some(amount)))
+        }
+    }
+}
+
+fn size_limit(text: &str) -> Result<Limit, String> {
+    limit(text, units::size_bytes)
+}
+
+fn cpu_limit(text: &str) -> Result<Limit, String> {
+    limit(text, |text| {
+        let cores = text.strip_suffix("cores").or_else(|| text.strip_suffix("core"));
+        units::cpu_millicores(cores.unwrap_or(text).trim_end())
+    })
+}
+
+fn task_limit(text: &str) -> Result<Limit, String> {
+    limit(text, |text| text.parse().map_err(|_| format!("`{text}` is not a whole number of tasks")))
+}
+
+fn count_or_none(text: &str) -> Result<Limit, String> {
+    if text == "none" {
+        return Ok(Choice(None));
+    }
+    let count = text.parse().map_err(|_| format!("`{text}` is neither a whole number nor `none`"))?;
+    Ok(Choice(Some(count)))
+}
+
+fn burst(text: &str) -> Result<u64, String> {
+    text.parse()
+        .map_err(|_| format!("`{text}` is no whole number; `--rate` without `--burst` resets the burst"))
+}
+
+fn device_limit(text: &str) -> Result<(String, Limit), String> {
+    const HELP: &str = "a limit of devices is written KIND=COUNT, such as gpu=2 or gpu=none";
+    let (kind, count) = text.split_once('=').filter(|(kind, _)| !kind.is_empty()).ok_or(HELP)?;
+    let count = limit(count, |text| text.parse().map_err(|_| HELP.to_owned()))?;
+    Ok((kind.to_owned(), count))
+}
+
+/// Limits of a tenant, or of all tenants without their own.
+#[derive(clap::Args)]
+pub struct LimitArguments {
+    /// Maximum memory of the running tasks, such as 64GiB; `none` for the cluster's default
+    #[arg(long, value_parser = size_limit, value_name = "SIZE")]
+    max_memory: Option<Limit>,
+    /// Maximum processor share of the running tasks, such as 2.5; `none` for the cluster's default
+    #[arg(long, value_parser = cpu_limit, value_name = "CORES")]
+    max_cpu: Option<Limit>,
+    /// Maximum running tasks; `none` for the cluster's default
+    #[arg(long, value_parser = task_limit, value_name = "TASKS")]
+    max_concurrent: Option<Limit>,
+    /// Maximum stored content, such as 500GiB: logs, output files and inputs until their retention ends, and the output
+    /// limits of the running tasks; `none` for the cluster's default
+    #[arg(long, value_parser = size_limit, value_name = "SIZE")]
+    max_storage: Option<Limit>,
+    /// Maximum devices of the running tasks, such as gpu=2; `gpu=none` for the cluster's default
+    #[arg(long, value_parser = device_limit, value_name = "KIND=COUNT")]
+    max_devices: Vec<(String, Limit)>,
+    /// Maximum waiting tasks; `none` for the cluster's default
+    #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
+    queued: Option<Limit>,
+    /// Sustained submission rate, in tasks per second; `none` for the cluster's default. It also sets the burst
+    #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
+    rate: Option<Limit>,
+    /// Maximum burst, in tasks; it is set only together with --rate, and `--rate none` clears it [default: the tasks of one second]
+    #[arg(long, requires = "rate", value_parser = burst, value_name = "TASKS")]
+    burst: Option<u64>,
+}
+
+impl LimitArguments {
+    pub fn request(&self) -> Result<QuotaRequest, CliError> {
+        if self.burst.is_some() && self.rate == Some(Choice(None)) {
+            return Err(CliError::usage("--burst needs a rate, and --rate is `none`".to_owned()));
+        }
+        let rate =
+            |rate: u64| SubmissionRate { tasks_per_second: rate, burst_tasks: self.burst.unwrap_or(rate) };
+        let devices = self.max_devices.iter().map(|(kind, count)| (kind.clone(), count.0));
+        Ok(QuotaRequest {
+            queued_tasks: self.queued.map(|queued| queued.0),
+            rate: self.rate.map(|given| given.0.map(rate)),
+            max_memory_bytes: self.max_memory.map(|limit| limit.0),
+            max_cpu_units: self.max_cpu.map(|limit| limit.0),
+            max_concurrent_tasks: self.max_concurrent.map(|limit| limit.0),
+            max_storage_bytes: self.max_storage.map(|limit| limit.0),
+            max_devices: devices.collect::<BTreeMap<_, _>>(),
+            ..QuotaRequest::default()
+        })
+    }
+}
+
+/// Arguments of `grey tenant quota`.
+#[derive(clap::Args)]
+pub struct QuotaArguments {
+    /// Name of the tenant
+    pub name: String,
+    /// Weight in the fair share, in thousandths
+    #[arg(long, value_parser = units::weight, value_name = "THOUSANDTHS")]
+    weight: Option<u32>,
+    #[command(flatten)]
+    limits: LimitArguments,
+}
+
+impl QuotaArguments {
+    pub fn request(&self) -> Result<QuotaRequest, CliError> {
+        let request = QuotaRequest { weight_milli: self.weight, ..self.limits.request()? };
+        if request.is_empty() {
+            let error = CliError::usage("give at least one limit, or --weight".to_owned());
+            return Err(error.hint("`grey tenant show NAME` shows the limits in force"));
+        }
+        Ok(request)
+    }
+}
+
+/// The limits in force, in words.
+pub fn limits_text(limits: &QuotaLimits) -> String {
+    let within = |limit: Option<u64>| limit.filter(|limit| *limit < UNLIMITED);
+    let mut said: Vec<String> = Vec::new();
+    said.extend(within(limits.max_concurrent_tasks).map(|tasks| format!("{tasks} task(s) may run")));
+    said.extend(within(limits.max_cpu_units).map(|cpu| format!("{cpu}m of processors")));
+    said.extend(within(limits.max_memory_bytes).map(|size| format!("{} of memory", units::shown_size(size))));
+    said.extend(
+        within(limits.max_storage_bytes).map(|size| format!("{} of storage", units::shown_size(size))),
+    );
+    let devices = limits.max_devices.iter().filter(|(_, count)| **count < UNLIMITED);
+    said.extend(devices.map(|(kind, count)| format!("{count} {kind}")));
+    let queued = limits.max_queued_tasks.filter(|queued| *queued < MAX_QUEUED_TASKS);
+    said.extend(queued.map(|queued| format!("{queued} task(s) may wait")));
+    said.extend(limits.max_tasks_per_second.map(|rate| format!("{rate} task(s) a second")));
+    said.extend(limits.max_burst_tasks.map(|burst| format!("{burst} at once")));
+    if said.is_empty() { "no limits".to_owned() } else { said.join("; ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_read_with_their_units() {
+        assert_eq!(size_limit("64GiB"), Ok(Choice(Some(64 << 30))));
+        for cores in ["2.5", "2.5 cores", "2500m"] {
+            assert_eq!(cpu_limit(cores), Ok(Choice(Some(2_500))), "{cores}");
+        }
+        assert_eq!(task_limit("none"), Ok(Choice(None)));
+        assert_eq!(device_limit("gpu=unlimited"), Ok(("gpu".to_owned(), Choice(Some(UNLIMITED)))));
+        for wrong in ["64", "all", ""] {
+            assert!(size_limit(wrong).is_err(), "{wrong}");
+        }
+        assert!(device_limit("gpu").is_err() && device_limit("=2").is_err() && task_limit("-1").is_err());
+    }
+
+    #[test]
+    fn quota_of_an_earlier_server_is_shown() {
+        let earlier = r#"{"queued_tasks": 500, "rate": {"tasks_per_second": 50, "burst_tasks": 400}}"#;
+        let quota: grey_api::TenantQuota = serde_json::from_str(earlier).unwrap();
+        assert_eq!(limits_text(&quota.in_force()), "500 task(s) may wait; 50 task(s) a second; 400 at once");
+    }
+
+    #[test]
+    fn limits_without_effect_are_not_shown() {
+        let limits = QuotaLimits {
+            max_memory_bytes: Some(UNLIMITED),
+            max_concurrent_tasks: Some(8),
+            max_devices: BTreeMap::from([("gpu".to_owned(), 2)]),
+            ..QuotaLimits::default()
+        };
+        assert_eq!(limits_text(&limits), "8 task(s) may run; 2 gpu");
+        assert_eq!(limits_text(&QuotaLimits::default()), "no limits");
+        let rate = QuotaLimits {
+            max_tasks_per_second: Some(5),
+            max_burst_tasks: Some(50),
+            ..QuotaLimits::default()
+        };
+        assert_eq!(limits_text(&rate), "5 task(s) a second; 50 at once");
+    }
+}

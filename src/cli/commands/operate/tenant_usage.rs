@@ -1,0 +1,367 @@
+//! `grey tenant usage` and `grey tenant fairness`: reports on what tenants used, were owed and got.
+
+use std::path::{Path, PathBuf};
+
+use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, percent_encoded};
+use grey_proof::{Proof, utc, utc_ms};
+
+use crate::cli::clock::time_ms;
+use crate::cli::error::CliError;
+use crate::cli::files::atomic_file::AtomicFile;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::units;
+
+pub const USAGE_EXAMPLES: &str = "\
+Examples:
+  grey tenant usage --month 2026-11                       a bill for each tenant
+  grey tenant usage --tenant team-a --by day --from 7d
+  grey tenant usage --by label:project --csv > usage.csv
+  grey tenant usage --month 2026-11 --tenant team-a --proofs bill.jsonl
+  grey verify --root root.json bill.jsonl                 anywhere: the same sums, from signed reports only
+
+An attempt counts in the period in which it ended. Processor time and peak memory are the figures that workers sign. An
+attempt that failed because of the cluster costs nothing.";
+
+pub const FAIRNESS_HELP: &str = "\
+A tenant's fair share is its weight over the weights of all active tenants. Over the period, a tenant was owed its fair
+share, or less while its tasks asked for less; the others were owed the rest. The index is 1 when all tenants got the same
+part of what they were owed.";
+
+/// Arguments of `grey tenant usage`.
+#[derive(clap::Args)]
+pub struct UsageArguments {
+    /// Begin of the period: a date, a time in UTC, or a duration before now [default: 30 days before its end]
+    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    from: Option<u64>,
+    /// End of the period, which does not belong to it [default: now]
+    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    to: Option<u64>,
+    /// A whole month in UTC, such as 2026-11
+    #[arg(long, value_parser = month, value_name = "MONTH", conflicts_with_all = ["from", "to"])]
+    month: Option<(u64, u64)>,
+    /// Only this tenant
+    #[arg(long, short, value_name = "NAME")]
+    tenant: Option<String>,
+    /// A row for each day, submitter, label (all labels of a job) or label:NAME
+    #[arg(long, value_name = "GROUP")]
+    by: Option<String>,
+    /// Write comma-separated values, for spreadsheets
+    #[arg(long)]
+    csv: bool,
+    /// Also write the proof of each attempt to a file, for `grey verify`
+    #[arg(long, value_name = "FILE")]
+    proofs: Option<PathBuf>,
+}
+
+/// Arguments of `grey tenant fairness`.
+#[derive(clap::Args)]
+pub struct FairnessArguments {
+    /// Length of the period that ends now
+    #[arg(long, value_parser = units::duration_ms, default_value = "1h", value_name = "TIME")]
+    over: u64,
+}
+
+/// The begin of a month and of the next one, in milliseconds since 1970.
+fn month(text: &str) -> Result<(u64, u64), String> {
+    let wrong = || format!("`{}` is not a month; write 2026-11", harmless(text));
+    let (year, month) = text.trim().split_once('-').ok_or_else(wrong)?;
+    let year: u32 = year.parse().ok().filter(|year| (1970..9999).contains(year)).ok_or_else(wrong)?;
+    let month: u32 = month.parse().ok().filter(|month| (1..=12).contains(month)).ok_or_else(wrong)?;
+    let begin = |year: u32, month: u32| utc_ms(&format!("{year:04}-{month:02}-01T00:00:00.000Z"));
+    let next = if month == 12 { begin(year + 1, 1) } else { begin(year, month + 1) };
+    begin(year, month).zip(next).ok_or_else(wrong)
+}
+
+impl UsageArguments {
+    fn path(&self) -> String {
+        self.query("/v1/usage", self.by.as_ref())
+    }
+
+    /// The path of the proofs of a report.
+    fn path_of_proofs(&self, report: &UsageReport) -> String {
+        let exact = UsageArguments {
+            from: Some(report.from_ms),
+            to: Some(report.until_ms),
+            month: None,
+            tenant: self.tenant.clone(),
+            by: None,
+            csv: false,
+            proofs: None,
+        };
+        exact.query("/v1/usage/proofs", None)
+    }
+
+    fn query(&self, path: &str, by: Option<&String>) -> String {
+        let (from_ms, until_ms) = match self.month {
+            Some((from_ms, until_ms)) => (Some(from_ms), Some(until_ms)),
+            None => (self.from, self.to),
+        };
+        let times = [("from_ms", from_ms), ("until_ms", until_ms)];
+        let times = times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?)));
+        let texts = [("tenant", self.tenant.as_ref()), ("by", by)];
+        let texts =
+            texts.into_iter().filter_map(|(name, text)| Some(format!("{name}={}", percent_encoded(text?))));
+        format!("{path}?{}", times.chain(texts).collect::<Vec<_>>().join("&"))
+    }
+}
+
+/// Hours with 2 decimals, rounded. Less than 0.1 hours have 4, so that a first trial does not show only zeros.
+fn hours(thousandths_of_a_second: u64) -> String {
+    if (1..360_000).contains(&thousandths_of_a_second) {
+        return format!("0.{:04}", (thousandths_of_a_second + 180) / 360);
+    }
+    let hundredths = (u128::from(thousandths_of_a_second) + 18_000) / 36_000;
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
+}
+
+/// GiB hours of MiB seconds.
+fn gib_hours(mib_s: u64) -> String {
+    hours(u64::try_from(u128::from(mib_s) * 1_000 / 1_024).unwrap_or(u64::MAX))
+}
+
+fn money(micros: u64) -> String {
+    let hundredths = (u128::from(micros) + 5_000) / 10_000;
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
+}
+
+fn mean_wait(row: &UsageRow) -> String {
+    row.waiting_ms
+        .saturating_mul(1_000)
+        .checked_div(row.started)
+        .map_or_else(|| "-".to_owned(), units::shown_time)
+}
+
+fn total(rows: &[UsageRow]) -> UsageRow {
+    let mut total = UsageRow { tenant: "total".to_owned(), ..UsageRow::default() };
+    for row in rows {
+        let sums = [
+            (&mut total.completed, row.completed),
+            (&mut total.failed, row.failed),
+            (&mut total.cancelled, row.cancelled),
+            (&mut total.cpu_ms, row.cpu_ms),
+            (&mut total.memory_mib_s, row.memory_mib_s),
+            (&mut total.output_bytes, row.output_bytes),
+            (&mut total.started, row.started),
+            (&mut total.waiting_ms, row.waiting_ms),
+        ];
+        sums.into_iter().for_each(|(sum, part)| *sum = sum.saturating_add(part));
+        if let Some(cost) = row.cost_micros {
+            total.cost_micros = Some(total.cost_micros.unwrap_or_default().saturating_add(cost));
+        }
+    }
+    total
+}
+
+/// The report as a table.
+pub fn shown(report: &UsageReport, by: Option<&str>) -> String {
+    let mut header = vec!["TENANT".to_owned()];
+    header.extend(by.map(|by| harmless(by.strip_prefix("label:").unwrap_or(by)).to_uppercase()));
+    let columns = ["COMPLETED", "FAILED", "CPU HOURS", "GIB HOURS", "OUTPUT", "MEAN WAIT"];
+    header.extend(columns.map(str::to_owned));
+    header.extend(report.currency.as_ref().map(|currency| format!("COST {currency}")));
+    let row = |row: &UsageRow| {
+        let mut cells = vec![harmless(&row.tenant)];
+        if by.is_some() {
+            let group = row.group.as_deref().filter(|group| !group.is_empty());
+            cells.push(group.map_or_else(|| "-".to_owned(), harmless));
+        }
+        cells.extend([row.completed.to_string(), row.failed.to_string()]);
+        cells.extend([hours(row.cpu_ms), gib_hours(row.memory_mib_s)]);
+        cells.extend([units::shown_size(row.output_bytes), mean_wait(row)]);
+        cells.extend(row.cost_micros.map(money));
+        cells
+    };
+    let total = (report.rows.len() > 1).then(|| total(&report.rows));
+    let rows: Vec<Vec<String>> = report.rows.iter().chain(&total).map(row).collect();
+    table(&header.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
+}
+
+/// A cell of a CSV file. Spreadsheets take text that begins like a formula as text after an apostrophe.
+fn cell(text: &str) -> String {
+    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']);
+    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
+    if text.contains(['"', ',', '\n', '\r', ';']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
+    }
+}
+
+fn csv(report: &UsageReport) -> String {
+    let mut lines = "tenant,group,completed,failed,cancelled,cpu_ms,memory_mib_s,reserved_cpu_ms,\
+                     reserved_memory_mib_s,output_bytes,started,waiting_ms,cost,currency\r\n"
+        .to_owned();
+    for row in &report.rows {
+        let numbers = [
+            row.completed,
+            row.failed,
+            row.cancelled,
+            row.cpu_ms,
+            row.memory_mib_s,
+            row.reserved_cpu_ms,
+            row.reserved_memory_mib_s,
+            row.output_bytes,
+            row.started,
+            row.waiting_ms,
+        ];
+        let cost = row.cost_micros.map(|micros| format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000));
+        let texts = [cell(&row.tenant), cell(row.group.as_deref().unwrap_or_default())];
+        let cells = texts
+            .into_iter()
+            .chain(numbers.map(|number| number.to_string()))
+            .chain([cost.unwrap_or_default(), report.currency.clone().unwrap_or_default()]);
+        lines.push_str(&cells.collect::<Vec<_>>().join(","));
+        lines.push_str("\r\n");
+    }
+    lines
+}
+
+/// A time in UTC, to the minute.
+fn minute(time_ms: u64) -> String {
+    let time = utc(time_ms).unwrap_or_default();
+    time.get(..16).unwrap_or_default().replace('T', " ")
+}
+
+/// Writes the proofs behind a report to a file, one per line.
+async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) -> Result<(), CliError> {
+    let proofs = write_proofs(client, path, AtomicFile::named(file)?, output).await?;
+    let sums = if proofs > 1 { "sums them up" } else { "checks it" };
+    output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
+    Ok(())
+}
+
+/// Returns the number of proofs.
+async fn write_proofs(
+    client: &Client,
+    path: &str,
+    mut file: AtomicFile,
+    output: &Output,
+) -> Result<u64, CliError> {
+    let (mut after, mut proofs) = (String::new(), 0_u64);
+    loop {
+        let page = client.get_bytes(&format!("{path}{after}")).await?;
+        let lines = page.trim_ascii_end();
+        let Some(last) = lines.rsplit(|byte| *byte == b'\n').next().filter(|line| !line.is_empty()) else {
+            break;
+        };
+        let last = Proof::decode(last)
+            .map_err(|error| CliError::failed(format!("the cluster sent an invalid proof: {error}")))?;
+        let (report, leaf) = last.place();
+        after = format!("&after={report}.{leaf}");
+        proofs += lines.split(|byte| *byte == b'\n').count() as u64;
+        file.write(&page)?;
+        output.progress(&format!("{proofs} proof(s)"));
+    }
+    file.finish()?;
+    Ok(proofs)
+}
+
+fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
+    if let Some(before) = before_ms.map(minute) {
+        output.line_on_stderr(&format!(
+            "usage before {before} UTC may be missing: its records have expired (--retain-history)"
+        ));
+    }
+}
+
+/// Runs `grey tenant usage`.
+pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
+    let report: UsageReport = client.get(&arguments.path()).await?;
+    output.note(&match minute(report.from_ms) {
+        from if report.from_ms > crate::cli::clock::wall_ms() => {
+            format!("the period begins in the future, at {from} UTC")
+        }
+        from => format!("from {from} to {} UTC", minute(report.until_ms)),
+    });
+    warn_if_incomplete(report.incomplete_before_ms, output);
+    if let Some(file) = &arguments.proofs {
+        save_proofs(client, &arguments.path_of_proofs(&report), file, output).await?;
+    }
+    if arguments.csv {
+        output.bytes(csv(&report).as_bytes())?;
+    } else {
+        output.result(&report, || shown(&report, arguments.by.as_deref().filter(|by| *by != "tenant")))?;
+    }
+    Ok(0)
+}
+
+fn percent(part: u64, whole: u64) -> String {
+    match (u128::from(part) * 100 + u128::from(whole) / 2).checked_div(whole.into()) {
+        Some(percent) => format!("{percent} %"),
+        None => "-".to_owned(),
+    }
+}
+
+fn fair(report: &FairnessReport) -> String {
+    let row = |tenant: &TenantFairness| {
+        vec![
+            harmless(&tenant.name),
+            tenant.weight_milli.to_string(),
+            format!("{}m", tenant.share_cpu_millicores),
+            units::shown_size(tenant.share_memory_bytes),
+            hours(tenant.owed_cpu_ms),
+            hours(tenant.got_cpu_ms),
+            percent(tenant.got_cpu_ms, tenant.owed_cpu_ms),
+            gib_hours(tenant.owed_memory_mib_s),
+            gib_hours(tenant.got_memory_mib_s),
+        ]
+    };
+    let rows: Vec<Vec<String>> = report.tenants.iter().map(row).collect();
+    let header =
+        ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT CPU h", "", "OWED GiB h", "GOT GiB h"];
+    let index = match report.fairness_index {
+        Some(index) => format!("Jain's index: {index:.3}"),
+        None if report.tenants.iter().any(|tenant| tenant.owed_cpu_ms > 0) => {
+            "no tenant got any of what it was owed; `grey task explain TASK` says why a task waits".to_owned()
+        }
+        None => {
+            "no share was owed: tenants had no work in this period, or no worker takes tasks now".to_owned()
+        }
+    };
+    format!("{}\n{index}\n", table(&header, &rows))
+}
+
+/// Runs `grey tenant fairness`.
+pub async fn fairness(
+    client: &Client,
+    arguments: &FairnessArguments,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let report: FairnessReport = client.get(&format!("/v1/fairness?over_ms={}", arguments.over)).await?;
+    warn_if_incomplete(report.incomplete_before_ms, output);
+    output.result(&report, || fair(&report))?;
+    output.note(
+        "the owed amounts assume the present workers and weights, and ignore quotas, devices and constraints",
+    );
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn month_begins_at_its_first_day_and_ends_at_the_next_ones() {
+        assert_eq!(month("2025-12"), Ok((1_764_547_200_000, 1_767_225_600_000)));
+        assert_eq!(month("2024-02").map(|(from, to)| (to - from) / 86_400_000), Ok(29));
+        for wrong in ["2025-13", "2025", "12-2025", "december", ""] {
+            assert!(month(wrong).unwrap_err().contains("2026-11"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn amounts_are_rounded_and_small_ones_have_4_decimals() {
+        assert_eq!([hours(3_600_000), hours(378_000), hours(377_999)], ["1.00", "0.11", "0.10"]);
+        assert_eq!([hours(0), hours(18_000), hours(359_999)], ["0.00", "0.0050", "0.1000"]);
+        assert_eq!(gib_hours(1_024 * 3_600 * 3), "3.00");
+        assert_eq!([money(1_234_567), money(4_999)], ["1.23", "0.00"]);
+        assert_eq!([percent(1, 3), percent(1, 0)], ["33 %", "-"]);
+    }
+
+    #[test]
+    fn csv_keeps_text_of_users_as_text() {
+        assert_eq!(cell("a,\"b\""), "\"a,\"\"b\"\"\"");
+        assert_eq!(cell("=1+1"), "'=1+1");
+        assert_eq!(cell("plain"), "plain");
+    }
+}

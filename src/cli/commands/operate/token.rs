@@ -1,0 +1,203 @@
+//! `grey token`: manages access tokens.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use grey_api::{
+    Client, ErrorCode, JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList,
+    TokenRequest, TokenStatus,
+};
+use grey_proof::{Digest, SigningKey};
+
+use crate::cli::clock::{until, wall_ms};
+use crate::cli::connection::routes::path_of;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::runtime;
+use crate::cli::units;
+
+/// Number of digits of a token's identity in a table, enough to revoke it.
+const SHOWN_DIGITS: usize = 12;
+/// The most bytes that are read of a key file.
+const MAX_KEY_BYTES: u64 = 256;
+
+/// Subcommands of `grey token`.
+#[derive(clap::Subcommand)]
+#[command(after_help = "\
+Examples:
+  grey token create ci --role submitter --tenant acme --valid 90d > token
+  grey context add production https://grey.example.com:7654 --ca ca.pem --token-file token
+  grey token revoke 3f9a0c51d2e7
+  grey token list --join
+  grey token create ada --role operator --root-key root.key > token
+
+Roles: viewer sees what a tenant's jobs do; submitter submits and changes them, too; tenant-admin makes the tenant's tokens, too;
+operator runs the cluster; auditor sees all work and the cluster, and changes nothing; audit-reader reads the audit log
+and nothing else.")]
+pub enum TokenCommand {
+    /// Create a token, and print it once; the cluster stores only its digest
+    Create(CreateArguments),
+    /// List tokens, without their secrets
+    List {
+        /// List join tokens that no node has used
+        #[arg(long)]
+        join: bool,
+    },
+    /// Revoke a token
+    Revoke {
+        /// The token's identity, or its first digits
+        id: String,
+        /// Revoke a join token
+        #[arg(long)]
+        join: bool,
+    },
+}
+
+/// Arguments of `grey token create`.
+#[derive(clap::Args)]
+pub struct CreateArguments {
+    /// Name of the token's owner, recorded as submitter
+    name: String,
+    /// Role: viewer, submitter, tenant-admin, operator, auditor or audit-reader
+    #[arg(long, value_name = "ROLE")]
+    role: Role,
+    /// Tenant of the token [default: that of the token in use] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT")]
+    tenant: Option<String>,
+    /// Lifetime of the token
+    #[arg(long, default_value = "90d", value_parser = units::duration_ms, value_name = "TIME")]
+    valid: u64,
+    /// Create an operator's token with the cluster's root key, without another token
+    #[arg(long, value_name = "FILE", conflicts_with = "tenant")]
+    root_key: Option<PathBuf>,
+}
+
+/// The request for an operator's token, signed with the root key in a file.
+fn root_login(arguments: &CreateArguments, file: &Path) -> Result<RootLoginRequest, CliError> {
+    if arguments.role != Role::Operator {
+        let error = CliError::usage("`--root-key` creates only a token of the role operator");
+        return Err(error.hint("write `--role operator`, and create other tokens with that one"));
+    }
+    let mut bytes = Vec::new();
+    let read = File::open(file)
+        .and_then(|opened| crate::cli::files::reading::as_utf8(opened.take(MAX_KEY_BYTES)))
+        .and_then(|mut text| text.read_to_end(&mut bytes));
+    read.map_err(|error| CliError::io("read", file.display(), &error))?;
+    let seed: Digest = String::from_utf8_lossy(&bytes).trim().parse().map_err(|_| {
+        CliError::usage(format!("{} is no root key: a key has 64 hexadecimal digits", file.display()))
+            .hint("name the file `root.key` of `grey cluster init`")
+    })?;
+    Ok(RootLoginRequest::signed(
+        &SigningKey::from_seed(seed.0),
+        arguments.name.clone(),
+        arguments.valid,
+        wall_ms(),
+    ))
+}
+
+fn shown_id(id: &str, wide: bool) -> String {
+    if wide { id.to_owned() } else { id.chars().take(SHOWN_DIGITS).collect() }
+}
+
+fn expiry(is_expired: bool, at_ms: u64) -> String {
+    if is_expired { "expired".to_owned() } else { until(at_ms) }
+}
+
+fn listed_to_join(tokens: &[JoinTokenStatus], wide: bool) -> String {
+    let row = |token: &JoinTokenStatus| {
+        let id = shown_id(&token.id, wide);
+        vec![id, harmless(&token.role), expiry(token.expired, token.expires_at_ms)]
+    };
+    table(&["TOKEN", "ROLE", "EXPIRES"], &tokens.iter().map(row).collect::<Vec<_>>())
+}
+
+fn listed(tokens: &[TokenStatus], wide: bool) -> String {
+    let row = |token: &TokenStatus| {
+        vec![
+            shown_id(&token.id, wide),
+            harmless(&token.name),
+            harmless(token.role_name()),
+            token.tenant.as_deref().map(harmless).unwrap_or_default(),
+            expiry(token.expired, token.expires_at_ms),
+            harmless(&token.created_by),
+        ]
+    };
+    let rows: Vec<Vec<String>> = tokens.iter().map(row).collect();
+    table(&["TOKEN", "NAME", "ROLE", "TENANT", "EXPIRES", "MADE BY"], &rows)
+}
+
+/// Names the identities of the tokens with this name, if no token has it as its identity.
+async fn with_identities(client: &Client, name: &str, mut error: CliError) -> CliError {
+    if error.code != Some(ErrorCode::NotFound.name()) {
+        return error;
+    }
+    let tokens = client.get::<TokenList>("/v1/tokens").await.map(|list| list.tokens).unwrap_or_default();
+    let ids: Vec<String> =
+        tokens.iter().filter(|token| token.name == name).map(|token| shown_id(&token.id, false)).collect();
+    if ids.is_empty() {
+        return error;
+    }
+    error.message =
+        format!("`{}` is the name of a token, not its identity; nothing was revoked", harmless(name));
+    error.hint(format!("`grey token revoke` takes the identity: {}", ids.join(", ")))
+}
+
+/// Runs a subcommand of `grey token`.
+pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        match command {
+            TokenCommand::Create(arguments) => {
+                // The name is the token's identity, and the token itself would be lost.
+                output.must_not_be_names()?;
+                let usual = || target.tenant().filter(|_| arguments.role.is_of_a_tenant());
+                let request = TokenRequest {
+                    name: arguments.name.clone(),
+                    role: arguments.role,
+                    tenant: arguments.tenant.clone().or_else(usual),
+                    valid_ms: arguments.valid,
+                };
+                let created: TokenCreated = match &arguments.root_key {
+                    Some(file) => client.post("/v1/login/root", &root_login(arguments, file)?, None).await?,
+                    None => client.post("/v1/tokens", &request, None).await?,
+                };
+                output.result(&created, || format!("{}\n", created.token))?;
+                let status = &created.status;
+                let tenant = status.tenant.as_ref().map(|tenant| format!(" of tenant {tenant}"));
+                output.note(&format!(
+                    "token {} of the role {}{}, valid for {}; it is not shown again",
+                    status.id.chars().take(SHOWN_DIGITS).collect::<String>(),
+                    harmless(status.role_name()),
+                    tenant.unwrap_or_default(),
+                    units::shown_span(arguments.valid),
+                ));
+            }
+            TokenCommand::List { join: true } => {
+                let list: JoinTokenList = client.get("/v1/join-tokens").await?;
+                output.results(&list.tokens, || listed_to_join(&list.tokens, output.is_wide()))?;
+            }
+            TokenCommand::Revoke { id, join: true } => {
+                let wanted = "the identity of a join token; `grey token list --join` shows them";
+                let revoked: JoinTokenStatus = client.delete(&path_of("join-tokens", id, wanted)?).await?;
+                output.result(&revoked, || format!("{}\n", revoked.id))?;
+                output.note(&format!("revoked a join token of the role {}", harmless(&revoked.role)));
+            }
+            TokenCommand::List { join: false } => {
+                let list: TokenList = client.get("/v1/tokens").await?;
+                output.results(&list.tokens, || listed(&list.tokens, output.is_wide()))?;
+            }
+            TokenCommand::Revoke { id, join: false } => {
+                let path = path_of("tokens", id, "the identity of a token; `grey token list` shows them")?;
+                let revoked: TokenStatus = match client.delete(&path).await {
+                    Ok(revoked) => revoked,
+                    Err(error) => return Err(with_identities(&client, id, error.into()).await),
+                };
+                output.result(&revoked, || format!("{}\n", revoked.id))?;
+                output.note(&format!("revoked token `{}`", harmless(&revoked.name)));
+            }
+        }
+        Ok(0)
+    })
+}

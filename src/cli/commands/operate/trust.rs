@@ -1,0 +1,118 @@
+//! `grey trust`: the trust policy, and the appraisal of evidence.
+
+use std::path::{Path, PathBuf};
+
+use grey_api::{TrustPolicyChange, TrustPolicyStatus};
+
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::CliError;
+use crate::cli::files::reading::read_policy_text;
+use crate::cli::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
+use crate::cli::output::{Output, harmless};
+use crate::cli::system::runtime;
+
+/// The default policy as a file. A file that sets nothing is refused.
+const DEFAULT_POLICY: &str =
+    "# The default policy: any binary, and no hardware.\nminimum_tier = \"software\"\n";
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  grey trust policy check trust.toml       explain the file, offline
+  grey trust policy set trust.toml
+  grey trust policy set --default          allow any binary again
+  grey node show worker1                   the evidence of a node, and the verdict on it";
+
+/// Subcommands of `grey trust`.
+#[derive(clap::Subcommand)]
+pub enum TrustCommand {
+    /// Show, check and replace the trust policy: the evidence that nodes need
+    #[command(subcommand)]
+    Policy(PolicyCommand),
+    /// Appraise a recorded quote of an SGX enclave, a TDX trust domain or a TPM, offline
+    #[command(hide = IS_ABSENT)]
+    Appraise(AppraiseArguments),
+}
+
+/// Subcommands of `grey trust policy`.
+#[derive(clap::Subcommand)]
+pub enum PolicyCommand {
+    /// Print the cluster's trust policy
+    Show,
+    /// Check a policy file and explain it, offline; exits with 1 if it has errors
+    #[command(hide = IS_ABSENT)]
+    Check(PolicyFile),
+    /// Replace the cluster's trust policy. Nodes renew their certificates within a minute, and are appraised under it
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// The policy file, TOML
+        #[arg(value_name = "FILE", required_unless_present = "default")]
+        file: Option<PathBuf>,
+        /// Set the default policy, which allows any binary and verifies no hardware
+        #[arg(long, conflicts_with = "file")]
+        default: bool,
+    },
+}
+
+/// Whether a value is more than empty tables and lists.
+fn has_setting(value: &toml::Value) -> bool {
+    match value {
+        toml::Value::Table(table) => table.values().any(has_setting),
+        toml::Value::Array(items) => !items.is_empty(),
+        _ => true,
+    }
+}
+
+/// Reads the file of a new policy. Servers of earlier versions accept one that sets nothing, so this side refuses it.
+fn read_new_policy(file: &Path) -> Result<String, CliError> {
+    let text = read_policy_text(file)?;
+    if text.parse::<toml::Table>().is_ok_and(|table| !has_setting(&table.into())) {
+        let message =
+            format!("{} sets nothing, so it would allow any binary; the policy stays", file.display());
+        return Err(
+            CliError::usage(message).hint("`grey trust policy set --default` asks for the default policy")
+        );
+    }
+    Ok(text)
+}
+
+/// The digest of a new policy, and what it allows in addition.
+fn change_text(status: &TrustPolicyStatus) -> String {
+    let additions = match status.newly_allowed.as_deref() {
+        None => "this server does not tell what it allows in addition\n".to_owned(),
+        Some([]) => "it allows nothing in addition\n".to_owned(),
+        Some(lines) => lines.iter().map(|line| format!("it also allows {}\n", harmless(line))).collect(),
+    };
+    format!("policy    {}\n{additions}", status.digest)
+}
+
+/// Runs a subcommand of `grey trust`.
+pub fn trust(
+    command: &TrustCommand,
+    target: impl FnOnce() -> Result<Target, CliError>,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let change = match command {
+        TrustCommand::Appraise(arguments) => return appraise(arguments, output),
+        TrustCommand::Policy(PolicyCommand::Check(file)) => return check_policy(file, output),
+        TrustCommand::Policy(PolicyCommand::Show) => None,
+        TrustCommand::Policy(PolicyCommand::Set { file, .. }) => {
+            let policy = file.as_deref().map_or_else(|| Ok(DEFAULT_POLICY.to_owned()), read_new_policy)?;
+            Some(TrustPolicyChange { policy })
+        }
+    };
+    let target = target()?;
+    runtime()?.block_on(async {
+        let client = connect(&target, output).await?;
+        let path = "/v1/cluster/trust-policy";
+        let status: TrustPolicyStatus = match &change {
+            Some(change) => client.post(path, change, None).await?,
+            None => client.get(path).await?,
+        };
+        output.result(&status, || match (&change, status.policy.is_empty()) {
+            (Some(_), _) => change_text(&status),
+            (None, true) => DEFAULT_POLICY.to_owned(),
+            (None, false) => status.policy.clone(),
+        })?;
+        Ok(0)
+    })
+}

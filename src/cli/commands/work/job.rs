@@ -1,0 +1,646 @@
+//! `grey job`: tasks that were submitted together.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use grey_api::{
+    Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList, percent_encoded,
+};
+
+use super::events;
+use super::listing::{self, TaskPrinter};
+use super::task::{cancel, change_timeout};
+use crate::cli::connection::retry::again;
+use crate::cli::connection::routes::segment;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::connection::submission::note_duplicate;
+use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::output::outcome::outcome;
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::random::fresh_key;
+use crate::cli::results::destination::Destination;
+use crate::cli::results::expired::Expired;
+use crate::cli::results::job_results::{save_proofs, save_results};
+use crate::cli::results::junit;
+use crate::cli::results::logs::{self, Route};
+use crate::cli::results::task_results::every_task;
+use crate::cli::system::{interrupts, runtime};
+use crate::cli::units;
+
+/// Subcommands of `grey job`.
+#[derive(clap::Subcommand)]
+pub enum JobCommand {
+    /// Show a job and the state of its tasks
+    #[command(alias = "show")]
+    Status {
+        /// The job, such as j17
+        job: String,
+    },
+    /// List jobs, newest first
+    List(ListArguments),
+    /// Print what the tasks of a job wrote to stdout and stderr, one task after another
+    Logs {
+        /// The job
+        job: String,
+        /// Print only their stderr, on stdout
+        #[arg(long)]
+        stderr: bool,
+        /// Wait for each task, and print its output as it is written
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Show the results of a job's tasks
+    Result {
+        /// The job
+        job: String,
+        /// Show only tasks in this state
+        #[arg(long, value_parser = units::state)]
+        state: Option<String>,
+        /// Write a JUnit report of all tasks to this file
+        #[arg(long, value_name = "FILE")]
+        junit: Option<PathBuf>,
+        /// Directory or s3:// prefix for output, output files and proofs of these tasks
+        #[arg(long, value_name = "DIR")]
+        results: Option<PathBuf>,
+    },
+    /// Print the events of a job's tasks until it ends
+    Events {
+        /// The job
+        job: String,
+    },
+    /// Write the signed proofs of a job's tasks
+    Proof {
+        /// The job
+        job: String,
+        /// Directory or s3:// prefix for the proofs, one file per task
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
+    /// Wait until a job has ended; exits with 0 when all of its tasks succeeded
+    Wait {
+        /// The job
+        job: String,
+    },
+    /// Run failed and cancelled tasks again, as a new job with the same inputs
+    Rerun {
+        /// The job
+        job: String,
+        /// Failed and cancelled tasks; this is the default
+        #[arg(long, conflicts_with_all = ["all", "tasks"])]
+        failed: bool,
+        /// All tasks
+        #[arg(long, conflicts_with = "tasks")]
+        all: bool,
+        /// Only these tasks, such as t7,t9..t12
+        #[arg(long = "task", value_delimiter = ',', value_name = "TASKS")]
+        tasks: Vec<String>,
+        /// Idempotency key: repeating the command with the same key returns the same job
+        #[arg(long, value_parser = units::key)]
+        key: Option<String>,
+        /// Wait for the new job's end, as `grey job wait` does
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Delete the logs, output files and inputs of ended jobs. Their records, hashes and proofs remain
+    #[command(
+        after_help = "An uploaded input stays on the servers for the retention time of inputs, because other jobs may name it."
+    )]
+    Delete {
+        /// The jobs
+        #[arg(required = true)]
+        jobs: Vec<String>,
+    },
+    /// Cancel the remaining tasks of jobs; exits with 1 when none remained
+    Cancel {
+        /// The jobs
+        #[arg(required = true, value_name = "JOB")]
+        jobs: Vec<String>,
+    },
+    /// Change the timeout of the remaining tasks of a job, also of running ones
+    Timeout {
+        /// The job
+        job: String,
+        /// Maximum run time of an attempt from its start, such as 2h
+        #[arg(value_parser = units::duration_ms, value_name = "TIME")]
+        time: u64,
+    },
+}
+
+/// Arguments of `grey job list`. All filters must match.
+#[derive(clap::Args)]
+pub struct ListArguments {
+    /// List only jobs of this name
+    #[arg(long)]
+    name: Option<String>,
+    /// List only jobs whose id, name, submitter or labels contain this text
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List only jobs in this state: active, completed, failed or cancelled
+    #[arg(long, value_parser = units::state)]
+    state: Option<String>,
+    /// List only jobs with this label, such as team=a, or team for any value; may be repeated
+    #[arg(long = "label", value_name = "KEY[=VALUE]")]
+    labels: Vec<String>,
+    /// List only jobs of this tenant
+    #[arg(long, short)]
+    tenant: Option<String>,
+    /// List only jobs that this schedule has submitted
+    #[arg(long, value_name = "NAME")]
+    schedule: Option<String>,
+    /// List only jobs before this one
+    #[arg(long)]
+    before: Option<String>,
+    /// Maximum number of jobs; 0 for all
+    #[arg(long, default_value_t = 20)]
+    limit: u64,
+}
+
+impl ListArguments {
+    /// The request for the first page.
+    fn path(&self) -> String {
+        let one = [
+            ("name", &self.name),
+            ("search", &self.search),
+            ("state", &self.state),
+            ("tenant", &self.tenant),
+            ("before", &self.before),
+        ];
+        let one = one.into_iter().filter_map(|(name, value)| Some((name, value.clone()?)));
+        let schedule = self.schedule.iter().map(|name| ("label", format!("schedule={name}")));
+        let all = one.chain(schedule).chain(self.labels.iter().map(|label| ("label", label.clone())));
+        let query: Vec<String> =
+            all.map(|(name, value)| format!("{name}={}", percent_encoded(&value))).collect();
+        if query.is_empty() { "/v1/jobs".to_owned() } else { format!("/v1/jobs?{}", query.join("&")) }
+    }
+}
+
+/// Time until `job wait` says why nothing runs, in milliseconds.
+const SILENT_MS: u64 = 2_000;
+
+/// How often `wait` looks whether cancelled tasks have stopped.
+const STOPPING_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of failed tasks to read for the causes of a failure.
+const MAX_FAILURES: u64 = 10_000;
+const CAUSES_SHOWN: usize = 8;
+const STOPPING: &str = "cancelled tasks still stop, for at most their `stop_grace`";
+
+fn state(job: &JobStatus) -> &'static str {
+    match job {
+        job if job.counts.pending + job.counts.assigned + job.counts.running > 0 => "active",
+        job if job.counts.failed > 0 => "failed",
+        job if job.counts.cancelled > 0 => "cancelled",
+        _ => "completed",
+    }
+}
+
+/// Explains a job that makes progress while none of its tasks runs.
+fn only_assigned(assigned: u64, running: u64) -> Option<String> {
+    (assigned > 0 && running == 0).then(|| {
+        format!(
+            "{assigned} waiting task(s) are on workers: they get their inputs, or end too soon to count as running"
+        )
+    })
+}
+
+/// Whether a job has only cancelled tasks left, which still run on their workers.
+pub fn is_stopping(job: &JobStatus) -> bool {
+    !job.ended && state(job) != "active"
+}
+
+/// Says why jobs have not ended although their rows show no task that waits or runs.
+pub fn note_stopping(jobs: &[JobStatus], output: &Output) {
+    let ids: Vec<&str> = jobs.iter().filter(|job| is_stopping(job)).map(|job| job.id.as_str()).collect();
+    match ids[..] {
+        [] => {}
+        [id] => output.note(&format!("{id}: {STOPPING}")),
+        [id, ..] => output.note(&format!("{id} and {} more: {STOPPING}", ids.len() - 1)),
+    }
+}
+
+pub fn jobs_header(wide: bool) -> Vec<&'static str> {
+    let mut header =
+        vec!["JOB", "STATE", "TASKS", "WAITING", "RUNNING", "COMPLETED", "FAILED", "CANCELLED", "NAME"];
+    if wide {
+        header.extend(["TENANT", "SUBMITTER", "FIRST", "TOOK", "LABELS"]);
+    }
+    header
+}
+
+pub fn jobs_rows(jobs: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
+    let row = |job: &JobStatus| {
+        let counts = &job.counts;
+        let waiting = counts.pending + counts.assigned;
+        let mut row = vec![job.id.clone(), state(job).to_owned(), job.tasks.to_string()];
+        row.extend(
+            [waiting, counts.running, counts.completed, counts.failed, counts.cancelled]
+                .map(|n| n.to_string()),
+        );
+        row.push(harmless(&job.name));
+        if wide {
+            let took_ms = job.ended_at_ms.map(|ended_at_ms| ended_at_ms.saturating_sub(job.created_at_ms));
+            let labels: Vec<String> =
+                job.labels.iter().map(|(key, value)| harmless(&format!("{key}={value}"))).collect();
+            row.push(harmless(&job.tenant));
+            row.push(harmless(&job.submitter));
+            row.push(job.first_task.clone());
+            row.push(took_ms.map_or_else(|| "-".to_owned(), |ms| units::shown_time(ms * 1_000)));
+            row.push(labels.join(","));
+        }
+        row
+    };
+    jobs.iter().map(row).collect()
+}
+
+pub fn jobs_table(jobs: &[JobStatus], output: &Output) -> String {
+    table(&jobs_header(output.is_wide()), &jobs_rows(jobs, output.is_wide()))
+}
+
+/// The verified tasks of a job by verdict, as a line; empty without any.
+fn verdicts(status: &JobStatus) -> String {
+    let Some(verdicts) = &status.verification else { return String::new() };
+    let counts = [
+        (verdicts.reproduced, "reproduced"),
+        (verdicts.not_reproducible, "not reproducible"),
+        (verdicts.inconclusive, "inconclusive"),
+        (verdicts.pending, "without a verdict so far"),
+    ];
+    let counts = counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
+    format!("verified tasks: {}\n", counts.collect::<Vec<_>>().join(", "))
+}
+
+/// The delivery of a job's webhook, as a line; empty without one.
+fn webhook(status: &JobStatus) -> String {
+    let Some(webhook) = &status.webhook else { return String::new() };
+    let state = match webhook.state.as_str() {
+        "waiting" => "sent when the job has ended",
+        "pending" if webhook.failures == 0 => "being sent",
+        "pending" => "not delivered so far, and sent again",
+        "failed" => "not delivered, and not sent again",
+        "unknown" => "the cluster does not store the outcome",
+        other => other,
+    };
+    let failures = match &webhook.error {
+        Some(error) => format!("; {} request(s) failed, the last one: {}", webhook.failures, harmless(error)),
+        None => String::new(),
+    };
+    format!("webhook to {}: {state}{failures}\n", harmless(&webhook.host))
+}
+
+/// Runs a subcommand of `grey job`.
+pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        match command {
+            JobCommand::Status { job } => {
+                let status: JobStatus = client.get(&format!("/v1/jobs/{}", segment(job)?)).await?;
+                output.result(&status, || {
+                    let table = jobs_table(core::slice::from_ref(&status), output);
+                    let deleted = if status.content_deleted {
+                        "its logs, output files and inputs are deleted\n"
+                    } else {
+                        ""
+                    };
+                    table + deleted + &verdicts(&status) + &webhook(&status)
+                })?;
+                note_stopping(core::slice::from_ref(&status), output);
+                if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
+                    output.note(&note);
+                }
+                Ok(0)
+            }
+            JobCommand::List(arguments) => {
+                arguments.before.as_deref().map(segment).transpose()?;
+                let path = arguments.path();
+                let next = listing::print::<JobList>(&client, &path, arguments.limit, output).await?;
+                if let Some(next) = next {
+                    output.note(&format!("there are more: add --before {next}, or --limit 0 for all"));
+                }
+                Ok(0)
+            }
+            JobCommand::Logs { job, stderr, follow } => {
+                let routes = Route::of(*stderr);
+                if *follow {
+                    return logs::follow_job(&client, segment(job)?, routes, output).await;
+                }
+                let expired = Expired::default();
+                let printing = every_task(&client, segment(job)?, "", async |task| {
+                    logs::print_one_of_many(&client, &task, routes, &expired, output).await
+                });
+                tokio::select! {
+                    printed = printing => printed?,
+                    () = output.until_closed() => return Ok(0),
+                }
+                expired.finish().map(|()| 0)
+            }
+            JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
+            JobCommand::Result { job, state, junit, results } => {
+                let results = results.as_deref().map(Destination::of).transpose()?;
+                if let Some(results) = &results {
+                    results.check().await?;
+                }
+                if let Some(path) = junit {
+                    // The report may lie among the results.
+                    if let Some(Destination::Directory(directory)) = &results {
+                        client.get::<JobStatus>(&format!("/v1/jobs/{}", segment(job)?)).await?;
+                        std::fs::create_dir_all(directory)
+                            .map_err(|error| CliError::io("write", directory.display(), &error))?;
+                    }
+                    junit::write(&client, segment(job)?, path).await?;
+                }
+                let state = state.as_ref().map(|state| segment(state)).transpose()?;
+                let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
+                let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
+                if let Some(results) = &results {
+                    let unfinished = unfinished(&client, segment(job)?).await;
+                    // The default action of a signal would leave a part of a file.
+                    let mut stops = StopSignals::watch_for_cleanup()?;
+                    let saving = save_results(&client, segment(job)?, &filter, results, output, |page| {
+                        tasks.add(page)
+                    });
+                    tokio::select! {
+                        saved = saving => expired.tolerate(saved)?,
+                        () = stops.recv() => return Ok(stops.exit_status),
+                    }
+                    if let Some(unfinished) = unfinished {
+                        output.note(&unfinished);
+                    }
+                } else {
+                    let listing = every_task(&client, segment(job)?, &filter, async |task| {
+                        tasks.add([task]);
+                        Ok(())
+                    });
+                    expired.tolerate(listing.await)?;
+                }
+                let finished = expired.finish();
+                // Without tasks, the record of the job itself has expired.
+                if finished.is_ok() || !tasks.is_empty() {
+                    tasks.finish()?;
+                }
+                finished.map(|()| 0)
+            }
+            JobCommand::Proof { job, out } => proofs(&client, segment(job)?, out, output).await,
+            JobCommand::Wait { job } => {
+                let job = segment(job)?;
+                // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
+                if matches!(target, Target::Remote(_)) {
+                    client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?;
+                }
+                Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
+            }
+            JobCommand::Rerun { job, failed: _, all, tasks, key, wait: waits } => {
+                let which = match tasks.as_slice() {
+                    [] if *all => "?which=all".to_owned(),
+                    [] => String::new(),
+                    tasks => format!("?tasks={}", ranges(tasks)?),
+                };
+                let path = format!("/v1/jobs/{}/rerun{which}", segment(job)?);
+                let key = key.clone().map_or_else(fresh_key, Ok)?;
+                let created: JobCreated = client.post(&path, &serde_json::json!({}), Some(&key)).await?;
+                note_duplicate(&created, output);
+                if *waits {
+                    output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
+                    return Ok(wait(&client, &created.job, output).await?.unwrap_or(INTERRUPTED));
+                }
+                output.result(&created, || format!("{}\n", created.job))?;
+                output.note(&format!("{} task(s); next: grey job wait {}", created.tasks, created.job));
+                Ok(0)
+            }
+            JobCommand::Delete { jobs } => {
+                for job in jobs {
+                    let path = format!("/v1/jobs/{}/content", segment(job)?);
+                    let deleted: ContentDeleted = client.delete(&path).await?;
+                    output.item(&deleted, || {
+                        let size = units::shown_size(deleted.deleted_bytes);
+                        format!("deleted the content of {} (charged: {size})\n", deleted.job)
+                    })?;
+                }
+                Ok(0)
+            }
+            JobCommand::Cancel { jobs } => cancel(&client, "jobs", jobs, output).await,
+            JobCommand::Timeout { job, time } => change_timeout(&client, "jobs", job, *time, output).await,
+        }
+    })
+}
+
+/// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
+fn ranges(tasks: &[String]) -> Result<String, CliError> {
+    let number = |task: &str| task.strip_prefix('t')?.parse::<u64>().ok();
+    let mut ranges: Vec<(&str, &str)> = Vec::new();
+    for task in tasks {
+        let (first, last) = task.split_once("..").unwrap_or((task, task));
+        let (first, last) = (segment(first)?, segment(last)?);
+        let ascends =
+            |first, last| number(first).zip(number(last)).is_some_and(|(first, last)| first <= last);
+        match ranges.last_mut() {
+            Some((begin, end))
+                if ascends(begin, end)
+                    && ascends(first, last)
+                    && number(end).and_then(|end| end.checked_add(1)) == number(first) =>
+            {
+                *end = last
+            }
+            _ => ranges.push((first, last)),
+        }
+    }
+    let text = |(first, last): &(&str, &str)| {
+        if first == last { (*first).to_owned() } else { format!("{first}..{last}") }
+    };
+    let text = ranges.iter().map(text).collect::<Vec<_>>().join(",");
+    grey_request::ranges(&text).map_err(|problem| ClientError::Refused(Box::new(problem)))?;
+    Ok(text)
+}
+
+/// One line: progress, and why nothing runs, or the rate and the remaining time.
+fn progress(status: &JobStatus, done: u64, rate_per_s: u64, reason: Option<&str>) -> String {
+    let counts = &status.counts;
+    let mut line = format!("{done} of {}, {} running", status.tasks, counts.running);
+    if let Some(reason) = reason {
+        return format!("{line}: {reason}");
+    }
+    if counts.failed > 0 {
+        line.push_str(&format!(", {} failed", counts.failed));
+    }
+    let left = u64::from(status.tasks).saturating_sub(done);
+    if let Some(left_s) = left.checked_div(rate_per_s) {
+        line.push_str(&format!(", {rate_per_s}/s, about {left_s} s left"));
+    }
+    line
+}
+
+async fn proofs(
+    client: &Client,
+    job: &str,
+    directory: &std::path::Path,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let to = Destination::of(directory)?;
+    to.check().await?;
+    to.create(std::path::Path::new(""))?;
+    let written = save_proofs(client, job, &to, output).await?;
+    Ok(if written == 0 { ANSWER_IS_NO } else { 0 })
+}
+
+/// Prints the causes of failed tasks, the most frequent first.
+async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
+    let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
+    let (mut from, mut read) = (String::new(), 0);
+    while read < MAX_FAILURES {
+        let path = format!("/v1/jobs/{job}/tasks?limit=500&state=failed{from}");
+        let list: TaskList = client.get(&path).await?;
+        for task in list.tasks {
+            let cause = task.last_result().map_or_else(|| "lost its worker too often".to_owned(), outcome);
+            causes.entry(cause).or_insert((0, task.id)).0 += 1;
+            read += 1;
+        }
+        match list.next {
+            Some(next) => from = format!("&from={next}"),
+            None => break,
+        }
+    }
+    let mut causes: Vec<(String, (u64, String))> = causes.into_iter().collect();
+    causes.sort_by_key(|(_, (count, _))| core::cmp::Reverse(*count));
+    let mut others = failed;
+    for (cause, (count, first)) in causes.iter().take(CAUSES_SHOWN) {
+        output.note(&format!("{count} failed: {cause}, first {first}"));
+        others = others.saturating_sub(*count);
+    }
+    if others > 0 && read >= MAX_FAILURES {
+        output.note(&format!("these are of the first {read} of {failed} failures; `grey job result {job} --state failed` lists all"));
+    } else if others > 0 {
+        output.note(&format!("{others} more failed; `grey job result {job} --state failed` lists all"));
+    }
+    Ok(())
+}
+
+/// The note for results that are saved before their job has ended.
+async fn unfinished(client: &Client, job: &str) -> Option<String> {
+    // The request for the tasks gets the same error.
+    let status =
+        client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await.ok().filter(|status| !status.ended)?;
+    let why = if is_stopping(&status) { STOPPING } else { "tasks still wait or run" };
+    Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
+}
+
+/// Why no task of a job runs, if all that are left wait.
+pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<String>, ClientError> {
+    if job.ended || job.counts.running > 0 {
+        return Ok(None);
+    }
+    if is_stopping(job) {
+        return Ok(Some(STOPPING.to_owned()));
+    }
+    let list: TaskList = client.get(&job.next_task_path()).await?;
+    Ok(list.tasks.into_iter().find_map(|task| task.reason).map(|reason| harmless(&reason)))
+}
+
+/// Waits until a job has ended, with its progress on a terminal. Returns the exit status, or `None` after an interrupt,
+/// which leaves the job alone.
+pub async fn wait(client: &Client, job: &str, output: &Output) -> Result<Option<u8>, CliError> {
+    let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
+    wait_and_show(client, job, output, |status| output.result(status, || table(status))).await
+}
+
+/// Like [`wait`], for one of the jobs of a stream.
+pub async fn wait_for_one_of_many(
+    client: &Client,
+    job: &str,
+    output: &Output,
+) -> Result<Option<u8>, CliError> {
+    let table = |status: &JobStatus| jobs_table(core::slice::from_ref(status), output);
+    wait_and_show(client, job, output, |status| output.item(status, || table(status))).await
+}
+
+async fn wait_and_show(
+    client: &Client,
+    job: &str,
+    output: &Output,
+    show: impl FnOnce(&JobStatus) -> Result<(), CliError>,
+) -> Result<Option<u8>, CliError> {
+    let mut interrupts = interrupts()?;
+    // On a terminal, poll every 500 ms to update the progress.
+    let (first_ms, wait_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
+    let mut path = format!("/v1/jobs/{job}?wait_ms={first_ms}");
+    let (begun, mut first, mut said) = (Instant::now(), None::<u64>, None);
+    let mut tries = 0;
+    let continues = || format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`");
+    let status: JobStatus = loop {
+        let looked = async {
+            let status = client.get::<JobStatus>(&path).await?;
+            let is_due = begun.elapsed().as_millis() >= SILENT_MS.into();
+            let reason = if is_due { waiting_reason(client, &status).await? } else { None };
+            Ok::<_, ClientError>((status, reason))
+        };
+        tokio::select! {
+            looked = looked => {
+                let (status, reason) = match looked {
+                    Ok(found) => found,
+                    // The next leader, or the restarted local cluster, knows the job.
+                    Err(error) => {
+                        // A refusal, such as `not_found`, does not tell that the job continues.
+                        let is_outage = error.problem().is_none_or(|problem| problem.status >= 429);
+                        let retried = again(client, &mut tries, error, output).await;
+                        if retried.is_err() && is_outage {
+                            output.note(&continues());
+                        }
+                        retried?;
+                        continue;
+                    }
+                };
+                tries = 0;
+                if status.ended && status.ended_at_ms.is_some() {
+                    break status;
+                }
+                if status.ended {
+                    // Older servers do not wait until cancelled tasks have stopped. Their last output is missing until
+                    // then.
+                    tokio::time::sleep(STOPPING_INTERVAL).await;
+                    continue;
+                }
+                path = format!("/v1/jobs/{job}?wait_ms={wait_ms}");
+                let done = u64::from(status.tasks) - status.counts.pending - status.counts.assigned - status.counts.running;
+                let rate = done.saturating_sub(*first.get_or_insert(done)) * 1_000
+                    / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+                if output.shows_progress() {
+                    output.progress(&progress(&status, done, rate, reason.as_deref()));
+                } else if let Some(reason) = reason.filter(|reason| said.as_ref() != Some(reason)) {
+                    output.note(&format!("{job} waits: {reason}"));
+                    said = Some(reason);
+                }
+            }
+            _ = interrupts.recv() => {
+                output.progress("");
+                output.note(&continues());
+                return Ok(None);
+            }
+        }
+    };
+    output.progress("");
+    show(&status)?;
+    if status.counts.failed > 0 {
+        causes(client, job, status.counts.failed, output).await?;
+    } else if status.counts.cancelled > 0 {
+        let path = format!("/v1/jobs/{job}/tasks?limit=1&state=cancelled");
+        let first = client.get::<TaskList>(&path).await?.tasks.into_iter().next();
+        if let Some((task, reason)) = first.and_then(|task| Some((task.id, task.reason?))) {
+            output.note(&format!(
+                "{} cancelled, first {task}: {}",
+                status.counts.cancelled,
+                harmless(&reason)
+            ));
+        }
+    }
+    Ok(Some(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_explains_assigned_tasks_only_while_none_runs() {
+        assert!(only_assigned(29, 0).unwrap().starts_with("29 waiting task(s) are on workers"));
+        assert_eq!([only_assigned(29, 1), only_assigned(0, 0)], [None, None]);
+    }
+}

@@ -1,0 +1,15 @@
+//! Commands that submit work and follow it.
+
+pub mod events;
+mod exec;
+pub mod job;
+pub mod listing;
+pub mod run;
+mod run_advice;
+pub mod schedule;
+pub mod secret;
+mod standard_input;
+mod stream;
+pub mod submit;
+pub mod task;
+mod task_verify;

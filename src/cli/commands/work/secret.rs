@@ -1,0 +1,328 @@
+//! `grey secret`: manages secrets of a tenant.
+
+use std::io::{self, BufRead, IsTerminal, Read};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use grey_api::{
+    Client, ClusterStatus, SecretList, SecretRequest, SecretStatus, SecretsKeyStatus, TenantList,
+};
+use grey_request::{limits, text};
+
+use crate::cli::connection::routes::path_of;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::error::{CliError, INTERRUPTED};
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::{InputMode, interrupts, runtime};
+
+/// How often the command looks whether all secrets have the next key.
+const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The tenant of tasks that name none.
+const DEFAULT_TENANT: &str = "default";
+
+/// Subcommands of `grey secret`.
+#[derive(clap::Subcommand)]
+#[command(after_help = "\
+Examples:
+  grey secret set DB_PASSWORD                          type the value; it is not shown
+  grey secret set tls.key --from-file tls.key
+  grey run --secret DB_PASSWORD -- ./migrate           gives the task $DB_PASSWORD
+  grey run --secret-file tls.key -- sh -c 'curl --key $GREY_SECRETS/tls.key https://db.example.com'
+
+Nothing shows a value again. A task can print its secrets, and its output is stored as it is.")]
+pub enum SecretCommand {
+    /// Create a secret, or replace its value, which comes from standard input or a file
+    Set(SetArguments),
+    /// List secrets, without their values
+    List {
+        #[command(flatten)]
+        tenant: TenantArgument,
+    },
+    /// Remove a secret. Running tasks keep it, and waiting tasks that name it fail
+    Remove {
+        /// Name of the secret
+        name: String,
+        #[command(flatten)]
+        tenant: TenantArgument,
+    },
+    /// Encrypt the secrets of all tenants with another key, while tasks run (operators)
+    ///
+    /// Without a key file of the operator, the servers create the next key. Otherwise, write it beside the present one
+    /// first, to a file with `.next` at the end of its name.
+    Rekey {
+        /// Return at once. `grey cluster status` shows the progress
+        #[arg(long)]
+        no_wait: bool,
+    },
+}
+
+/// The tenant of secrets.
+#[derive(clap::Args)]
+pub struct TenantArgument {
+    /// Tenant of the secrets [default: the context's, else that of the token, else `default`] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT")]
+    tenant: Option<String>,
+}
+
+/// Arguments of `grey secret set`.
+#[derive(clap::Args)]
+pub struct SetArguments {
+    /// Name: letters, digits, `_`, `.` and `-`; a variable can have no `.` and `-`
+    name: String,
+    /// File with the value, which is taken as it is [default: standard input, without the end of a single line]
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+    #[command(flatten)]
+    tenant: TenantArgument,
+}
+
+/// The most bytes of a line that a terminal keeps. It drops the rest.
+const TYPED_LINE_BYTES: usize = 4_095;
+
+/// Reads a value with its line end, and one byte more than it may have.
+fn read(source: impl Read, what: impl core::fmt::Display) -> Result<Vec<u8>, CliError> {
+    let mut value = Vec::new();
+    let limit = limits::SECRET_BYTES;
+    let read = source.take(limit as u64 + 3).read_to_end(&mut value);
+    read.map_err(|error| CliError::io("read", what, &error))?;
+    Ok(value)
+}
+
+/// The value without the end of its line, if it is a single one: `echo` adds it. Files with several lines, such as
+/// private keys, need the last one.
+fn without_line_end(mut value: Vec<u8>) -> Vec<u8> {
+    if value.iter().position(|byte| *byte == b'\n') == value.len().checked_sub(1) && value.pop().is_some() {
+        value.pop_if(|last| *last == b'\r');
+    }
+    value
+}
+
+/// Whether a value is only white space and a byte order mark, as a failed export leaves it.
+fn is_blank(value: &[u8]) -> bool {
+    text::decode(value.to_vec()).is_ok_and(|text| text.trim().is_empty())
+}
+
+/// Reads a line that a person types, without showing it. `None` after Ctrl-C.
+async fn typed(terminal: &InputMode, name: &str, output: &Output) -> Result<Option<Vec<u8>>, CliError> {
+    let mut interrupts = interrupts()?;
+    terminal.hide_lines().map_err(|_| {
+        CliError::usage("this terminal would show the value").hint("pipe the value, or use --from-file")
+    })?;
+    output.note(&format!("type the value of {}, then Enter; it is not shown", harmless(name)));
+    let (sender, line) = tokio::sync::oneshot::channel();
+    // The thread ends with the process if nobody presses Enter.
+    std::thread::spawn(move || {
+        let mut line = Vec::new();
+        let read = io::stdin().lock().take(limits::SECRET_BYTES as u64 + 2).read_until(b'\n', &mut line);
+        drop(sender.send(read.map(|_| line)));
+    });
+    let line = tokio::select! {
+        line = line => Some(line),
+        _ = interrupts.recv() => None,
+    };
+    let has_more = line.is_some() && terminal.has_further_input();
+    terminal.restore().map_err(|error| CliError::io("restore", "the terminal", &error))?;
+    let Some(line) = line else { return Ok(None) };
+    let line = line.map_err(|_| CliError::failed("the value was not read"))?;
+    let line = line.map_err(|error| CliError::io("read", "the value", &error))?;
+    if has_more || line.strip_suffix(b"\n").unwrap_or(&line).len() >= TYPED_LINE_BYTES {
+        let message =
+            format!("a typed value is 1 line of fewer than {TYPED_LINE_BYTES} bytes; nothing was stored");
+        return Err(CliError::usage(message).hint("pipe the value, or use --from-file"));
+    }
+    Ok(Some(line))
+}
+
+async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u8>>, CliError> {
+    let given = match &arguments.from_file {
+        Some(path) => {
+            let opened = std::fs::File::open(path);
+            let file = opened.map_err(|error| CliError::io("read", path.display(), &error))?;
+            read(file, path.display())?
+        }
+        None if io::stdin().is_terminal() => {
+            let mode = InputMode::current().map_err(|error| CliError::io("use", "the terminal", &error))?;
+            let mode = mode.ok_or_else(|| CliError::failed("standard input has changed"))?;
+            match typed(&mode, &arguments.name, output).await? {
+                Some(line) => without_line_end(line),
+                None => return Ok(None),
+            }
+        }
+        None => without_line_end(read(io::stdin().lock(), "standard input")?),
+    };
+    let limit = limits::SECRET_BYTES;
+    if given.len() > limit {
+        let message = format!("the value has more than {limit} bytes, which is the limit");
+        return Err(CliError::usage(message).hint("give large files to the task as inputs"));
+    }
+    if is_blank(&given) {
+        let hint = "pipe the value, type it, or use --from-file";
+        return Err(CliError::usage("the value is empty or blank; nothing was stored").hint(hint));
+    }
+    Ok(Some(given))
+}
+
+/// The tenant whose secrets a command means.
+async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) -> Result<String, CliError> {
+    if let Some(named) = argument.tenant.clone().or_else(|| target.tenant()) {
+        return Ok(named);
+    }
+    let seen: TenantList = client.get("/v1/tenants").await?;
+    Ok(match seen.tenants.as_slice() {
+        [own] => own.name.clone(),
+        _ => DEFAULT_TENANT.to_owned(),
+    })
+}
+
+fn secrets_path(tenant: &str) -> Result<String, CliError> {
+    Ok(format!("{}/secrets", path_of("tenants", tenant, "a tenant's name")?))
+}
+
+fn secret_path(tenant: &str, name: &str) -> Result<String, CliError> {
+    let collection = secrets_path(tenant)?;
+    path_of(
+        collection.trim_start_matches("/v1/"),
+        name,
+        "a secret's name; use letters, digits, `_`, `.` and `-`",
+    )
+}
+
+fn request(value: Vec<u8>) -> SecretRequest {
+    match String::from_utf8(value) {
+        Ok(text) => SecretRequest { value: Some(text), value_base64: None },
+        Err(error) => SecretRequest { value: None, value_base64: Some(STANDARD.encode(error.as_bytes())) },
+    }
+}
+
+/// Replaces the key of all secrets. Returns its status once they all have the next one, unless the user does not wait.
+async fn rekey(
+    client: &Client,
+    no_wait: bool,
+    output: &Output,
+) -> Result<Option<SecretsKeyStatus>, CliError> {
+    let nothing = serde_json::json!({});
+    let begun: SecretsKeyStatus = client.post("/v1/cluster/secrets-key", &nothing, None).await?;
+    if no_wait || begun.remaining.is_none() {
+        return Ok(Some(begun));
+    }
+    output.note(&format!("encrypting {} secret(s) with the next key", begun.secrets));
+    let (mut interrupts, mut has_warned) = (interrupts()?, false);
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(REKEY_POLL_INTERVAL) => {}
+            _ = interrupts.recv() => {
+                output.note("the servers go on; `grey cluster status` shows the progress");
+                return Ok(None);
+            }
+        }
+        let status: ClusterStatus = client.get("/v1/cluster").await?;
+        let lost = status.servers.iter().find(|server| server.replication.state == "lost");
+        let lost = lost.map(|server| harmless(&server.name));
+        // The last secret may have been removed meanwhile.
+        let Some(key) = status.secrets else { return Ok(Some(begun)) };
+        if key.remaining.is_none() && key.key != begun.key {
+            return Ok(Some(key));
+        }
+        if let Some(lost) = lost.filter(|_| !has_warned && key.remaining == begun.remaining) {
+            has_warned = true;
+            output.note(&format!(
+                "a majority of the servers must have the key first, without leaving ones; if this lasts, bring {lost} \
+                 back or remove it"
+            ));
+        }
+    }
+}
+
+fn listed(secrets: &[SecretStatus]) -> String {
+    let row = |secret: &SecretStatus| {
+        vec![
+            harmless(&secret.name),
+            secret.version.to_string(),
+            grey_proof::utc(secret.changed_at_ms).unwrap_or_default(),
+            harmless(&secret.changed_by),
+        ]
+    };
+    let rows: Vec<Vec<String>> = secrets.iter().map(row).collect();
+    table(&["SECRET", "VERSION", "CHANGED", "BY"], &rows)
+}
+
+/// Runs a subcommand of `grey secret`.
+pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    runtime()?.block_on(async {
+        match command {
+            SecretCommand::Set(arguments) => {
+                // A wrong name costs no typing.
+                secret_path(DEFAULT_TENANT, &arguments.name)?;
+                let Some(value) = value(arguments, output).await? else { return Ok(INTERRUPTED) };
+                let client = connect(target, output).await?;
+                let tenant = tenant_of(&client, &arguments.tenant, target).await?;
+                let path = secret_path(&tenant, &arguments.name)?;
+                let set: SecretStatus = client.post_repeatable(&path, &request(value)).await?;
+                output.result(&set, || format!("{}\n", set.name))?;
+                output.note(&format!("version {} of tenant {}", set.version, harmless(&tenant)));
+            }
+            SecretCommand::List { tenant } => {
+                let client = connect(target, output).await?;
+                let tenant = tenant_of(&client, tenant, target).await?;
+                let list: SecretList = client.get(&secrets_path(&tenant)?).await?;
+                output.results(&list.secrets, || listed(&list.secrets))?;
+            }
+            SecretCommand::Remove { name, tenant } => {
+                let client = connect(target, output).await?;
+                let tenant = tenant_of(&client, tenant, target).await?;
+                let removed: SecretStatus = client.delete(&secret_path(&tenant, name)?).await?;
+                output.result(&removed, || format!("{}\n", removed.name))?;
+                output.note(&format!("removed from tenant {}", harmless(&tenant)));
+            }
+            SecretCommand::Rekey { no_wait } => {
+                let client = connect(target, output).await?;
+                let Some(key) = rekey(&client, *no_wait, output).await? else { return Ok(INTERRUPTED) };
+                output.result(&key, || format!("{}\n", key.key))?;
+                if key.remaining.is_none() {
+                    output.note(
+                        "all secrets have this key; keep the earlier one as long as backups from before",
+                    );
+                }
+            }
+        }
+        Ok(0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn end_of_a_single_line_is_no_part_of_the_value() {
+        for (given, value) in [
+            ("hunter2\n", "hunter2"),
+            ("hunter2\r\n", "hunter2"),
+            ("hunter2", "hunter2"),
+            ("-----BEGIN\nkey\n-----END\n", "-----BEGIN\nkey\n-----END\n"),
+            ("a\n\n", "a\n\n"),
+            ("\n", ""),
+            ("", ""),
+        ] {
+            assert_eq!(without_line_end(given.into()), value.as_bytes(), "{given:?}");
+        }
+    }
+
+    #[test]
+    fn value_that_is_no_text_travels_in_base64() {
+        for (bytes, text) in [(&b"\xff"[..], "/w=="), (b"\xff\x00", "/wA="), (b"\xff\x00\x10", "/wAQ")] {
+            assert_eq!(request(bytes.to_vec()).value_base64.unwrap(), text);
+        }
+        assert_eq!(request(b"hunter2".to_vec()).value.unwrap(), "hunter2");
+    }
+
+    #[test]
+    fn path_names_one_secret() {
+        assert_eq!(secret_path("acme", "tls.key").unwrap(), "/v1/tenants/acme/secrets/tls.key");
+        for (tenant, name) in [("a/b", "x"), ("a", "x/y"), ("a", ".."), ("a", "")] {
+            assert!(secret_path(tenant, name).is_err());
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Submits a file with one task per line, while it is read.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use grey_api::{Client, StreamEnd, TaskStream, TaskStreamError};
+use tokio::sync::mpsc;
+
+use super::submit::SubmitArguments;
+use crate::cli::error::CliError;
+use crate::cli::files::reading::{as_utf8, invalid};
+use crate::cli::output::{Output, harmless};
+use crate::cli::random::fresh_key;
+use crate::cli::system::interrupts;
+
+const PIECE_BYTES: usize = 256 * 1024;
+/// The most bytes of a line that is checked before it is sent. The server refuses longer ones.
+const MAX_LINE_BYTES: u64 = 1024 * 1024;
+/// A line that is no task.
+const REFUSED_LINE: &[u8] = b"null\n";
+/// Maximum number of pieces in the queue.
+const PIECES_WAITING: usize = 4;
+
+/// The most wrong lines that an error lists.
+const MAX_SHOWN_PROBLEMS: usize = 50;
+
+/// Whether a file has one task per line, according to its name.
+pub fn is_one(file: &Path) -> bool {
+    let extension = file.extension().map(|extension| extension.to_ascii_lowercase());
+    extension.is_some_and(|extension| extension == "ndjson" || extension == "jsonl")
+}
+
+/// The lines of a reader in the form of the HTTP API.
+struct Lines {
+    reader: BufReader<Box<dyn Read + Send>>,
+    number: u64,
+    /// Whether the last read line goes on, because it is longer than `MAX_LINE_BYTES`.
+    goes_on: bool,
+    /// The last line, and its other form if it has one: many lines of a stream are equal.
+    last: (Vec<u8>, Option<Vec<u8>>),
+}
+
+impl Lines {
+    fn new(reader: impl Read + Send + 'static) -> std::io::Result<Lines> {
+        let reader = BufReader::with_capacity(PIECE_BYTES, as_utf8(reader)?);
+        Ok(Lines { reader, number: 0, goes_on: false, last: Default::default() })
+    }
+
+    /// The next line, or `None` at the end. The server refuses a long line, which comes in several parts.
+    ///
+    /// # Errors
+    /// Also the problems of the line, as invalid data. The next call continues after it.
+    fn next(&mut self) -> std::io::Result<Option<&[u8]>> {
+        let mut line = Vec::new();
+        self.reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)?;
+        if line.is_empty() {
+            return Ok(None);
+        }
+        let was_begun = core::mem::replace(&mut self.goes_on, line.len() as u64 == MAX_LINE_BYTES);
+        self.number += u64::from(!was_begun);
+        if was_begun || self.goes_on {
+            self.last = (line, None);
+        } else if self.last.0 != line {
+            let text = core::str::from_utf8(&line).map_err(|_| invalid("it is not UTF-8 text"))?;
+            let translated = grey_taskfile::translated(text.trim()).map_err(invalid)?;
+            self.last = (line, translated.map(|line| (line + "\n").into_bytes()));
+        }
+        Ok(Some(self.last.1.as_ref().unwrap_or(&self.last.0)))
+    }
+
+    /// Whether the next line is there already, so that reading it does not wait.
+    fn has_next(&self) -> bool {
+        self.reader.buffer().contains(&b'\n')
+    }
+}
+
+/// The number of a wrong line, and its problems.
+type WrongLine = Arc<OnceLock<(u64, String)>>;
+
+/// Reads on a separate thread, because a pipe may be slow and answers arrive meanwhile.
+///
+/// `REFUSED_LINE` replaces a wrong line, and ends the stream. So the server accepts the jobs before it, and refuses
+/// the line in its turn.
+fn pieces(reader: impl Read + Send + 'static, wrong: WrongLine) -> mpsc::Receiver<std::io::Result<Bytes>> {
+    let (sender, receiver) = mpsc::channel(PIECES_WAITING);
+    std::thread::spawn(move || {
+        let read = || {
+            let (mut lines, mut piece) = (Lines::new(reader)?, Vec::with_capacity(PIECE_BYTES));
+            loop {
+                let has_ended = match lines.next() {
+                    Ok(Some(line)) => {
+                        piece.extend_from_slice(line);
+                        false
+                    }
+                    Ok(None) => true,
+                    Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                        piece.extend_from_slice(REFUSED_LINE);
+                        // Nobody else sets it.
+                        drop(wrong.set((lines.number, error.to_string())));
+                        true
+                    }
+                    Err(error) => return Err(error),
+                };
+                if !has_ended && lines.has_next() && piece.len() < PIECE_BYTES {
+                    continue;
+                }
+                for part in piece.chunks(PIECE_BYTES) {
+                    if sender.blocking_send(Ok(Bytes::copy_from_slice(part))).is_err() {
+                        return Ok(());
+                    }
+                }
+                piece.clear();
+                if has_ended {
+                    return Ok(());
+                }
+            }
+        };
+        // A closed channel means that the stream has ended for another reason.
+        if let Err(error) = read() {
+            drop(sender.blocking_send(Err(error)));
+        }
+    });
+    receiver
+}
+
+pub fn open(file: &Path) -> Result<Box<dyn Read + Send>, CliError> {
+    let opened = File::open(file).map_err(|error| CliError::io("read", file.display(), &error))?;
+    Ok(Box::new(opened))
+}
+
+/// Checks every line without sending it, and returns the number of tasks. `file` is its name in errors.
+///
+/// # Errors
+/// The problems of all lines.
+pub fn check(lines: Box<dyn Read + Send>, file: &Path) -> Result<u64, CliError> {
+    let unreadable = |error: std::io::Error| CliError::io("read", file.display(), &error);
+    let mut lines = Lines::new(lines).map_err(unreadable)?;
+    let (mut tasks, mut problems, mut more) = (0, Vec::new(), 0u64);
+    loop {
+        let problem = match lines.next() {
+            Ok(None) => break,
+            Ok(Some(line)) if line.iter().all(u8::is_ascii_whitespace) => continue,
+            Ok(Some(line)) => match grey_taskfile::check_line(line) {
+                Ok(count) => {
+                    tasks += u64::from(count);
+                    continue;
+                }
+                Err(message) => format!("line {}: {message}", lines.number),
+            },
+            Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+                format!("line {}: {error}", lines.number)
+            }
+            Err(error) => return Err(unreadable(error)),
+        };
+        if problems.len() < MAX_SHOWN_PROBLEMS { problems.push(problem) } else { more += 1 }
+    }
+    if more > 0 {
+        problems.push(format!("and {more} more problem(s)"));
+    }
+    match problems.as_slice() {
+        [] if tasks == 0 => Err(CliError::usage(format!("{} has no tasks", file.display()))),
+        [] => Ok(tasks),
+        _ => Err(CliError::usage(format!("{}:\n  {}", file.display(), problems.join("\n  ")))),
+    }
+}
+
+/// Submits every line, and prints each job once it is durable. Returns the jobs, or `None` after an interrupt.
+pub async fn send(
+    lines: Box<dyn Read + Send>,
+    client: &Client,
+    arguments: &SubmitArguments,
+    usual_tenant: Option<String>,
+    output: &Output,
+) -> Result<Option<Vec<String>>, CliError> {
+    let (file, tenant) = (arguments.file.as_path(), arguments.tenant.clone().or(usual_tenant));
+    let wrong = WrongLine::default();
+    let pieces = pieces(lines, wrong.clone());
+    let plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    if let Some(tenant) = tenant.as_ref().filter(|tenant| !plain(tenant)) {
+        return Err(CliError::usage(format!("`{}` is not a tenant's name", harmless(tenant))));
+    }
+    let query = tenant.map(|tenant| format!("?tenant={tenant}")).unwrap_or_default();
+    let path = format!("/v1/tasks/stream{query}");
+    let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
+    let mut stream = TaskStream::new(client, &path, &key, pieces);
+    let (mut jobs, mut duplicates) = (Vec::new(), 0u64);
+    let mut interrupts = interrupts()?;
+    loop {
+        let next = tokio::select! {
+            next = stream.next() => next,
+            _ = interrupts.recv() => {
+                if let Some(last) = jobs.last() {
+                    output.note(&format!("{last} and the jobs before it continue; {}", accepted(stream.so_far(), &key)));
+                }
+                return Ok(None);
+            }
+        };
+        let job = match next {
+            Ok(Some(job)) => job,
+            Ok(None) => break,
+            Err(error) => {
+                output.progress("");
+                return Err(cut_short(error, file, &key, stream.so_far(), wrong.get()));
+            }
+        };
+        // With `--wait`, the caller prints the jobs after they have ended.
+        if !arguments.wait {
+            output.item(&job, || format!("{}\n", job.job))?;
+        }
+        duplicates += u64::from(job.duplicate);
+        output.progress(&format!("{} line(s) accepted", job.last_line));
+        jobs.push(job.job);
+    }
+    output.progress("");
+    let StreamEnd { lines, tasks, .. } = stream.so_far();
+    output.note(&format!("{lines} line(s) became {} job(s) of {tasks} task(s)", jobs.len()));
+    if duplicates > 0 {
+        output.note(&format!("{duplicates} of them were already submitted with this key"));
+    }
+    Ok(Some(jobs))
+}
+
+fn accepted(StreamEnd { lines, jobs, .. }: &StreamEnd, key: &str) -> String {
+    format!(
+        "the cluster accepted {jobs} job(s) of the first {lines} line(s); to continue without duplicates, \
+         send all lines again with `--key {key}`"
+    )
+}
+
+/// The error of an interrupted stream, with a hint how to continue. Accepted jobs stay.
+fn cut_short(
+    error: TaskStreamError,
+    file: &Path,
+    key: &str,
+    so_far: &StreamEnd,
+    wrong: Option<&(u64, String)>,
+) -> CliError {
+    let mut told = match error {
+        TaskStreamError::Input(error) => CliError::io("read", file.display(), &error),
+        TaskStreamError::Client(error) => error.into(),
+    };
+    if let Some((number, message)) = wrong
+        && told.message.contains(&format!("line {number} "))
+    {
+        told.message = format!("{}: line {number}: {message}", file.display());
+        told.hint = None;
+    }
+    if so_far.jobs == 0 {
+        return told;
+    }
+    let accepted = accepted(so_far, key);
+    let hint = told.hint.as_ref().map_or_else(|| accepted.clone(), |hint| format!("{hint}; {accepted}"));
+    told.hint(hint)
+}

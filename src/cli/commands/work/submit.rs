@@ -1,0 +1,314 @@
+//! `grey submit`: a job from a task file, or any number of tasks one a line.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use grey_api::{Client, JobCreated, JobStatus};
+use grey_taskfile::{PipedFile, Prepared};
+use serde::Serialize;
+
+use super::job::{wait, wait_for_one_of_many};
+use super::standard_input::StandardInput;
+use super::stream;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::submission::{note_duplicate, submit_job};
+use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::files::atomic_file::writable;
+use crate::cli::files::object_storage::with_objects;
+use crate::cli::files::upload;
+use crate::cli::output::Output;
+use crate::cli::results::destination::{Destination, with_way_to_results};
+use crate::cli::results::job_results::save_results;
+use crate::cli::results::junit;
+use crate::cli::system::{interrupts, runtime};
+use crate::cli::units;
+
+/// Arguments of `grey submit`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey submit job.toml                            submit and go on
+  grey submit job.toml --check                    print all problems of the file, and submit nothing
+  grey submit job.toml --wait --results results   wait, and fetch everything that its tasks left
+  grey job rerun j7                               run those again that failed
+  envsubst '$DATE' <job.yaml | grey submit -      a task file from a pipe
+  produce | grey submit -                         any number of tasks, one a line: {\"command\": [\"true\"]}
+
+A task file:
+  version = 1
+  name = \"compress\"
+  [defaults]
+  cpu = \"500m\"
+  timeout = \"10m\"
+  [[task]]
+  each = { files = \"photos/*\" }                   or range = \"1..100\", lines = \"names\", items = [...]
+  command = [\"sh\", \"-c\", 'gzip -c \"$GREY_ITEM\" >\"$GREY_OUT/$GREY_INDEX.gz\"']
+  outputs = [\"*.gz\"]")]
+pub struct SubmitArguments {
+    /// Task file in TOML, YAML or JSON; or one task per line in a file named .ndjson or .jsonl. `-` reads either from
+    /// standard input
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    /// Tenant of the tasks [default: the task file's, the context's, else `default`] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT")]
+    pub tenant: Option<String>,
+    /// Idempotency key: repeating the command with the same key returns the same job
+    #[arg(long, value_parser = units::key)]
+    pub key: Option<String>,
+    /// Refuse the job if the tenant's quota has no room now for all of its tasks, or for `parallel` of them
+    #[arg(long)]
+    within_quota: bool,
+    /// Start the job only after this one has succeeded, such as j12; may be repeated. If it fails, the job is cancelled
+    #[arg(long, value_name = "JOB")]
+    after: Vec<String>,
+    /// Start the job only after this one has ended, with any result; may be repeated
+    #[arg(long, value_name = "JOB")]
+    after_any: Vec<String>,
+    /// Check the file and print all problems, without submitting it; exits with 1 if there are any
+    #[arg(long, conflicts_with_all = ["wait", "key"])]
+    check: bool,
+    /// Wait until the job has ended; exits with 0 when all of its tasks succeeded
+    #[arg(long)]
+    pub wait: bool,
+    /// Directory or s3:// prefix for the results: a directory per task with stdout, stderr, output files, result and
+    /// proof
+    #[arg(long, value_name = "DIR", requires = "wait")]
+    results: Option<PathBuf>,
+    /// Write a JUnit report of the tasks to this file
+    #[arg(long, value_name = "FILE", requires = "wait")]
+    junit: Option<PathBuf>,
+}
+
+/// Result for a valid file.
+#[derive(Serialize)]
+struct Checked<'a> {
+    file: &'a Path,
+    tasks: u64,
+}
+
+/// Result for a file that has no tasks, and allows that.
+#[derive(Serialize)]
+struct NoJob {
+    job: Option<String>,
+    tasks: u64,
+}
+
+/// The tasks of a submission.
+enum Source {
+    /// A task file with this name.
+    File,
+    PipedFile(PipedFile),
+    /// One task per line.
+    Lines(Box<dyn Read + Send>),
+}
+
+impl Source {
+    fn of(file: &Path) -> Result<Source, CliError> {
+        if file == Path::new("-") {
+            return Ok(match StandardInput::read()? {
+                StandardInput::TaskFile(piped) => Source::PipedFile(piped),
+                StandardInput::Lines(lines) => Source::Lines(lines),
+            });
+        }
+        if stream::is_one(file) { stream::open(file).map(Source::Lines) } else { Ok(Source::File) }
+    }
+}
+
+/// Checks a file without submitting it.
+fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
+    let count = |prepared: Prepared| {
+        prepared.notes.iter().for_each(|note| output.note(note));
+        prepared.request.tasks.iter().map(|task| u64::from(task.count.unwrap_or(1))).sum()
+    };
+    let checked = Source::of(file).and_then(|source| match source {
+        Source::File => Ok(count(grey_taskfile::read(file, with_objects().without_content())?)),
+        Source::PipedFile(piped) => {
+            Ok(count(grey_taskfile::read_piped(&piped, with_objects().without_content())?))
+        }
+        Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
+    });
+    let tasks = checked.map_err(|error| CliError { exit_status: ANSWER_IS_NO, ..error })?;
+    if output.is_for_programs() {
+        output.must_not_be_names()?;
+        output.result(&Checked { file, tasks }, String::new)?;
+    } else {
+        output.note(&format!("{}: valid, with {tasks} task(s)", file.display()));
+    }
+    Ok(0)
+}
+
+/// The destination of the results, if one is given and its bucket exists.
+async fn results(arguments: &SubmitArguments) -> Result<Option<Destination>, CliError> {
+    let results = arguments.results.as_deref().map(Destination::of).transpose()?;
+    if let Some(results) = &results {
+        results.check().await?;
+    }
+    Ok(results)
+}
+
+/// Submits a task file.
+pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    if arguments.check {
+        return check(&arguments.file, output);
+    }
+    writable("--junit", arguments.junit.as_deref())?;
+    let source = Source::of(&arguments.file)?;
+    if let Source::Lines(lines) = source {
+        if !arguments.after.is_empty() || !arguments.after_any.is_empty() {
+            let error = CliError::usage("a stream of tasks cannot wait for jobs");
+            return Err(error.hint("submit a task file"));
+        }
+        if arguments.junit.is_some() {
+            let error =
+                CliError::usage("--junit needs a single job, and a stream of tasks can become several");
+            return Err(error.hint("`grey job result JOB --junit FILE` writes the report of one job"));
+        }
+        if arguments.within_quota {
+            let error = CliError::usage(
+                "--within-quota needs a single job, and a stream of tasks can become several",
+            );
+            return Err(error.hint("submit a task file"));
+        }
+        return stream(lines, arguments, target, output);
+    }
+    let read = output.during_blocking("reading the inputs", || match &source {
+        Source::PipedFile(piped) => grey_taskfile::read_piped(piped, with_objects()),
+        _ => grey_taskfile::read(&arguments.file, with_objects()),
+    });
+    let mut prepared = read.map_err(CliError::from).map_err(|error| match source {
+        Source::File if !arguments.file.exists() => no_file(error, arguments),
+        _ => error,
+    })?;
+    prepared.request.within_quota |= arguments.within_quota;
+    prepared.request.after.extend_from_slice(&arguments.after);
+    prepared.request.after_any.extend_from_slice(&arguments.after_any);
+    if prepared.schedule.is_some() {
+        output.note(
+            "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
+        );
+    }
+    prepared.notes.iter().for_each(|note| output.note(note));
+    if prepared.request.tasks.is_empty() {
+        return nothing(arguments, output);
+    }
+    let tenant = &mut prepared.request.tenant;
+    *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
+    runtime()?.block_on(async {
+        let results = results(arguments).await?;
+        let client = connect(target, output).await?;
+        upload::send(&prepared.inputs, &client, output).await?;
+        // Retries would wait for room in the quota.
+        let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
+        let submit =
+            async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
+        let created: JobCreated = upload::resending(&prepared.inputs, &client, output, submit).await?;
+        note_duplicate(&created, output);
+        let text = format!("{}: {} task(s) from {} on", created.job, created.tasks, created.first_task);
+        if !arguments.wait {
+            output.result(&created, || format!("{}\n", created.job))?;
+            output.note(&text);
+            output.note(&format!("next: grey job wait {}", created.job));
+            return Ok(0);
+        }
+        output.note(&text);
+        // The results of a job that continues would be those of a part.
+        let Some(status) = wait(&client, &created.job, output).await? else {
+            if let Some(results) = &results {
+                let job = &created.job;
+                output
+                    .note(&format!("`grey job result {job} --results {results}` fetches its results later"));
+            }
+            return Ok(INTERRUPTED);
+        };
+        if save(&client, &created.job, arguments.junit.as_deref(), results.as_ref(), output).await?.is_none()
+        {
+            return Ok(INTERRUPTED);
+        }
+        if status != 0 {
+            let job = &created.job;
+            let counts = client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?.counts;
+            let state = if counts.failed > 0 { "failed" } else { "cancelled" };
+            output.note(&format!("next: grey task list --job {job} --state {state}; grey job rerun {job}"));
+        }
+        Ok(status)
+    })
+}
+
+/// Writes the report and the results of an ended job. `None` after an interrupt.
+async fn save(
+    client: &Client,
+    job: &str,
+    report: Option<&Path>,
+    results: Option<&Destination>,
+    output: &Output,
+) -> Result<Option<()>, CliError> {
+    let saving = async {
+        // The report comes first, so that CI has it even if object storage fails.
+        if let Some(path) = report {
+            output.during("writing the JUnit report", junit::write(client, job, path)).await?;
+        }
+        let Some(results) = results else { return Ok(()) };
+        let fetching =
+            output.during("fetching the results", save_results(client, job, "", results, output, drop));
+        fetching.await.map_err(|error| with_way_to_results(error, job))
+    };
+    // The wait has replaced the default action of the signal for good.
+    let mut interrupts = interrupts()?;
+    tokio::select! {
+        saved = saving => saved.map(Some),
+        _ = interrupts.recv() => {
+            output.note(&format!("{job} has ended; `grey job result {job}` has its results"));
+            Ok(None)
+        }
+    }
+}
+
+/// Advice for a missing file whose name looks like a command.
+fn no_file(error: CliError, arguments: &SubmitArguments) -> CliError {
+    match arguments.file.to_str().filter(|text| text.contains(' ')) {
+        Some(line) => error.hint(format!("for one command: grey run -- {line}")),
+        None => error,
+    }
+}
+
+/// Ends a submission without tasks, as the file allows.
+fn nothing(arguments: &SubmitArguments, output: &Output) -> Result<u8, CliError> {
+    if let Some(path) = &arguments.junit {
+        junit::write_empty(path)?;
+    }
+    if output.is_for_programs() && output.must_not_be_names().is_ok() {
+        output.result(&NoJob { job: None, tasks: 0 }, String::new)?;
+    }
+    output.note("there are no tasks, so no job was submitted");
+    Ok(0)
+}
+
+/// Submits a stream of tasks. With `--wait`, waits for its jobs.
+fn stream(
+    lines: Box<dyn Read + Send>,
+    arguments: &SubmitArguments,
+    target: &Target,
+    output: &Output,
+) -> Result<u8, CliError> {
+    runtime()?.block_on(async {
+        let results = results(arguments).await?;
+        let client = connect(target, output).await?;
+        let Some(jobs) = stream::send(lines, &client, arguments, target.tenant(), output).await? else {
+            return Ok(INTERRUPTED);
+        };
+        if !arguments.wait {
+            return Ok(0);
+        }
+        let mut worst = 0;
+        for job in &jobs {
+            let Some(status) = wait_for_one_of_many(&client, job, output).await? else {
+                return Ok(INTERRUPTED);
+            };
+            worst = worst.max(status);
+            if save(&client, job, None, results.as_ref(), output).await?.is_none() {
+                return Ok(INTERRUPTED);
+            }
+        }
+        Ok(worst)
+    })
+}

@@ -1,0 +1,438 @@
+//! `grey task`: one task at a time.
+
+use std::path::{Path, PathBuf};
+
+use grey_api::{
+    CancelResponse, Client, ExecutionKey, TaskExplanation, TaskList, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
+};
+
+use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
+use super::listing;
+use super::task_verify::{self, VerifyTaskArguments};
+use crate::cli::connection::retry::get_patiently;
+use crate::cli::connection::routes::segment;
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::keys::SHOWN_DIGITS;
+use crate::cli::output::outcome::{failure, summarise};
+use crate::cli::output::{About, Output, harmless};
+use crate::cli::results::destination::Destination;
+use crate::cli::results::logs::{self, Route};
+use crate::cli::results::task_results::{proof, save_outputs, save_proof};
+use crate::cli::system::{interrupts, runtime};
+use crate::cli::units;
+
+/// Subcommands of `grey task`.
+#[derive(clap::Subcommand)]
+pub enum TaskCommand {
+    /// Show a task's state and its reason
+    #[command(alias = "show")]
+    Status {
+        /// The task, such as t42
+        task: String,
+    },
+    /// Explain why a task waits, how many tasks are ahead of it, and the expected wait
+    Explain {
+        /// The task
+        task: String,
+    },
+    /// List unfinished tasks, or all tasks of one job
+    List {
+        /// List only this job's tasks, with the finished ones
+        #[arg(long)]
+        job: Option<String>,
+        /// List only tasks in this state
+        #[arg(long, value_parser = units::state)]
+        state: Option<String>,
+        /// Maximum number of tasks; 0 for all
+        #[arg(long, default_value_t = 100)]
+        limit: u64,
+    },
+    /// Print what a task wrote to stdout and stderr, each on the same stream
+    Logs {
+        /// The task
+        task: String,
+        /// Print only the task's stderr, on stdout
+        #[arg(long)]
+        stderr: bool,
+        /// Number of the attempt [default: the latest]
+        #[arg(long, conflicts_with = "follow")]
+        attempt: Option<u32>,
+        /// Wait for the task's start, and print its output as it is written
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Show the result of an attempt
+    Result {
+        /// The task
+        task: String,
+        /// Number of the attempt [default: the latest]
+        #[arg(long)]
+        attempt: Option<u32>,
+        /// Directory or s3:// prefix for its output files
+        #[arg(long, value_name = "DIR")]
+        results: Option<PathBuf>,
+    },
+    /// Write the signed proof of an attempt
+    Proof {
+        /// The task
+        task: String,
+        /// Number of the attempt [default: the latest]
+        #[arg(long)]
+        attempt: Option<u32>,
+        /// File for the proof [default: standard output]
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+    /// Show the execution key of an attempt and its secret salt, for `grey verify --exec-key`
+    ExecKey {
+        /// The task
+        task: String,
+        /// Number of the attempt [default: the latest]
+        #[arg(long)]
+        attempt: Option<u32>,
+    },
+    /// Run a program inside of a running task
+    #[command(after_help = EXEC_EXAMPLES)]
+    Exec(ExecArguments),
+    /// Run an ended task again on other workers, and compare the results
+    Verify(VerifyTaskArguments),
+    /// Wait until a task has ended; exits with the task's status
+    Wait {
+        /// The task
+        task: String,
+    },
+    /// Cancel tasks
+    Cancel {
+        /// The tasks
+        #[arg(required = true, value_name = "TASK")]
+        tasks: Vec<String>,
+    },
+    /// Change a task's timeout, also while it runs
+    Timeout {
+        /// The task
+        task: String,
+        /// Maximum run time of an attempt from its start, such as 2h
+        #[arg(value_parser = units::duration_ms, value_name = "TIME")]
+        time: u64,
+    },
+}
+
+pub fn tasks_header(wide: bool) -> Vec<&'static str> {
+    let mut header = vec!["TASK", "JOB", "STATE", "ATTEMPT", "EXIT", "TIME", "COMMAND"];
+    if wide {
+        header.extend(["NAME", "TENANT", "WORKER", "MEMORY", "BECAUSE"]);
+    }
+    header
+}
+
+pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
+    let row = |task: &TaskStatus| {
+        let result = task.last_result();
+        let (exit, time) = result.map_or((String::new(), String::new()), |result| {
+            (result.exit_code.to_string(), units::shown_time(result.duration_us))
+        });
+        let most = if wide { usize::MAX } else { 60 };
+        let item = task.item.as_ref().map_or_else(String::new, |item| format!("GREY_ITEM={item} "));
+        let command: String = harmless(&(item + &task.command.join(" "))).chars().take(most).collect();
+        let mut row =
+            vec![task.id.clone(), task.job.clone(), task.state.clone(), task.attempt.to_string(), exit, time];
+        row.push(command);
+        if wide {
+            row.push(harmless(&task.name));
+            row.push(harmless(&task.tenant));
+            // A result names its worker by the identity, whose beginning `grey node list` shows.
+            let ran_on = result.and_then(|result| result.worker.get(..SHOWN_DIGITS));
+            row.push(harmless(
+                task.node.as_deref().or(task.worker.as_deref()).or(ran_on).unwrap_or_default(),
+            ));
+            row.push(result.map_or_else(String::new, |result| units::shown_size(result.peak_memory_bytes)));
+            row.push(harmless(task.reason.as_deref().unwrap_or_default()));
+        }
+        row
+    };
+    tasks.iter().map(row).collect()
+}
+
+/// An attempt's result as text.
+pub fn result_text(result: &TaskResult) -> String {
+    let mut text = format!(
+        "task      {} (job {}), attempt {}\noutcome   {}, exit code {}\ntime      {}, processor {}\nmemory    {} at most\nsandbox   {}\nworker    {}\nstdout    {}, sha256 {}\nstderr    {}\n",
+        result.task,
+        result.job,
+        result.attempt,
+        result.outcome,
+        result.exit_code,
+        units::shown_time(result.duration_us),
+        units::shown_time(result.cpu_time_us),
+        units::shown_size(result.peak_memory_bytes),
+        result.sandbox,
+        result.worker,
+        units::shown_size(result.stdout.size_bytes),
+        result.stdout.digest,
+        units::shown_size(result.stderr.size_bytes),
+    );
+    if !result.message.is_empty() {
+        text.push_str(&format!("message   {}\n", harmless(&result.message)));
+    }
+    for file in &result.files {
+        let size = units::shown_size(file.size_bytes);
+        text.push_str(&format!("file      {} ({size}, sha256 {})\n", harmless(&file.path), file.digest));
+    }
+    text
+}
+
+fn exec_key_text(key: &ExecutionKey) -> String {
+    let salt = key.exec_salt.as_deref().unwrap_or("none: the proof has version 1, and the key itself");
+    format!("task      {}, attempt {}\nkey       {}\nsalt      {salt}\n", key.task, key.attempt, key.exec_key)
+}
+
+fn status_text(status: &TaskStatus) -> String {
+    let failed = status.last_result().filter(|_| status.state == "failed");
+    let cause = failed.map(|result| failure(&result.outcome, result.exit_code));
+    let mut text = format!(
+        "task      {} (job {}, tenant {})\nstate     {}{}, attempt {}\ncommand   {}\n",
+        status.id,
+        status.job,
+        harmless(&status.tenant),
+        status.state,
+        cause.as_ref().map_or_else(String::new, |cause| format!(": {cause}")),
+        status.attempt,
+        harmless(&status.command.join(" ")),
+    );
+    if let Some(item) = &status.item {
+        text.push_str(&format!("item      {}\n", harmless(item)));
+    }
+    if let Some(worker) = status.node.as_ref().or(status.worker.as_ref()) {
+        text.push_str(&format!("worker    {}\n", harmless(worker)));
+    }
+    if let Some(running_ms) = status.running_ms {
+        text.push_str(&format!("time      {} so far\n", units::shown_time(running_ms.saturating_mul(1_000))));
+    }
+    if let Some(verification) = &status.verification {
+        text.push_str(&format!("verified  {}\n", task_verify::summary(verification)));
+    }
+    if let Some(reason) = status.reason.as_ref().filter(|reason| Some(*reason) != cause.as_ref()) {
+        text.push_str(&format!("because   {}\n", harmless(reason)));
+    }
+    text
+}
+
+fn explanation_text(explanation: &TaskExplanation) -> String {
+    let mut text = format!("task      {}\nstate     {}\n", explanation.task, explanation.state);
+    if let Some(reason) = &explanation.reason {
+        text.push_str(&format!("because   {}\n", harmless(reason)));
+    }
+    if let Some(ahead) = explanation.ahead {
+        let least = if explanation.ahead_is_lower_bound { "at least " } else { "" };
+        text.push_str(&format!("ahead     {least}{ahead} task(s) of its tenant\n"));
+        text.push_str(&match explanation.estimated_wait_ms {
+            Some(wait_ms) => {
+                let shown = units::shown_time(wait_ms.saturating_mul(1_000));
+                match explanation.estimated_from.as_deref() {
+                    Some("durations") => {
+                        format!("estimate  {shown}, as tasks of its job take and as many run\n")
+                    }
+                    Some("running_times") => {
+                        format!("estimate  at least {shown}, as tasks of its job have run so far\n")
+                    }
+                    Some("share") => {
+                        format!("estimate  {shown}, as its tenant shares the workers with others\n")
+                    }
+                    _ => format!("estimate  {shown} at the rate of the last minute\n"),
+                }
+            }
+            None if explanation.feasible == Some(false) => {
+                "estimate  none: it starts when a worker joins that can run it\n".to_owned()
+            }
+            None => {
+                "estimate  unknown: no similar task has ended, or other tenants, a quota or workers decide\n"
+                    .to_owned()
+            }
+        });
+    }
+    text
+}
+
+/// Runs a subcommand of `grey task`.
+pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        match command {
+            TaskCommand::Status { task } => {
+                let status: TaskStatus = client.get(&format!("/v1/tasks/{}", segment(task)?)).await?;
+                output.result(&status, || status_text(&status))?;
+                Ok(0)
+            }
+            TaskCommand::Explain { task } => {
+                let path = format!("/v1/tasks/{}/explain", segment(task)?);
+                let explanation: TaskExplanation = client.get(&path).await?;
+                output.result(&explanation, || explanation_text(&explanation))?;
+                Ok(0)
+            }
+            TaskCommand::List { job, state, limit } => {
+                let state = state.as_ref().map(|state| segment(state)).transpose()?;
+                let filter = state.map(|state| format!("?state={state}")).unwrap_or_default();
+                let path = match job {
+                    Some(job) => format!("/v1/jobs/{}/tasks{filter}", segment(job)?),
+                    None => format!("/v1/tasks{filter}"),
+                };
+                if job.is_none()
+                    && let Some(state) = state.filter(|state| ["completed", "failed", "cancelled"].contains(state))
+                {
+                    output.note(&format!(
+                        "this list has only unfinished tasks; `grey job list --state {state}` lists ended jobs, and \
+                         `grey task list --job JOB` their tasks"
+                    ));
+                }
+                if listing::print::<TaskList>(&client, &path, *limit, output).await?.is_some() {
+                    output.note("there are more: --limit 0 shows all");
+                }
+                Ok(0)
+            }
+            TaskCommand::Logs { task, stderr, follow: true, .. } => {
+                logs::follow(&client, segment(task)?, Route::of(*stderr), output).await
+            }
+            TaskCommand::Logs { task, stderr, attempt, follow: false } => {
+                logs::print(&client, segment(task)?, Route::of(*stderr), *attempt, output).await?;
+                Ok(0)
+            }
+            TaskCommand::Result { task, attempt, results } => {
+                let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
+                let path = format!("/v1/tasks/{}/result{query}", segment(task)?);
+                let result: TaskResult = client.get(&path).await?;
+                if let Some(directory) = results {
+                    // The default action of a signal would leave a part of a file.
+                    let (destination, mut stops) = (Destination::of(directory)?, StopSignals::watch_for_cleanup()?);
+                    tokio::select! {
+                        saved = save_outputs(&client, &result, &destination) => saved?,
+                        () = stops.recv() => return Ok(stops.exit_status),
+                    }
+                }
+                output.result(&result, || result_text(&result))?;
+                Ok(0)
+            }
+            TaskCommand::Proof { task, attempt, out } => {
+                let task = segment(task)?;
+                match out.as_deref().filter(|path| *path != Path::new("-")) {
+                    Some(path) => {
+                        let root = save_proof(&client, task, *attempt, path).await?;
+                        output.note(&format!("proof {}, signed under a {root} root", path.display()));
+                    }
+                    None => output.bytes(&proof(&client, task, *attempt).await?)?,
+                }
+                Ok(0)
+            }
+            TaskCommand::ExecKey { task, attempt } => {
+                let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
+                let path = format!("/v1/tasks/{}/exec-key{query}", segment(task)?);
+                let key: ExecutionKey = client.get(&path).await?;
+                output.result(&key, || exec_key_text(&key))?;
+                Ok(0)
+            }
+            TaskCommand::Exec(arguments) => exec(&client, segment(&arguments.task)?, arguments, output).await,
+            TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
+            TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
+            TaskCommand::Cancel { tasks } => cancel(&client, "tasks", tasks, output).await,
+            TaskCommand::Timeout { task, time } => {
+                change_timeout(&client, "tasks", task, *time, output).await
+            }
+        }
+    })
+}
+
+/// Changes a timeout, and prints for how many tasks.
+pub async fn change_timeout(
+    client: &Client,
+    what: &str,
+    id: &str,
+    timeout_ms: u64,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let path = format!("/v1/{what}/{}/timeout", segment(id)?);
+    let changed: TimeoutChanged = client.post_repeatable(&path, &TimeoutRequest { timeout_ms }).await?;
+    output.result(&About::new(id, &changed), || {
+        format!(
+            "{} task(s) may run for {} from their start\n",
+            changed.tasks,
+            units::shown_span(changed.timeout_ms)
+        )
+    })?;
+    Ok(0)
+}
+
+/// Cancels `jobs` or `tasks`, and prints the results. Returns exit status 1 if there was nothing to cancel.
+pub async fn cancel(client: &Client, kind: &str, ids: &[String], output: &Output) -> Result<u8, CliError> {
+    ids.iter().try_for_each(|id| segment(id).map(drop))?;
+    let (mut has_cancelled, mut failure) = (false, None::<CliError>);
+    for (place, id) in ids.iter().enumerate() {
+        let mut others = ids.get(place..).filter(|_| ids.len() > 1);
+        let printed = match cancel_one(client, &format!("/v1/{kind}/{id}/cancel")).await {
+            Ok((response, is_repeated)) => {
+                // The first request may have cancelled the tasks.
+                has_cancelled |= response.cancelled > 0 || is_repeated;
+                let text = format!(
+                    "{} cancelled, {} had ended before\n",
+                    response.cancelled, response.already_ended
+                );
+                match others.take() {
+                    None => output.result(&About::new(id, &response), || text),
+                    Some(_) => output.item(&About::new(id, &response), || format!("{id}: {text}")),
+                }
+            }
+            Err(error) => {
+                // A wrong id must not keep the others running, but an outage would delay each of them.
+                others = others.filter(|_| error.problem().is_none_or(|problem| problem.status >= 500));
+                Err(error.into())
+            }
+        };
+        if let Some(earlier) = printed.err().and_then(|error| failure.replace(error)) {
+            output.line_on_stderr(&format!("error: {}", earlier.message));
+        }
+        if let Some(others) = others {
+            output.note(&format!("these may not be cancelled: {}", others.join(" ")));
+            break;
+        }
+    }
+    failure.map_or(Ok(if has_cancelled { 0 } else { ANSWER_IS_NO }), Err)
+}
+
+/// Also returns whether the request was repeated.
+async fn cancel_one(client: &Client, path: &str) -> Result<(CancelResponse, bool), grey_api::ClientError> {
+    let nothing = serde_json::json!({});
+    let is_unknown = |error: &grey_api::ClientError| match error.problem() {
+        Some(problem) => problem.code == grey_api::ErrorCode::OutcomeUnknown,
+        None => matches!(error, grey_api::ClientError::Broken { .. }),
+    };
+    match client.post(path, &nothing, None).await {
+        Err(error) if is_unknown(&error) => Ok((client.post_repeatable(path, &nothing).await?, true)),
+        answer => Ok((answer?, false)),
+    }
+}
+
+async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
+    // Retries of the first request would hide a wrong address.
+    let mut status: TaskStatus = client.get(&format!("/v1/tasks/{task}")).await?;
+    let mut interrupts = interrupts()?;
+    let path = format!("/v1/tasks/{task}?wait_ms=30000");
+    while !status.ended() {
+        tokio::select! {
+            found = get_patiently(client, &path, output) => status = found?,
+            // An interrupt ends only the waiting, not the task.
+            _ = interrupts.recv() => return Ok(INTERRUPTED),
+        }
+    }
+    output.result(&status, || format!("{} {}\n", status.id, status.state))?;
+    match (status.last_result(), &status.reason) {
+        (Some(result), _) => summarise(result, output),
+        (None, Some(reason)) => output.line_on_stderr(&harmless(reason)),
+        (None, None) => {}
+    }
+    Ok(match (status.last_result(), status.state.as_str()) {
+        (_, "cancelled") => INTERRUPTED,
+        (Some(result), _) => result.exit_code,
+        (None, _) => 125,
+    })
+}

@@ -1,0 +1,175 @@
+//! `grey task verify`: runs an ended task again on other workers, and compares the results.
+
+use std::io::{self, IsTerminal};
+
+use grey_api::{Client, TaskVerification, VerifyRequest};
+
+use crate::cli::connection::retry::get_patiently;
+use crate::cli::connection::routes::segment;
+use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED, REFUSED};
+use crate::cli::output::{Output, harmless, table};
+use crate::cli::system::interrupts;
+
+/// Arguments of `grey task verify`.
+#[derive(clap::Args)]
+pub struct VerifyTaskArguments {
+    /// The task, which must have ended
+    task: String,
+    /// Number of re-executions, each on another worker
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=8), value_name = "COUNT")]
+    workers: u32,
+    /// Wait for the verdict; exits with 0 if the result was reproduced, 1 if it is not reproducible, and 3 if the
+    /// verification is inconclusive [default on a terminal]
+    #[arg(long)]
+    wait: bool,
+    /// Return at once, also on a terminal
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+}
+
+/// A verification in one line, for the status of its task.
+pub fn summary(verification: &TaskVerification) -> String {
+    let verdict = verification.verdict.as_deref().unwrap_or("in progress");
+    let ended = verification.results.len().saturating_sub(1);
+    let mut text = format!("{verdict}, {ended} of {} re-execution(s) have a result", verification.workers);
+    if let Some(reason) = &verification.reason {
+        text.push_str(&format!(": {reason}"));
+    }
+    harmless(&text)
+}
+
+/// A verification with its results as text. A hash that differs from the first one is marked.
+pub fn text(verification: &TaskVerification) -> String {
+    let first = verification.results.first().map(|result| result.result_hash.as_str());
+    let row = |result: &grey_api::VerifiedResult| {
+        let differs = Some(result.result_hash.as_str()) != first;
+        vec![
+            result.task.clone(),
+            result.attempt.to_string(),
+            result.worker.chars().take(12).collect(),
+            result.outcome.clone(),
+            result.exit_code.to_string(),
+            format!("{}{}", result.result_hash, if differs { "  differs" } else { "" }),
+        ]
+    };
+    let header = ["TASK", "ATTEMPT", "WORKER", "OUTCOME", "EXIT", "RESULT HASH"];
+    let rows: Vec<Vec<String>> = verification.results.iter().map(row).collect();
+    format!("{}: {}\n{}", verification.task, summary(verification), table(&header, &rows))
+}
+
+/// The exit status of a verdict.
+fn exit_status(verification: &TaskVerification) -> u8 {
+    match verification.verdict.as_deref() {
+        None | Some("reproduced") => 0,
+        Some("not-reproducible") => ANSWER_IS_NO,
+        Some(_) => REFUSED,
+    }
+}
+
+fn advise(verification: &TaskVerification, output: &Output) {
+    if verification.verdict.as_deref() == Some("not-reproducible") {
+        output.note(
+            "different results accuse no worker: times, random numbers and the task's own number differ, too, and so \
+             can changed secrets and the output files of workers of different versions. \
+             `grey task proof TASK --attempt N` writes the proof of each result",
+        );
+    }
+}
+
+/// Requests a verification, and waits for its verdict if that is asked for.
+pub async fn verify(
+    client: &Client,
+    arguments: &VerifyTaskArguments,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let task = segment(&arguments.task)?;
+    let request = VerifyRequest { workers: arguments.workers };
+    let requested =
+        client.post::<_, TaskVerification>(&format!("/v1/tasks/{task}/verify"), &request, None).await;
+    // `ANSWER_IS_NO` means different results here, so a missing task must not have that status.
+    let requested = requested.map_err(|error| match CliError::from(error) {
+        error if error.exit_status == ANSWER_IS_NO => CliError { exit_status: REFUSED, ..error },
+        error => error,
+    })?;
+    if u64::from(requested.workers) != u64::from(arguments.workers) {
+        let workers = requested.workers;
+        output.note(&format!(
+            "a verification with {workers} worker(s) is in progress already, and no other one begins"
+        ));
+    }
+    let waits = arguments.wait || (!arguments.no_wait && io::stdout().is_terminal());
+    let found = if waits { verdict(client, task, output).await? } else { Some(requested) };
+    let Some(found) = found else {
+        output.note(&format!("the verification continues: `grey task status {task}` shows its verdict"));
+        return Ok(INTERRUPTED);
+    };
+    output.result(&found, || text(&found))?;
+    if !waits {
+        // After the verdict, `verify --wait` would begin another verification.
+        output.note(&format!("next: grey task status {task}"));
+        return Ok(0);
+    }
+    advise(&found, output);
+    Ok(exit_status(&found))
+}
+
+/// Waits for a verdict. `None` after an interrupt, which leaves the verification alone.
+async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<TaskVerification>, CliError> {
+    let mut interrupts = interrupts()?;
+    let path = format!("/v1/tasks/{task}/verification?wait_ms=30000");
+    loop {
+        output.progress(&format!("{task}: waiting for its re-execution"));
+        tokio::select! {
+            found = get_patiently::<TaskVerification>(client, &path, output) => {
+                let found = found?;
+                if found.verdict.is_some() {
+                    output.progress("");
+                    return Ok(Some(found));
+                }
+            }
+            _ = interrupts.recv() => {
+                output.progress("");
+                return Ok(None);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use grey_api::VerifiedResult;
+
+    fn verification(verdict: Option<&str>, hashes: &[&str]) -> TaskVerification {
+        let result = |(number, hash): (u32, &&str)| VerifiedResult {
+            task: format!("t{number}"),
+            attempt: 1,
+            worker: "ab".repeat(32),
+            outcome: "exited".to_owned(),
+            exit_code: 0,
+            result_hash: (*hash).to_owned(),
+        };
+        TaskVerification {
+            task: "t1".to_owned(),
+            workers: 2,
+            verdict: verdict.map(str::to_owned),
+            reason: None,
+            job: Some("j2".to_owned()),
+            results: (1..).zip(hashes).map(result).collect(),
+        }
+    }
+
+    #[test]
+    fn verification_text_marks_results_that_differ_from_the_first() {
+        let shown = text(&verification(Some("not-reproducible"), &["aa", "bb", "aa"]));
+        assert!(shown.starts_with("t1: not-reproducible, 2 of 2 re-execution(s) have a result\n"), "{shown}");
+        let marked: Vec<&str> = shown.lines().filter(|line| line.contains("differs")).collect();
+        assert!(matches!(marked[..], [line] if line.starts_with("t2")), "{shown}");
+    }
+
+    #[test]
+    fn exit_status_tells_verdicts_apart() {
+        let status = |verdict| exit_status(&verification(Some(verdict), &["aa"]));
+        assert_eq!(["reproduced", "not-reproducible", "inconclusive"].map(status), [0, 1, 3]);
+    }
+}

@@ -1,0 +1,282 @@
+//! Contexts: named clusters of a user, in a file that only this user can read.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use grey_api::{Address, Trust, closest_match};
+use grey_request::text;
+use grey_taskfile::inputs::read_bounded;
+use serde::{Deserialize, Serialize};
+
+use crate::cli::error::CliError;
+use crate::cli::system::{create_private_directory, home, is_open_to_others, private};
+
+/// Reserved name of the local cluster.
+pub const LOCAL: &str = "local";
+/// Maximum sizes of the contexts file and of a token file.
+const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
+const MAX_TOKEN_BYTES: u64 = 4 * 1024;
+/// The longest name of a context, in bytes.
+const MAX_NAME_BYTES: usize = 64;
+
+/// Addresses and credentials of a cluster.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Context {
+    pub addresses: Vec<String>,
+    /// Default tenant for submissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_file: Option<PathBuf>,
+    /// The cluster's root certificate, PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
+    /// The identity provider that the last `grey login --provider` named.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Debug output must not contain the token.
+        formatter.debug_struct("Context").field("addresses", &self.addresses).finish_non_exhaustive()
+    }
+}
+
+/// Content of the contexts file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Contexts {
+    /// Name of the default context.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current: Option<String>,
+    /// Contexts by name.
+    #[serde(default, rename = "context", skip_serializing_if = "BTreeMap::is_empty")]
+    pub named: BTreeMap<String, Context>,
+}
+
+impl Context {
+    /// The parsed addresses.
+    pub fn addresses(&self) -> Result<Vec<Address>, CliError> {
+        if self.addresses.is_empty() {
+            return Err(CliError::usage("it has no address"));
+        }
+        Ok(self.addresses.iter().map(|text| text.parse()).collect::<Result<Vec<Address>, _>>()?)
+    }
+
+    /// The token. `token_file` overrides `token`.
+    pub fn token(&self) -> Result<Option<String>, CliError> {
+        match &self.token_file {
+            Some(path) => read_token(path).map(Some),
+            None => Ok(self.token.clone()),
+        }
+    }
+}
+
+/// Reads a token from a file with a single line.
+pub fn read_token(path: &Path) -> Result<String, CliError> {
+    let bytes = read_bounded(path, MAX_TOKEN_BYTES)?;
+    let text = text::decode(bytes).unwrap_or_default();
+    well_formed(text.trim()).ok_or_else(|| {
+        CliError::usage(format!(
+            "{} has no valid token; it must be one line of visible characters",
+            path.display()
+        ))
+    })
+}
+
+/// Returns the text if it can be a token: visible ASCII characters.
+pub fn well_formed(text: &str) -> Option<String> {
+    let visible = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    visible.then(|| text.to_owned())
+}
+
+/// Reads a cluster's root certificate from a file. Returns its text and the parsed certificate.
+pub fn read_trust(path: &Path) -> Result<(String, Trust), CliError> {
+    let bytes = read_bounded(path, grey_api::MAX_TRUST_BYTES as u64)?;
+    let trust = Trust::from_pem(&bytes)
+        .map_err(|error| CliError::usage(format!("{} is not a root certificate: {error}", path.display())))?;
+    Ok((String::from_utf8_lossy(&bytes).into_owned(), trust))
+}
+
+/// Path of the contexts file.
+pub fn file() -> Result<PathBuf, CliError> {
+    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    // A relative path is invalid there, and is to be ignored (XDG Base Directory Specification).
+    let given = set("XDG_CONFIG_HOME").filter(|directory| directory.is_absolute());
+    let directory = given.or_else(|| home().map(|home| home.join(".config")));
+    let directory = directory.ok_or_else(|| {
+        CliError::usage("the directory of the contexts is unknown, because HOME is not set")
+            .hint("set XDG_CONFIG_HOME")
+    })?;
+    Ok(directory.join("grey/contexts.toml"))
+}
+
+/// Rejects invalid names of contexts.
+pub fn check_name(name: &str) -> Result<(), CliError> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if name == LOCAL {
+        return Err(
+            CliError::usage(format!("`{LOCAL}` is always the local cluster")).hint("choose another name")
+        );
+    }
+    if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(plain) {
+        return Ok(());
+    }
+    Err(CliError::usage(format!(
+        "a context's name has 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`"
+    )))
+}
+
+impl Contexts {
+    /// Reads the user's contexts. A missing file has none.
+    pub fn read() -> Result<Contexts, CliError> {
+        match file() {
+            Ok(path) => Contexts::read_from(&path),
+            Err(_) => Ok(Contexts::default()),
+        }
+    }
+
+    fn read_from(path: &Path) -> Result<Contexts, CliError> {
+        let facts = match path.metadata() {
+            Ok(facts) => facts,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Contexts::default()),
+            Err(error) => return Err(CliError::io("read", path.display(), &error)),
+        };
+        let shown = path.display();
+        if is_open_to_others(&facts) {
+            let error = CliError::usage(format!("{shown} has tokens, and other users can read or write it"));
+            return Err(error.hint(format!("chmod 600 {shown}")));
+        }
+        let text = text::decode(read_bounded(path, MAX_FILE_BYTES)?)
+            .map_err(|error| CliError::usage(format!("{shown}: {error}")))?;
+        toml::from_str(&text).map_err(|error| {
+            CliError::usage(format!("{shown}: {}", error.to_string().trim_end()))
+                .hint("correct the file, or remove it and create the contexts again with `grey context add`")
+        })
+    }
+
+    /// Keeps other commands from changing the contexts while the returned file is open. Take it before the read.
+    pub fn lock() -> Result<std::fs::File, CliError> {
+        let path = file()?.with_extension("lock");
+        let lock = || {
+            path.parent().map(create_private_directory).transpose()?;
+            let file = private(std::fs::OpenOptions::new().create(true).append(true)).open(&path)?;
+            // Some file systems have no locks.
+            drop(file.lock());
+            Ok(file)
+        };
+        lock().map_err(|error| CliError::io("write", path.display(), &error))
+    }
+
+    /// Replaces the user's file atomically.
+    pub fn write(&self) -> Result<(), CliError> {
+        // A link stays, as managers of dotfiles make them.
+        let path = file()?;
+        self.write_to(&path.canonicalize().unwrap_or(path))
+    }
+
+    fn write_to(&self, path: &Path) -> Result<(), CliError> {
+        let text = toml::to_string(self).map_err(|error| CliError::failed(error.to_string()))?;
+        let temporary = path.with_extension("toml.new");
+        let write = || -> std::io::Result<()> {
+            if let Some(directory) = path.parent() {
+                create_private_directory(directory)?;
+            }
+            // A file that an interrupted command left may have other permissions.
+            match std::fs::remove_file(&temporary) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+            let mut options = std::fs::OpenOptions::new();
+            let mut file = private(options.write(true).create_new(true)).open(&temporary)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            std::fs::rename(&temporary, path)
+        };
+        write().map_err(|error| CliError::io("write", path.display(), &error))
+    }
+
+    pub fn get(&self, name: &str) -> Result<&Context, CliError> {
+        self.named.get(name).ok_or_else(|| self.unknown(name))
+    }
+
+    /// The error for an unknown context.
+    pub fn unknown(&self, name: &str) -> CliError {
+        let shown: String = name.chars().take(MAX_NAME_BYTES).collect();
+        let names: Vec<&str> = self.named.keys().map(String::as_str).collect();
+        let error = CliError::usage(format!("there is no context `{shown}`"));
+        match closest_match(name, names.iter().copied()) {
+            Some(near) => error.hint(format!("did you mean `{near}`?")),
+            None if names.is_empty() => error.hint("`grey context add NAME ADDRESS --ca FILE` creates one"),
+            None => error.hint(format!("the contexts are {}", names.join(", "))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn example() -> Contexts {
+        let context = Context {
+            addresses: vec!["https://a:7654".to_owned()],
+            token: Some("secret".to_owned()),
+            ca: Some("-----BEGIN CERTIFICATE-----\n".to_owned()),
+            ..Context::default()
+        };
+        let named = BTreeMap::from([("production".to_owned(), context)]);
+        Contexts { current: Some("production".to_owned()), named }
+    }
+
+    #[test]
+    fn contexts_file_round_trips_and_is_private_to_user() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("grey/contexts.toml");
+        assert!(Contexts::read_from(&path).unwrap().named.is_empty(), "no file is no context");
+        example().write_to(&path).unwrap();
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(path.parent().unwrap().metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        let read = Contexts::read_from(&path).unwrap();
+        assert_eq!(read.current.as_deref(), Some("production"));
+        assert_eq!(read.get("production").unwrap().token().unwrap().as_deref(), Some("secret"));
+        example().write_to(&path).unwrap();
+    }
+
+    #[test]
+    fn contexts_file_accessible_to_others_is_refused_with_hint() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("contexts.toml");
+        example().write_to(&path).unwrap();
+        for mode in [0o640, 0o604, 0o620] {
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+            let error = Contexts::read_from(&path).unwrap_err();
+            assert!(error.hint.unwrap().starts_with("chmod 600"), "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn unknown_context_name_gets_suggestion() {
+        let hint = |name| example().get(name).unwrap_err().hint.unwrap();
+        assert_eq!(hint("prodution"), "did you mean `production`?");
+        assert_eq!(hint("staging"), "the contexts are production");
+        assert!(Contexts::default().get("a").unwrap_err().hint.unwrap().contains("context add"));
+    }
+
+    #[test]
+    fn context_names_are_restricted_and_local_is_reserved() {
+        for good in ["a", "prod-1.example_x", &"x".repeat(64)] {
+            assert!(check_name(good).is_ok(), "{good}");
+        }
+        for wrong in ["", "local", "a b", "ä", "a/b", &"x".repeat(65)] {
+            assert!(check_name(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! Connects a command to its cluster, and starts the local one if necessary.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use grey_api::{Address, Client, ClientError, ClusterStatus, Trust};
+
+use super::choice::{Choice, Said};
+use super::contexts::{self, Context, Contexts};
+use super::global::Global;
+use super::start::{start, warning_for_root};
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::cli::system::home;
+
+/// How long the background process may take to start, or another one to end.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Poll interval for a node that starts or ends.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The file that the background process writes its log to.
+pub const LOG_FILE: &str = "grey.log";
+/// The socket of the local cluster in its data directory.
+pub const SOCKET_FILE: &str = "grey.sock";
+
+/// Addresses and credentials of a remote cluster.
+#[derive(Clone)]
+pub struct Remote {
+    address: Address,
+    others: Vec<Address>,
+    trust: Option<Trust>,
+    token: Option<String>,
+    tenant: Option<String>,
+    context: Option<String>,
+    /// The context as the command found it, if `token` is that of the context.
+    token_context: Option<Context>,
+}
+
+impl fmt::Display for Remote {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}", self.address)?;
+        self.others.iter().try_for_each(|other| write!(formatter, ", {other}"))?;
+        match &self.context {
+            Some(context) => write!(formatter, " (context {context})"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The cluster of a command.
+#[derive(Clone)]
+pub enum Target {
+    /// A remote cluster. No other cluster replaces it when it does not answer.
+    Remote(Box<Remote>),
+    /// The local cluster of a data directory.
+    Local(PathBuf),
+}
+
+impl Target {
+    /// The cluster that options, environment and contexts name.
+    pub fn of(global: &Global) -> Result<Target, CliError> {
+        match Target::remote(said(global)?.choice(|| Ok(Contexts::read()?.current))?)? {
+            Some(remote) => Ok(Target::Remote(Box::new(remote))),
+            None => Ok(Target::Local(data_dir(&said(global)?)?)),
+        }
+    }
+
+    /// The remote cluster that options or the environment name, if any. The default context does not count.
+    pub fn elsewhere(global: &Global) -> Result<Option<Remote>, CliError> {
+        Target::remote(said(global)?.choice(|| Ok(None))?)
+    }
+
+    fn remote(choice: Choice) -> Result<Option<Remote>, CliError> {
+        match choice {
+            Choice::Addresses(text) => Remote::at(&text).map(Some),
+            Choice::Context { name, by_flag } => {
+                let contexts = Contexts::read()?;
+                let context = contexts.get(&name)?;
+                let remote = Remote::of(&name, context, by_flag).map_err(|mut error| {
+                    error.message = format!("context `{name}`: {}", error.message);
+                    error
+                })?;
+                Ok(Some(remote))
+            }
+            Choice::Local => Ok(None),
+        }
+    }
+
+    /// The local cluster, for a command that supports no other.
+    pub fn local(global: &Global) -> Result<Target, CliError> {
+        let said = said(global)?;
+        let other = match said.choice(|| Ok(None))? {
+            Choice::Local => return Ok(Target::Local(data_dir(&said)?)),
+            Choice::Addresses(address) => address,
+            Choice::Context { name, .. } => format!("context `{name}`"),
+        };
+        Err(CliError::usage(format!("this command works only with the local cluster, not with {other}"))
+            .hint("leave out --addr and --context, and unset GREY_ADDR and GREY_CONTEXT"))
+    }
+
+    /// The data directory of a local cluster.
+    pub fn directory(&self) -> Result<&Path, CliError> {
+        match self {
+            Target::Local(directory) => Ok(directory),
+            Target::Remote(remote) => Err(CliError::usage(format!(
+                "this command works only with the local cluster, not with {remote}"
+            ))),
+        }
+    }
+
+    /// Default tenant for submissions, if neither the command nor the task file names one.
+    pub fn tenant(&self) -> Option<String> {
+        let set = std::env::var("GREY_TENANT").ok().filter(|tenant| !tenant.is_empty());
+        set.or_else(|| match self {
+            Target::Remote(remote) => remote.tenant.clone(),
+            Target::Local(_) => None,
+        })
+    }
+
+    /// The token for a remote cluster.
+    pub fn token(&self) -> Option<&str> {
+        match self {
+            Target::Remote(remote) => remote.token.as_deref(),
+            Target::Local(_) => None,
+        }
+    }
+
+    /// A client of the cluster. Does not start the local one.
+    pub fn client(&self, output: &Output) -> Client {
+        let client = match self {
+            Target::Remote(remote) => {
+                let mut client = Client::new(remote.address.clone(), remote.token.clone())
+                    .with_others(remote.others.clone());
+                if let Some((name, found)) = remote.context.clone().zip(remote.token_context.clone()) {
+                    client = client.with_token_source(move || present_token(&name, &found));
+                }
+                match &remote.trust {
+                    Some(trust) => client.with_trust(trust.clone()),
+                    None => client,
+                }
+            }
+            Target::Local(directory) => Client::new(Address::Unix(directory.join(SOCKET_FILE)), None),
+        };
+        client.with_observer(output.observer())
+    }
+
+    /// A client of the cluster. Starts the local one if it does not run, and returns whether it did.
+    pub async fn connect(&self, output: &Output) -> Result<(Client, bool), CliError> {
+        let client = self.client(output);
+        let Target::Local(directory) = self else { return Ok((client, false)) };
+        let deadline = Instant::now() + START_TIMEOUT;
+        let mut started = false;
+        loop {
+            match client.get::<ClusterStatus>("/v1/cluster").await {
+                Ok(_) => return Ok((client, started)),
+                Err(ClientError::Refused(problem)) if problem.retry_after_ms.is_none() => {
+                    return Err(ClientError::Refused(problem).into());
+                }
+                Err(ClientError::Refused(_)) => {}
+                Err(ClientError::Unreadable { address, reason }) => {
+                    return Err(ClientError::Unreadable { address, reason }.into());
+                }
+                Err(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => {
+                    if start(directory)? {
+                        started = true;
+                        warning_for_root(directory).iter().for_each(|warning| output.line_on_stderr(warning));
+                    }
+                }
+            }
+            if Instant::now() > deadline {
+                let shown = directory.display();
+                return Err(CliError::unreachable(format!(
+                    "the local cluster in {shown} is running and does not answer"
+                ))
+                .hint(format!("its log is {}", directory.join(LOG_FILE).display())));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Remote {
+    /// The cluster at these addresses, with the credentials of the environment.
+    fn at(addresses: &str) -> Result<Remote, CliError> {
+        let (token, trust) = (environment_token()?, environment_trust()?);
+        Remote::new(grey_api::addresses(addresses)?, trust, token)
+    }
+
+    /// The cluster of a context. Credentials of the environment override the context's, unless the command line
+    /// named it.
+    fn of(name: &str, context: &Context, by_flag: bool) -> Result<Remote, CliError> {
+        let pem = context.ca.as_ref().map(|pem| Trust::from_pem(pem.as_bytes())).transpose();
+        let own = pem.map_err(|error| CliError::usage(format!("`ca` is not a root certificate: {error}")))?;
+        let (token, trust) = if by_flag {
+            (first(|| context.token(), environment_token)?, first(|| Ok(own), environment_trust)?)
+        } else {
+            (first(environment_token, || context.token())?, first(environment_trust, || Ok(own))?)
+        };
+        let is_own_token = by_flag || environment_token()?.is_none();
+        let token_context = is_own_token.then(|| context.clone());
+        let remote = Remote::new(context.addresses()?, trust, token)?;
+        Ok(Remote { tenant: context.tenant.clone(), context: Some(name.to_owned()), token_context, ..remote })
+    }
+
+    fn new(addresses: Vec<Address>, trust: Option<Trust>, token: Option<String>) -> Result<Remote, CliError> {
+        if let (Some(https), None) = (addresses.iter().find(|address| address.is_https()), &trust) {
+            let message = format!("{https} needs a root certificate to verify the cluster, and none is set");
+            return Err(CliError::usage(message).hint(
+                "set GREY_CA to the file of the cluster's root certificate, or keep it in a context: grey context add \
+                 NAME ADDRESS --ca FILE",
+            ));
+        }
+        let accepts_expired = std::env::var("GREY_ACCEPT_EXPIRED").is_ok_and(|value| value == "true");
+        let trust = if accepts_expired { trust.map(Trust::accepting_expired) } else { trust };
+        let mut addresses = addresses.into_iter();
+        let address = addresses.next().ok_or_else(|| CliError::usage("no address is given"))?;
+        let others = addresses.collect();
+        Ok(Remote { address, others, trust, token, tenant: None, context: None, token_context: None })
+    }
+}
+
+/// The token that a context has now. `None` if it names another cluster than `found`, which must not get that token.
+fn present_token(name: &str, found: &Context) -> Option<String> {
+    let contexts = Contexts::read().ok()?;
+    let now = contexts.get(name).ok().filter(|now| now.addresses == found.addresses && now.ca == found.ca)?;
+    now.token().ok()?
+}
+
+/// The first value if there is one, else the other.
+fn first<T>(
+    one: impl FnOnce() -> Result<Option<T>, CliError>,
+    other: impl FnOnce() -> Result<Option<T>, CliError>,
+) -> Result<Option<T>, CliError> {
+    match one()? {
+        Some(found) => Ok(Some(found)),
+        None => other(),
+    }
+}
+
+fn environment_token() -> Result<Option<String>, CliError> {
+    let Ok(given) = std::env::var("GREY_TOKEN") else { return Ok(None) };
+    // An empty value is often that of a failed `$(cat FILE)`. The token of a context must not replace it unnoticed.
+    if given.trim().is_empty() {
+        return Err(CliError::usage("GREY_TOKEN is empty; set it to a token, or unset it"));
+    }
+    let well_formed = contexts::well_formed(given.trim());
+    well_formed
+        .map(Some)
+        .ok_or_else(|| CliError::usage("GREY_TOKEN is invalid; a token has only visible characters: write it without spaces and `Bearer`"))
+}
+
+fn environment_trust() -> Result<Option<Trust>, CliError> {
+    let Some(path) = std::env::var_os("GREY_CA").filter(|value| !value.is_empty()) else { return Ok(None) };
+    let (_, trust) = contexts::read_trust(Path::new(&path)).map_err(|mut error| {
+        error.message = format!("GREY_CA: {}", error.message);
+        error
+    })?;
+    Ok(Some(trust))
+}
+
+/// The options and variables that select the cluster.
+pub fn said(global: &Global) -> Result<Said, CliError> {
+    Said::with_environment(global.addr.clone(), global.context.clone(), global.data_dir.clone())
+}
+
+/// The local cluster's data directory.
+fn data_dir(said: &Said) -> Result<PathBuf, CliError> {
+    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    // A relative path is invalid there, and is to be ignored (XDG Base Directory Specification).
+    let shared = || set("XDG_DATA_HOME").filter(|directory| directory.is_absolute());
+    let directory = said
+        .data_dir()
+        .or_else(|| shared().map(|directory| directory.join("grey")))
+        .or_else(|| home().map(|home| home.join(".local/share/grey")));
+    let directory = directory.ok_or_else(|| {
+        CliError::usage("the directory of the local cluster is unknown, because HOME is not set")
+            .hint("set GREY_DATA, or give --data-dir DIR")
+    })?;
+    std::path::absolute(&directory).map_err(|error| CliError::io("use", directory.display(), &error))
+}
+
+/// Connects to the cluster, and notes its address or data directory.
+pub async fn connect(target: &Target, output: &Output) -> Result<Client, CliError> {
+    let (client, started) = target.connect(output).await?;
+    match target {
+        Target::Remote(remote) => output.note(&format!("cluster at {remote}")),
+        Target::Local(directory) => {
+            if started {
+                output.note(&format!("started the local cluster, its data in {}", directory.display()));
+            }
+        }
+    }
+    Ok(client)
+}

@@ -1,0 +1,49 @@
+//! Submits a job.
+
+use std::time::{Duration, Instant};
+
+use grey_api::{Client, JobCreated, JobRequest};
+
+use super::retry::{again, has_ended};
+use super::session::Target;
+use crate::cli::error::CliError;
+use crate::cli::output::Output;
+use crate::cli::random::fresh_key;
+
+/// How long a submission is refused, such as by a cluster without a majority, until the command gives up.
+const REFUSED_FOR: Duration = Duration::from_secs(45);
+
+/// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
+/// it. Restarts a local cluster that has ended meanwhile.
+pub async fn submit_job(
+    target: &Target,
+    client: &Client,
+    request: &JobRequest,
+    key: Option<&str>,
+    output: &Output,
+) -> Result<JobCreated, CliError> {
+    let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
+    let (mut tries, begun) = (0, Instant::now());
+    loop {
+        match client.post("/v1/jobs", request, Some(&key)).await {
+            Ok(created) => return Ok(created),
+            Err(error) => {
+                // The client has already retried a refused request for this long.
+                if error.problem().is_some() && begun.elapsed() >= REFUSED_FOR {
+                    return Err(error.into());
+                }
+                again(client, &mut tries, error, output).await?;
+                if has_ended(client) {
+                    target.connect(output).await?;
+                }
+            }
+        }
+    }
+}
+
+/// Notes that an earlier submission with the same key created the job.
+pub fn note_duplicate(created: &JobCreated, output: &Output) {
+    if created.duplicate {
+        output.note("the job was already submitted with this key");
+    }
+}

@@ -1,0 +1,7 @@
+//! Everything that commands print: results, notes, and texts that several of them share.
+
+pub mod finding;
+pub mod outcome;
+mod streams;
+
+pub use streams::*;

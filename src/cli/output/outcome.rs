@@ -1,0 +1,41 @@
+//! The end of an attempt, in words.
+
+use grey_api::TaskResult;
+
+use super::streams::{Output, harmless};
+use crate::cli::units;
+
+/// Why an attempt failed, in a few words.
+pub fn failure(outcome: &str, exit_code: u8) -> String {
+    match outcome {
+        "exited" => format!("exit code {exit_code}"),
+        "signaled" => format!("signal {}", exit_code.saturating_sub(128)),
+        other => other.replace('_', " "),
+    }
+}
+
+/// How an attempt ended, in words.
+pub fn outcome(result: &TaskResult) -> String {
+    match result.outcome.as_str() {
+        "exited" => format!("exited with {}", result.exit_code),
+        "signaled" => format!("ended by signal {}", result.exit_code.saturating_sub(128)),
+        other => other.replace('_', " "),
+    }
+}
+
+/// Outcome, time, attempt, memory, sandbox. If Grey ended the program or could not start it, `--quiet` keeps the reason.
+pub fn summarise(result: &TaskResult, output: &Output) {
+    let is_of_program = ["exited", "signaled"].contains(&result.outcome.as_str());
+    let say = |text: &str| if is_of_program { output.note(text) } else { output.line_on_stderr(text) };
+    let outcome = outcome(result);
+    say(&format!(
+        "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
+        units::shown_time(result.duration_us),
+        result.attempt,
+        units::shown_size(result.peak_memory_bytes),
+        result.sandbox,
+    ));
+    if !result.message.is_empty() {
+        say(&harmless(&result.message));
+    }
+}

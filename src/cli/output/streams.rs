@@ -1,0 +1,557 @@
+//! Results on stdout, everything else on stderr; colour on a terminal only.
+
+use std::io::{self, IsTerminal, Write};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::{Duration, Instant};
+
+use grey_api::{Observer, SlowResponse};
+use serde::Serialize;
+
+use crate::cli::error::CliError;
+use crate::cli::system::{takes_escape_codes, window_size};
+
+/// Time until progress is shown, and between two updates.
+const PROGRESS_AFTER: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time after which a failing request is reported to programs and log files.
+const REMARK_AFTER: Duration = Duration::from_secs(5);
+/// The same for a request without any answer, which a busy server may still give.
+const SILENCE_REMARK_AFTER: Duration = Duration::from_secs(30);
+
+/// How often a command that prints for a long time looks whether anything still reads its output.
+const CLOSED_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The pause before a write to a full non-blocking pipe is repeated.
+const FULL_PIPE_PAUSE: Duration = Duration::from_millis(1);
+
+/// The time for a line to stderr after a signal.
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether a signal has asked this process to stop.
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
+
+pub fn note_stop_signal() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+pub fn is_stopping() -> bool {
+    IS_STOPPING.load(Ordering::Relaxed)
+}
+
+/// How results are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Table for people
+    Table,
+    /// Table with all columns
+    Wide,
+    /// One JSON document; streams, such as `events` and `submit -`, print one per line
+    Json,
+    /// One line of JSON per result
+    Jsonl,
+    /// One YAML document
+    Yaml,
+    /// Identifiers only, one per line
+    Name,
+}
+
+/// Format and colours of the output.
+pub struct Output {
+    format: Format,
+    quiet: bool,
+    colour: bool,
+    /// Whether the reader of stdout has closed the pipe.
+    closed: AtomicBool,
+    /// Whether anything was printed beside remarks.
+    has_output: AtomicBool,
+    /// Whether the terminal's last line is progress, which the next output replaces.
+    has_progress: AtomicBool,
+    /// Whether the terminal's last line is output without a line end.
+    is_mid_line: AtomicBool,
+    /// Whether a line for stderr has waited in vain after a signal.
+    is_stderr_stalled: AtomicBool,
+}
+
+/// A result about one thing, with its identifier.
+#[derive(Serialize)]
+pub struct About<'a, T> {
+    id: &'a str,
+    #[serde(flatten)]
+    what: &'a T,
+}
+
+impl<'a, T> About<'a, T> {
+    pub fn new(id: &'a str, what: &'a T) -> About<'a, T> {
+        About { id, what }
+    }
+}
+
+/// Writes and flushes bytes, also to a pipe that another process has made non-blocking.
+pub fn write_fully(mut stream: impl Write, mut bytes: &[u8]) -> io::Result<()> {
+    loop {
+        let step =
+            if bytes.is_empty() { stream.flush().map(|()| None) } else { stream.write(bytes).map(Some) };
+        match step {
+            Ok(None) => return Ok(()),
+            Ok(Some(0)) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(Some(written)) => bytes = bytes.get(written..).unwrap_or_default(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(FULL_PIPE_PAUSE),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn unwritable(error: &dyn core::fmt::Display) -> CliError {
+    CliError::failed(format!("the result cannot be written: {error}"))
+}
+
+/// The value of the first field that identifies a result.
+fn name_of<T: Serialize>(value: &T) -> Result<String, CliError> {
+    let value = serde_json::to_value(value).map_err(|error| unwritable(&error))?;
+    let name = ["id", "task", "job", "cluster", "name"].iter().find_map(|key| value.get(key)?.as_str());
+    name.map(str::to_owned).ok_or_else(no_name)
+}
+
+fn no_name() -> CliError {
+    CliError::usage("`-o name` prints identifiers, and this result has none")
+        .hint("`-o json` prints all of it")
+}
+
+impl Output {
+    /// Output as the global options ask for it.
+    pub fn new(format: Format, quiet: bool) -> Output {
+        let colour =
+            io::stderr().is_terminal() && takes_escape_codes() && std::env::var_os("NO_COLOR").is_none();
+        let no = || AtomicBool::new(false);
+        Output {
+            format,
+            quiet,
+            colour,
+            closed: no(),
+            has_output: no(),
+            has_progress: no(),
+            is_mid_line: no(),
+            is_stderr_stalled: no(),
+        }
+    }
+
+    /// Whether results are for programs, so that nothing else may stand on stdout.
+    pub fn is_for_programs(&self) -> bool {
+        !matches!(self.format, Format::Table | Format::Wide)
+    }
+
+    /// Whether tables have all columns.
+    pub fn is_wide(&self) -> bool {
+        self.format == Format::Wide
+    }
+
+    /// Whether a listing is one document, so that all of it has to be there before it is written.
+    pub fn is_one_document(&self) -> bool {
+        matches!(self.format, Format::Json | Format::Yaml)
+    }
+
+    /// Refuses `-o name` for results without a name, before the work begins.
+    pub fn must_not_be_names(&self) -> Result<(), CliError> {
+        if self.format == Format::Name { Err(no_name()) } else { Ok(()) }
+    }
+
+    /// Bytes on stdout, as they are.
+    pub fn bytes(&self, bytes: &[u8]) -> Result<(), CliError> {
+        self.before_bytes(bytes, io::stdout().is_terminal());
+        self.after_stdout(write_fully(io::stdout().lock(), bytes))
+    }
+
+    /// Prepares the terminal for bytes that [`write_fully`] writes.
+    pub fn before_bytes(&self, bytes: &[u8], is_for_terminal: bool) {
+        self.has_output.store(true, Ordering::Relaxed);
+        self.clear_progress();
+        if is_for_terminal {
+            self.note_line(bytes);
+        }
+    }
+
+    /// Judges a write to stdout.
+    pub fn after_stdout(&self, written: io::Result<()>) -> Result<(), CliError> {
+        match written {
+            // A reader that closes the pipe has read enough.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                self.closed.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            Err(error) => Err(CliError::io("write to", "standard output", &error)),
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// Whether anything was printed beside remarks, so that a person sees that something happens.
+    pub fn has_output(&self) -> bool {
+        self.has_output.load(Ordering::Relaxed)
+    }
+
+    fn note_line(&self, bytes: &[u8]) {
+        if let Some(last) = bytes.last() {
+            self.is_mid_line.store(*last != b'\n', Ordering::Relaxed);
+        }
+    }
+
+    /// Clears the progress, because output follows.
+    fn clear_progress(&self) {
+        if self.has_progress.swap(false, Ordering::Relaxed) {
+            show_progress("", self.colour);
+        }
+    }
+
+    /// Whether a write has found the pipe closed.
+    pub fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until a write has found the pipe closed.
+    pub async fn until_closed(&self) {
+        while !self.is_closed() {
+            tokio::time::sleep(CLOSED_INTERVAL).await;
+        }
+    }
+
+    /// A line on stdout.
+    pub fn line(&self, text: &str) -> Result<(), CliError> {
+        self.bytes(format!("{text}\n").as_bytes())
+    }
+
+    /// A result: as a document, or as `text` writes it.
+    pub fn result<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
+        match self.format {
+            Format::Table | Format::Wide => self.bytes(text().as_bytes()),
+            Format::Json => {
+                self.line(&serde_json::to_string_pretty(value).map_err(|error| unwritable(&error))?)
+            }
+            Format::Jsonl => self.line(&serde_json::to_string(value).map_err(|error| unwritable(&error))?),
+            Format::Yaml => {
+                let text = serde_saphyr::to_string(value).map_err(|error| unwritable(&error))?;
+                self.line(text.trim_end())
+            }
+            Format::Name => self.line(&name_of(value)?),
+        }
+    }
+
+    /// Several results: as one document, one after another, or as `text` writes them together.
+    pub fn results<T: Serialize>(&self, values: &[T], text: impl FnOnce() -> String) -> Result<(), CliError> {
+        match self.format {
+            Format::Jsonl | Format::Name => {
+                values.iter().try_for_each(|value| self.result(value, String::new))
+            }
+            _ => self.result(&values, text),
+        }
+    }
+
+    /// One of several results, as it comes: a line or a document of its own, or as `text` writes it.
+    pub fn item<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
+        match self.format {
+            Format::Json => self.line(&serde_json::to_string(value).map_err(|error| unwritable(&error))?),
+            Format::Yaml => {
+                self.line("---")?;
+                self.result(value, text)
+            }
+            _ => self.result(value, text),
+        }
+    }
+
+    /// A remark on stderr. Ignores a closed stderr.
+    pub fn note(&self, text: &str) {
+        if !self.quiet {
+            self.line_on_stderr(text);
+        }
+    }
+
+    /// A line on stderr that belongs to the result, so that `--quiet` keeps it.
+    pub fn line_on_stderr(&self, text: &str) {
+        self.clear_progress();
+        let is_mid_line = self.is_mid_line.swap(false, Ordering::Relaxed) && io::stderr().is_terminal();
+        let begin = if is_mid_line { "\n" } else { "" };
+        self.write_line(format!("{begin}{}\n", self.dim(&format!("grey: {text}"))));
+    }
+
+    /// Writes to stderr. After a signal it waits only briefly for a stalled reader, so that the command can end.
+    fn write_line(&self, line: String) {
+        let write = move || drop(write_fully(io::stderr().lock(), line.as_bytes()));
+        if !is_stopping() {
+            return write();
+        }
+        if !self.is_stderr_stalled.load(Ordering::Relaxed) {
+            let (written, has_written) = std::sync::mpsc::channel();
+            std::thread::spawn(move || {
+                write();
+                written.send(())
+            });
+            self.is_stderr_stalled.store(has_written.recv_timeout(STALL_TIMEOUT).is_err(), Ordering::Relaxed);
+        }
+    }
+
+    /// Whether progress is shown: to a person at a terminal only.
+    pub fn shows_progress(&self) -> bool {
+        !self.quiet && io::stderr().is_terminal()
+    }
+
+    /// Replaces the progress line on stderr. An empty text clears it.
+    pub fn progress(&self, text: &str) {
+        if self.shows_progress() {
+            self.has_progress.store(!text.is_empty(), Ordering::Relaxed);
+            if !text.is_empty() && self.is_mid_line.swap(false, Ordering::Relaxed) {
+                // Progress would replace the unfinished line.
+                drop(writeln!(io::stderr().lock()));
+            }
+            show_progress(text, self.colour);
+        }
+    }
+
+    /// Shows what takes long, with its time, from `PROGRESS_AFTER` until it is done.
+    pub async fn during<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
+        self.during_changing(|| what.to_owned(), work).await
+    }
+
+    /// The same with a text that changes meanwhile.
+    pub async fn during_changing<T>(&self, what: impl Fn() -> String, work: impl Future<Output = T>) -> T {
+        if !self.shows_progress() {
+            return work.await;
+        }
+        let (begun, mut work) = (Instant::now(), pin!(work));
+        let mut wait = PROGRESS_AFTER;
+        loop {
+            if let Ok(done) = tokio::time::timeout(wait, &mut work).await {
+                self.clear_progress();
+                return done;
+            }
+            self.progress(&format!("{}, {} s", what(), begun.elapsed().as_secs()));
+            wait = PROGRESS_INTERVAL;
+        }
+    }
+
+    /// The same for work that blocks this thread, such as reading large files.
+    pub fn during_blocking<T>(&self, what: &str, work: impl FnOnce() -> T) -> T {
+        if !self.shows_progress() {
+            return work();
+        }
+        std::thread::scope(|scope| {
+            // Dropped when the work is done, also by a panic.
+            let (done, is_done) = std::sync::mpsc::channel::<()>();
+            let shown = scope.spawn(move || {
+                let (begun, mut wait) = (Instant::now(), PROGRESS_AFTER);
+                while is_done.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
+                    self.progress(&format!("{what}, {} s", begun.elapsed().as_secs()));
+                    wait = PROGRESS_INTERVAL;
+                }
+                self.clear_progress();
+            });
+            let result = work();
+            drop(done);
+            // The thread cannot fail: it only writes to stderr, and ignores errors.
+            drop(shown.join());
+            result
+        })
+    }
+
+    /// Shows delayed requests as progress. Without a terminal, one line reports the first request that fails for
+    /// `REMARK_AFTER`, or has no answer for `SILENCE_REMARK_AFTER`.
+    pub fn observer(&self) -> Option<Observer> {
+        if self.quiet {
+            return None;
+        }
+        if self.shows_progress() {
+            let colour = self.colour;
+            return Some(Observer::new(move |delay: Option<&SlowResponse>| {
+                show_progress(&delay.map(|delay| waits(delay, columns())).unwrap_or_default(), colour);
+            }));
+        }
+        let has_remark = AtomicBool::new(false);
+        Some(Observer::new(move |delay: Option<&SlowResponse>| {
+            if let Some(delay) = delay.filter(|delay| is_remarkable(delay))
+                && !has_remark.swap(true, Ordering::Relaxed)
+            {
+                drop(writeln!(io::stderr().lock(), "grey: {}", waits(delay, 0)));
+            }
+        }))
+    }
+
+    /// Bytes on stderr, as they are.
+    pub fn error_bytes(&self, bytes: &[u8]) {
+        self.before_bytes(bytes, io::stderr().is_terminal());
+        drop(write_fully(io::stderr().lock(), bytes));
+    }
+
+    /// An error on stderr.
+    pub fn complain(&self, error: &CliError) {
+        if matches!(self.format, Format::Json | Format::Jsonl) {
+            let body = serde_json::json!({
+                "error": { "code": error.code, "message": error.message, "hint": error.hint }
+            });
+            self.write_line(format!("{body}\n"));
+            return;
+        }
+        let head = if self.colour { "\u{1b}[31merror:\u{1b}[0m" } else { "error:" };
+        let code = error.code.map(|code| format!(" [{code}]")).unwrap_or_default();
+        let mut text = format!("{head} {}{code}\n", error.message);
+        if let Some(hint) = &error.hint {
+            text.push_str(&format!("  {hint}\n"));
+        }
+        self.before_bytes(text.as_bytes(), io::stderr().is_terminal());
+        self.write_line(text);
+    }
+
+    fn dim(&self, text: &str) -> String {
+        dim(text, self.colour)
+    }
+}
+
+fn dim(text: &str, colour: bool) -> String {
+    if colour { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
+}
+
+fn show_progress(text: &str, colour: bool) {
+    drop(write!(io::stderr().lock(), "\r\u{1b}[K{}", dim(&cut(text, columns()), colour)));
+}
+
+/// Width of the terminal in columns; 0 if unknown.
+fn columns() -> usize {
+    window_size(io::stderr()).map_or(0, |(columns, _)| columns)
+}
+
+/// Cuts a text to one line of a terminal with so many columns, 0 if unknown. `show_progress` can clear only one line.
+fn cut(text: &str, columns: usize) -> String {
+    if columns == 0 || text.chars().count() < columns {
+        return text.to_owned();
+    }
+    let mut short: String = text.chars().take(columns.saturating_sub(2)).collect();
+    short.push('…');
+    short
+}
+
+/// One line for a delayed request: the server's address, its last message and the waiting time. Cuts the
+/// message to the remaining columns.
+fn waits(delay: &SlowResponse, columns: usize) -> String {
+    let (address, waited_s) = (&delay.address, delay.waited.as_secs());
+    let Some(said) = &delay.said else { return format!("no answer yet from {address} ({waited_s} s)") };
+    let (begin, said) = (format!("still waiting for {address}"), harmless(said));
+    let tried_for_s = delay.tried_for.map_or(0, |tried_for| tried_for.as_secs());
+    let left = |end: &str| columns.saturating_sub(format!("{begin}: {end}").chars().count());
+    let (long, short) = (
+        format!("; trying again ({waited_s} s, until {tried_for_s} s)"),
+        format!(" ({waited_s} of {tried_for_s} s)"),
+    );
+    let end = if columns == 0 || left(&long) > said.chars().count() { long } else { short };
+    let said = if columns == 0 { said } else { cut(&said, left(&end).max(1)) };
+    format!("{begin}: {said}{end}")
+}
+
+fn is_remarkable(delay: &SlowResponse) -> bool {
+    delay.waited >= if delay.said.is_some() { REMARK_AFTER } else { SILENCE_REMARK_AFTER }
+}
+
+/// Rows as columns of equal width below a header; without one when it is empty.
+pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+    table_part(&mut Vec::new(), header, rows)
+}
+
+/// A part of a table that is printed in parts. `widths` has the columns of the earlier parts, and only grows.
+pub fn table_part(widths: &mut Vec<usize>, header: &[&str], rows: &[Vec<String>]) -> String {
+    let columns = rows.iter().map(Vec::len).chain([header.len(), widths.len()]).max().unwrap_or(0);
+    widths.resize(columns, 0);
+    let head: Vec<String> = header.iter().map(|cell| (*cell).to_owned()).collect();
+    let lines = || (!head.is_empty()).then_some(&head).into_iter().chain(rows);
+    for row in lines() {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let mut text = String::new();
+    for row in lines() {
+        let cells = row.iter().zip(&*widths).map(|(cell, width)| format!("{cell:width$}"));
+        let line: Vec<String> = cells.collect();
+        text.push_str(line.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// Replaces control characters, so that foreign text cannot steer the terminal.
+pub fn harmless(text: &str) -> String {
+    text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_part_of_a_table_keeps_the_columns_of_its_header() {
+        let (mut widths, rows) = (Vec::new(), [vec!["t1".to_owned(), "x".to_owned()]]);
+        assert_eq!(table_part(&mut widths, &["TASK", "JOB"], &rows), "TASK  JOB\nt1    x\n");
+        assert_eq!(table_part(&mut widths, &[], &rows), "t1    x\n");
+    }
+
+    #[test]
+    fn slow_response_message_names_server_and_last_error() {
+        let delay = |said: Option<&str>, tried_for: Option<u64>| SlowResponse {
+            address: "https://grey1:7654".to_owned(),
+            waited: Duration::from_millis(3_900),
+            said: said.map(str::to_owned),
+            tried_for: tried_for.map(Duration::from_secs),
+        };
+        for (delay, expected) in [
+            (delay(None, Some(60)), "no answer yet from https://grey1:7654 (3 s)"),
+            (delay(None, None), "no answer yet from https://grey1:7654 (3 s)"),
+            (
+                delay(Some("no\nserver leads"), Some(60)),
+                "still waiting for https://grey1:7654: no\u{fffd}server leads; trying again (3 s, until 60 s)",
+            ),
+        ] {
+            assert_eq!(waits(&delay, 0), expected);
+        }
+    }
+
+    #[test]
+    fn failures_are_remarked_sooner_than_silence() {
+        let after = |seconds: u64, said: Option<&str>| {
+            let (waited, said) = (Duration::from_secs(seconds), said.map(str::to_owned));
+            is_remarkable(&SlowResponse { address: String::new(), waited, said, tried_for: None })
+        };
+        assert_eq!([after(4, Some("refused")), after(5, Some("refused"))], [false, true]);
+        assert_eq!([after(29, None), after(30, None)], [false, true]);
+    }
+
+    #[test]
+    fn narrow_terminal_cuts_error_text_and_keeps_retry_time() {
+        let delay = SlowResponse {
+            address: "https://grey1:7654".to_owned(),
+            waited: Duration::from_secs(3),
+            said: Some("no server leads at the moment".to_owned()),
+            tried_for: Some(Duration::from_secs(60)),
+        };
+        for (columns, line) in [
+            (
+                0,
+                "still waiting for https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
+            ),
+            (
+                100,
+                "still waiting for https://grey1:7654: no server leads at the moment; trying again (3 s, until 60 s)",
+            ),
+            (80, "still waiting for https://grey1:7654: no server leads at the moment (3 of 60 s)"),
+            (69, "still waiting for https://grey1:7654: no server leads a… (3 of 60 s)"),
+        ] {
+            assert_eq!(waits(&delay, columns), line, "{columns}");
+        }
+    }
+
+    #[test]
+    fn progress_stays_within_its_line() {
+        for (text, columns, expected) in
+            [("grey", 0, "grey"), ("grey", 5, "grey"), ("grey", 4, "gr…"), ("grey", 1, "…"), ("", 1, "")]
+        {
+            assert_eq!(cut(text, columns), expected, "{text} {columns}");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Where a command writes the results of tasks: a directory, or a prefix of object storage.
+
+use std::fmt;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use grey_api::{Body, Client};
+use grey_taskfile::inputs::Location;
+
+use crate::cli::connection::retry::BROKEN_RETRIES;
+use crate::cli::error::{CliError, UNREACHABLE};
+use crate::cli::files::atomic_file::write_one_of_many;
+use crate::cli::files::object_storage::Bucket;
+use crate::cli::system::make_executable;
+
+/// A directory, or a prefix.
+#[derive(Clone)]
+pub enum Destination {
+    Directory(PathBuf),
+    Objects(Bucket, Location),
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Destination::Directory(path) => write!(formatter, "{}", path.display()),
+            Destination::Objects(_, prefix) => write!(formatter, "{prefix}"),
+        }
+    }
+}
+
+fn unwritable(path: &Path, error: &std::io::Error) -> CliError {
+    CliError::io("write", path.display(), error)
+}
+
+/// Creates the directory of a file.
+fn make_parent(path: &Path) -> Result<(), CliError> {
+    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritable(path, &error))
+}
+
+/// A file while it is written. It must neither look like the whole file nor replace an earlier copy, so it has another
+/// name, and is removed after an error or a signal.
+struct Part(PathBuf);
+
+impl Part {
+    fn beside(path: &Path) -> Part {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        Part(path.with_file_name(format!(".grey-{}-{number}.part", std::process::id())))
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        drop(std::fs::remove_file(&self.0));
+    }
+}
+
+/// Adds the command that saves the results later to an error.
+pub fn with_way_to_results(error: CliError, job: &str) -> CliError {
+    let later = format!(
+        "the cluster keeps the results; `grey job result {job} --results DIRECTORY` saves all of them"
+    );
+    let hint = error.hint.as_ref().map_or_else(|| later.clone(), |hint| format!("{hint}; {later}"));
+    error.hint(hint)
+}
+
+impl Destination {
+    /// The destination that an option names. Writes nothing.
+    pub fn of(path: &Path) -> Result<Destination, CliError> {
+        Ok(match Location::of(path)? {
+            Some(prefix) => Destination::Objects(Bucket::open(&prefix)?, prefix),
+            None => Destination::Directory(path.to_path_buf()),
+        })
+    }
+
+    /// Finds out whether the bucket exists or the directory can be created, so that a wrong name does not cost a run.
+    pub async fn check(&self) -> Result<(), CliError> {
+        match self {
+            Destination::Directory(path) => match path.ancestors().find(|path| path.exists()) {
+                Some(file) if !file.is_dir() => Err(CliError::usage(format!(
+                    "the results cannot be written to {}: {} is a file",
+                    path.display(),
+                    file.display()
+                ))),
+                _ => Ok(()),
+            },
+            Destination::Objects(bucket, prefix) => bucket.check(prefix).await,
+        }
+    }
+
+    /// A directory or prefix below this one.
+    pub fn below(&self, name: &str) -> Destination {
+        match self {
+            Destination::Directory(path) => Destination::Directory(path.join(name)),
+            Destination::Objects(bucket, prefix) => Destination::Objects(bucket.clone(), prefix.below(name)),
+        }
+    }
+
+    /// Creates a directory at a relative path, which may be empty. Object storage has none.
+    pub fn create(&self, path: &Path) -> Result<(), CliError> {
+        match self {
+            Destination::Directory(directory) => {
+                let path = directory.join(path);
+                std::fs::create_dir_all(&path).map_err(|error| CliError::io("create", path.display(), &error))
+            }
+            Destination::Objects(..) => Ok(()),
+        }
+    }
+
+    fn object(prefix: &Location, path: &Path) -> Result<Location, CliError> {
+        let name = path.to_str().filter(|name| !name.contains(|letter: char| letter.is_ascii_control()));
+        let name = name.ok_or_else(|| {
+            let reason = "a key must be UTF-8 text without control characters";
+            CliError::failed(format!("cannot write {path:?} below {prefix}: {reason}"))
+        })?;
+        Ok(prefix.below(name))
+    }
+
+    /// Writes a small file as a whole.
+    pub async fn write(&self, path: &str, content: Bytes) -> Result<(), CliError> {
+        match self {
+            Destination::Directory(directory) => write_one_of_many(&directory.join(path), &content),
+            Destination::Objects(bucket, prefix) => {
+                let mut upload = bucket.write(&prefix.below(path), content.len() as u64)?;
+                upload.put(content).await?;
+                upload.finish().await
+            }
+        }
+    }
+
+    /// Saves the body at `source`. After a broken connection, the file is written again from its beginning.
+    pub async fn download(
+        &self,
+        path: &Path,
+        size_bytes: u64,
+        executable: bool,
+        (client, source): (&Client, &str),
+    ) -> Result<(), CliError> {
+        let mut retries = 0..BROKEN_RETRIES;
+        loop {
+            match self.receive(path, size_bytes, executable, client.download(source).await?).await {
+                Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
+                other => return other,
+            }
+        }
+    }
+
+    /// Writes a body of about this size as it arrives. Objects are not executable.
+    pub async fn receive(
+        &self,
+        path: &Path,
+        size_bytes: u64,
+        executable: bool,
+        mut body: Body,
+    ) -> Result<(), CliError> {
+        match self {
+            Destination::Directory(directory) => {
+                let path = directory.join(path);
+                make_parent(&path)?;
+                let part = Part::beside(&path);
+                let mut file = std::fs::File::create(&part.0).map_err(|error| unwritable(&path, &error))?;
+                while let Some(piece) = body.next().await? {
+                    file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
+                }
+                if executable {
+                    make_executable(&part.0).map_err(|error| unwritable(&path, &error))?;
+                }
+                drop(file);
+                std::fs::rename(&part.0, &path).map_err(|error| unwritable(&path, &error))
+            }
+            Destination::Objects(bucket, prefix) => {
+                let mut upload = bucket.write(&Destination::object(prefix, path)?, size_bytes)?;
+                loop {
+                    let passed_on = match body.next().await {
+                        Ok(None) => return upload.finish().await,
+                        Ok(Some(piece)) => upload.put(piece).await,
+                        Err(error) => Err(error.into()),
+                    };
+                    if let Err(error) = passed_on {
+                        upload.abandon().await;
+                        return Err(error);
+                    }
+                }
+            }
+        }
+    }
+}

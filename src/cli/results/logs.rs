@@ -1,0 +1,338 @@
+//! The output streams of tasks: all of a stream, or as it is written.
+
+use std::time::{Duration, Instant};
+
+use grey_api::{Client, ClientError, ErrorCode, TaskList, TaskStatus};
+
+use super::expired::Expired;
+use crate::cli::connection::retry::{BROKEN_RETRIES, has_ended};
+use crate::cli::connection::stop_signals::interrupts_while_printing;
+use crate::cli::error::{CliError, INTERRUPTED};
+use crate::cli::output::Output;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stream {
+    Stdout,
+    Stderr,
+}
+
+impl Stream {
+    /// The name of the stream in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Stream::Stdout => "stdout",
+            Stream::Stderr => "stderr",
+        }
+    }
+}
+
+/// A stream of a task, and the stream of this process on which it is printed.
+#[derive(Debug, Clone, Copy)]
+pub struct Route {
+    from: Stream,
+    to: Stream,
+}
+
+impl Route {
+    /// Both streams, each on its own; or only stderr, which is the result then.
+    pub fn of(only_stderr: bool) -> &'static [Route] {
+        const STDOUT: Route = Route { from: Stream::Stdout, to: Stream::Stdout };
+        const STDERR: Route = Route { from: Stream::Stderr, to: Stream::Stderr };
+        if only_stderr { &[Route { from: Stream::Stderr, to: Stream::Stdout }] } else { &[STDOUT, STDERR] }
+    }
+
+    fn print(self, bytes: &[u8], output: &Output) -> Result<(), CliError> {
+        match self.to {
+            Stream::Stdout => output.bytes(bytes),
+            Stream::Stderr => {
+                output.error_bytes(bytes);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Prints streams of an attempt, or what a running attempt has written so far.
+pub async fn print(
+    client: &Client,
+    task: &str,
+    routes: &[Route],
+    attempt: Option<u32>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let expired = Expired::default();
+    for route in routes {
+        expired.tolerate(print_stream(client, task, *route, attempt, output).await)?;
+    }
+    expired.finish()
+}
+
+async fn print_stream(
+    client: &Client,
+    task: &str,
+    route: Route,
+    attempt: Option<u32>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let mut path = format!("/v1/tasks/{task}/logs?stream={}", route.from.name());
+    if let Some(attempt) = attempt {
+        path.push_str(&format!("&attempt={attempt}"));
+    }
+    let (mut body, mut offset, mut retries) = (client.download(&path).await?, 0, 0..BROKEN_RETRIES);
+    loop {
+        match body.next().await {
+            Ok(None) => break,
+            Ok(Some(piece)) => {
+                route.print(&piece, output)?;
+                offset += piece.len() as u64;
+            }
+            Err(error) if retries.next().is_some() => {
+                let rest = client.download(&format!("{path}&offset={offset}")).await?;
+                // The printed bytes belong to one attempt.
+                if offset > 0 && rest.attempt() != body.attempt() {
+                    return Err(error.into());
+                }
+                body = rest;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Prints streams of one of several tasks. Skips a task without output.
+pub async fn print_one_of_many(
+    client: &Client,
+    task: &TaskStatus,
+    routes: &[Route],
+    expired: &Expired,
+    output: &Output,
+) -> Result<(), CliError> {
+    let of_result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
+    for route in routes {
+        let size_bytes = of_result.map(|result| match route.from {
+            Stream::Stdout => result.stdout.size_bytes,
+            Stream::Stderr => result.stderr.size_bytes,
+        });
+        // Without a result, a task that has run can still have output.
+        if size_bytes == Some(0) || task.attempt == 0 || expired.is_deleted() {
+            continue;
+        }
+        match print_stream(client, &task.id, *route, None, output).await {
+            Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
+            printed => expired.tolerate(printed)?,
+        }
+    }
+    Ok(())
+}
+
+/// Maximum number of retries of a broken stream without new data, and the time before each.
+const STREAM_RETRIES: u32 = 120;
+const TAKE_UP_AFTER: Duration = Duration::from_millis(500);
+/// Maximum retries after the local cluster has ended, which only another command starts again.
+const RETRIES_WHEN_ENDED: u32 = 20;
+/// A request that was open for so long before it broke is no failed retry: a server had accepted it.
+const ACCEPTED_AFTER: Duration = Duration::from_secs(5);
+
+/// Position in a stream that is followed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Followed {
+    /// The last attempt whose stream was printed to its end.
+    after: u32,
+    /// The attempt whose stream is being printed.
+    attempt: u32,
+    /// Printed bytes of it.
+    offset: u64,
+}
+
+/// Outcome of one request for a stream.
+enum Copied {
+    /// There is another attempt, or more of this one.
+    More,
+    /// The task has ended, and everything was printed.
+    All,
+    /// The connection broke, or the worker is unreachable.
+    Broken(ClientError),
+}
+
+/// Whether a retry may succeed.
+fn may_pass(error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused(problem) => {
+            matches!(problem.code, ErrorCode::Unavailable | ErrorCode::Overloaded | ErrorCode::OutcomeUnknown)
+        }
+        ClientError::Unreachable { .. } | ClientError::Broken { .. } => true,
+        _ => false,
+    }
+}
+
+/// Prints a stream until it ends or breaks. Only the first of several streams announces attempts.
+async fn copy_followed(
+    client: &Client,
+    (task, route, is_first): (&str, Route, bool),
+    followed: &mut Followed,
+    output: &Output,
+) -> Result<Copied, CliError> {
+    let Followed { after, offset, .. } = *followed;
+    let stream = route.from.name();
+    let path = format!("/v1/tasks/{task}/logs?stream={stream}&follow=true&after={after}&offset={offset}");
+    let mut body = match client.stream(&path).await {
+        Ok(body) => body,
+        // The next leader continues the stream, even if the task has not started.
+        Err(error) if may_pass(&error) => return Ok(Copied::Broken(error)),
+        Err(error) => return Err(error.into()),
+    };
+    let Some(attempt) = body.attempt() else { return Ok(Copied::All) };
+    if after == 0 && (1..attempt).contains(&followed.attempt) {
+        // With `after=0`, the server has chosen the latest attempt. A lost one has no stored rest.
+        let earlier = followed.attempt;
+        let path = format!("/v1/tasks/{task}/logs?stream={stream}&attempt={earlier}&offset={offset}");
+        match client.download(&path).await {
+            Ok(mut rest) => loop {
+                match rest.next().await {
+                    Ok(Some(piece)) => {
+                        route.print(&piece, output)?;
+                        followed.offset = followed.offset.saturating_add(piece.len() as u64);
+                    }
+                    Ok(None) => break,
+                    Err(error) => return Ok(Copied::Broken(error)),
+                }
+            },
+            Err(error) if may_pass(&error) => return Ok(Copied::Broken(error)),
+            Err(_) => {}
+        }
+        *followed = Followed { after: earlier, attempt: earlier, offset: 0 };
+        return Ok(Copied::More);
+    }
+    if attempt != followed.attempt {
+        if attempt > 1 && is_first {
+            output.note(&format!("attempt {attempt}"));
+        }
+        let from_its_beginning = Followed { after: attempt.saturating_sub(1), attempt, offset: 0 };
+        *followed = from_its_beginning;
+        if offset > 0 {
+            // The offset was for an earlier attempt. Request this one from its beginning.
+            return Ok(Copied::More);
+        }
+    }
+    loop {
+        match body.next().await {
+            Ok(Some(piece)) => {
+                route.print(&piece, output)?;
+                followed.offset = followed.offset.saturating_add(piece.len() as u64);
+            }
+            Ok(None) => {
+                *followed = Followed { after: attempt, attempt, offset: 0 };
+                return Ok(Copied::More);
+            }
+            Err(error) => return Ok(Copied::Broken(error)),
+        }
+    }
+}
+
+/// Prints a stream while it is written, attempt after attempt. Resumes a broken stream at the same position.
+async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Output) -> Result<(), CliError> {
+    let (mut followed, mut in_vain, mut in_touch) = (Followed::default(), 0, false);
+    loop {
+        let (before, asked) = (followed, Instant::now());
+        let copied = copy_followed(client, source, &mut followed, output).await?;
+        let is_unreachable = matches!(copied, Copied::Broken(ClientError::Unreachable { .. }));
+        let was_held = asked.elapsed() >= ACCEPTED_AFTER && !is_unreachable;
+        in_vain = if followed == before && !was_held { in_vain + 1 } else { 0 };
+        let most = if has_ended(client) { RETRIES_WHEN_ENDED } else { STREAM_RETRIES };
+        match copied {
+            Copied::All => return Ok(()),
+            // No server has ever answered, so a retry is pointless.
+            Copied::Broken(error) if is_unreachable && !in_touch => return Err(error.into()),
+            Copied::Broken(error) if in_vain >= most => return Err(error.into()),
+            Copied::Broken(_) => tokio::time::sleep(TAKE_UP_AFTER).await,
+            Copied::More => {}
+        }
+        in_touch |= !is_unreachable;
+    }
+}
+
+/// Prints streams of a task while they are written. Returns the exit status: 130 after an interrupt.
+pub async fn follow(client: &Client, task: &str, routes: &[Route], output: &Output) -> Result<u8, CliError> {
+    until_stopped(follow_streams(client, task, routes, output), output).await
+}
+
+/// Prints until the end, an interrupt or a closed pipe. Returns the exit status.
+async fn until_stopped(
+    printing: impl Future<Output = Result<(), CliError>>,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let mut interrupts = interrupts_while_printing(INTERRUPTED)?;
+    tokio::select! {
+        ended = printing => ended.map(|()| 0),
+        () = output.until_closed() => Ok(0),
+        _ = interrupts.recv() => Ok(INTERRUPTED),
+    }
+}
+
+async fn follow_streams(
+    client: &Client,
+    task: &str,
+    routes: &[Route],
+    output: &Output,
+) -> Result<(), CliError> {
+    if let [first, second] = routes {
+        let (first, second) = ((task, *first, true), (task, *second, false));
+        return tokio::try_join!(follow_one(client, first, output), follow_one(client, second, output))
+            .map(drop);
+    }
+    for route in routes {
+        follow_one(client, (task, *route, true), output).await?;
+    }
+    Ok(())
+}
+
+/// Whether all output of a task is stored.
+fn has_all_output(task: &TaskStatus) -> bool {
+    match task.state.as_str() {
+        "completed" | "failed" => true,
+        "cancelled" => task.attempt == 0 || task.result.is_some(),
+        _ => false,
+    }
+}
+
+/// The time after which a list of tasks is requested again.
+const LIST_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Prints streams of a job's tasks, one task after another, while they are written. Returns the exit status as
+/// [`follow`] does.
+pub async fn follow_job(
+    client: &Client,
+    job: &str,
+    routes: &[Route],
+    output: &Output,
+) -> Result<u8, CliError> {
+    until_stopped(follow_tasks(client, job, routes, output), output).await
+}
+
+async fn follow_tasks(client: &Client, job: &str, routes: &[Route], output: &Output) -> Result<(), CliError> {
+    let (mut from, expired) = (String::new(), Expired::default());
+    loop {
+        let listed = Instant::now();
+        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{from}")).await?;
+        let (mut tasks, mut next) = (list.tasks.into_iter(), list.next);
+        while let Some(task) = tasks.next() {
+            if has_all_output(&task) {
+                print_one_of_many(client, &task, routes, &expired, output).await?;
+                continue;
+            }
+            follow_streams(client, &task.id, routes, output).await?;
+            // Many of the next tasks may have ended meanwhile. Only tasks with output need requests of their own then.
+            if listed.elapsed() >= LIST_LIFETIME
+                && let Some(following) = tasks.next()
+            {
+                next = Some(following.id);
+                break;
+            }
+        }
+        match next {
+            Some(next) => from = format!("&from={next}"),
+            None => return expired.finish(),
+        }
+    }
+}

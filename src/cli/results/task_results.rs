@@ -1,0 +1,86 @@
+//! Fetches the tasks of a job, and a task's output files and proof.
+
+use std::path::{Component, Path, PathBuf};
+
+use grey_api::{Client, FileStatus, TaskList, TaskResult, TaskStatus};
+use grey_proof::{DIRECTORY_MARK, RootFile};
+
+use super::destination::Destination;
+use super::expired::Expired;
+use crate::cli::error::CliError;
+use crate::cli::files::atomic_file::write_whole;
+use crate::cli::files::object_storage::must_be_local;
+use crate::cli::output::harmless;
+use crate::cli::system::path_of;
+
+/// Visits every task of a job, a page at a time.
+pub async fn every_task(
+    client: &Client,
+    job: &str,
+    filter: &str,
+    mut visit: impl AsyncFnMut(TaskStatus) -> Result<(), CliError>,
+) -> Result<(), CliError> {
+    let mut from = String::new();
+    loop {
+        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
+        for task in list.tasks {
+            visit(task).await?;
+        }
+        match list.next {
+            Some(next) => from = format!("&from={next}"),
+            None => return Ok(()),
+        }
+    }
+}
+
+/// Fetches a proof into a file. Returns the class of the root that signed it.
+pub async fn save_proof(
+    client: &Client,
+    task: &str,
+    attempt: Option<u32>,
+    path: &Path,
+) -> Result<&'static str, CliError> {
+    must_be_local(path)?;
+    let bytes = proof(client, task, attempt).await?;
+    write_whole(path, &bytes)?;
+    let root = client.get_bytes("/v1/cluster/root").await?;
+    let root = RootFile::decode(&root).map_err(|error| CliError::failed(error.to_string()))?;
+    Ok(root.class.name())
+}
+
+pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<Vec<u8>, CliError> {
+    let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
+    Ok(client.get_bytes(&format!("/v1/tasks/{task}/proof{query}")).await?.to_vec())
+}
+
+/// Relative path of an output file; `None` if it would lead out of its directory.
+pub fn relative(file: &FileStatus) -> Option<PathBuf> {
+    let raw = match &file.path_hex {
+        None => file.path.clone().into_bytes(),
+        Some(hex) => (0..hex.len() / 2)
+            .map(|at| hex.get(2 * at..2 * at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
+            .collect::<Option<Vec<u8>>>()?,
+    };
+    let relative = path_of(raw)?;
+    let inside = relative.components().all(|part| matches!(part, Component::Normal(_)));
+    (inside && relative.components().next().is_some()).then_some(relative)
+}
+
+/// Fetches an attempt's output files.
+pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), CliError> {
+    to.create(Path::new(""))?;
+    let expired = Expired::default();
+    for file in &result.files {
+        let path = relative(file).ok_or_else(|| {
+            CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))
+        })?;
+        let is_plain_and_empty = file.size_bytes == 0 && !file.executable;
+        if is_plain_and_empty && path.file_name().is_some_and(|name| name == DIRECTORY_MARK) {
+            to.create(path.parent().unwrap_or(Path::new("")))?;
+            continue;
+        }
+        let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
+        expired.tolerate(to.download(&path, file.size_bytes, file.executable, (client, &source)).await)?;
+    }
+    expired.finish()
+}

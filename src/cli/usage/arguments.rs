@@ -1,0 +1,154 @@
+//! The commands and their arguments.
+
+use std::ffi::OsString;
+
+use clap::{Parser, Subcommand};
+
+use super::completions;
+use crate::cli::commands::access::{context, login, ui};
+use crate::cli::commands::evidence::{audit, verify};
+use crate::cli::commands::operate::{bench, cluster, node, simulation, tenant, token, top, trust};
+use crate::cli::commands::work::{events, job, run, schedule, secret, submit, task};
+use crate::cli::connection::global::Global;
+use crate::cli::hosting;
+
+const EXAMPLES: &str = "\
+Examples:
+  grey run echo hello                        run a command as a task on the local cluster
+  grey run --proof hello.json -- echo hello  and keep the signed proof of it
+  grey submit job.toml --wait                run the tasks of a file
+  grey verify hello.json                     check a proof, offline
+  grey job list                              what was submitted
+  grey top                                   the cluster at work, live
+  grey ui                                    jobs, tasks and the cluster in a browser
+  grey events                                what happens to jobs, as it happens
+  grey context list                          the clusters that are known by name
+  grey doctor                                what is enforced on this machine
+
+Short forms: `grey ps` lists tasks, `grey jobs` lists jobs, and `grey logs`, `status`, `wait`, `cancel` and `stop`
+take a task or a job, such as t1 or j1.
+
+Exit status of `run`: the task's own, 124 timeout, 125 Grey's failure or refusal, 126 not executable,
+127 not found, 128+n signal n. Of everything else: 0 done, 1 the answer is no, 3 refused, 4 unreachable.
+2 is wrong usage everywhere.";
+
+/// A task cluster whose results can be proved.
+#[derive(Parser)]
+#[command(name = "grey", version, about, after_help = EXAMPLES, max_term_width = 110)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub global: Global,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Subcommand)]
+pub enum Command {
+    /// Run a command as a task and wait for it
+    Run(Box<run::RunArguments>),
+    /// Submit a job from a task file
+    Submit(submit::SubmitArguments),
+    /// Run the local cluster in the foreground, and serve its API on the loopback interface
+    #[command(hide = hosting::IS_ABSENT)]
+    Dev(hosting::DevArguments),
+    /// Stop the local cluster's background process; its data stays
+    #[command(hide = hosting::IS_ABSENT)]
+    Down,
+    /// Show, follow and cancel tasks
+    #[command(subcommand)]
+    Task(task::TaskCommand),
+    /// Show, follow, cancel and rerun jobs
+    #[command(subcommand)]
+    Job(job::JobCommand),
+    /// Verify a proof offline
+    Verify(verify::VerifyArguments),
+    /// Run a server of a cluster
+    #[command(hide = hosting::IS_ABSENT)]
+    Server(Box<hosting::ServerArguments>),
+    /// Run a worker of a cluster
+    ///
+    /// Running tasks outlive this process until its lease ends, a few seconds after its last contact with the
+    /// cluster. A worker that starts in the same directory by then continues them. Before you stop a worker
+    /// permanently, drain it with `grey node drain`.
+    #[command(hide = hosting::IS_ABSENT)]
+    Worker(Box<hosting::WorkerArguments>),
+    /// Create a cluster, add nodes, and manage it
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Show the leader, tenants and the load of workers, live
+    #[command(after_help = top::EXAMPLES)]
+    Top(top::TopArguments),
+    /// Open the cluster's web page in a browser, and log in
+    Ui(ui::UiArguments),
+    /// Print the events of all jobs, one per line, until Ctrl-C
+    #[command(after_help = events::EXAMPLES)]
+    Events,
+    /// Manage the nodes of a cluster
+    #[command(subcommand)]
+    Node(node::NodeCommand),
+    /// Manage tenants
+    #[command(subcommand)]
+    Tenant(tenant::TenantCommand),
+    /// Simulate the next tasks with other weights or workers. Nothing changes
+    #[command(name = "whatif")]
+    WhatIf(simulation::SimulationArguments),
+    /// Manage tokens
+    #[command(subcommand)]
+    Token(token::TokenCommand),
+    /// Manage schedules: jobs that are submitted at due times
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
+    /// Manage secrets: values that tasks get by name
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
+    /// List, export and verify audit records: changes of tenants, tokens and nodes, and refused requests
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
+    /// Manage the trust policy, and appraise evidence of nodes
+    #[command(subcommand)]
+    Trust(trust::TrustCommand),
+    /// Check a node's configuration
+    #[command(subcommand, hide = hosting::IS_ABSENT)]
+    Config(hosting::ConfigCommand),
+    /// Manage contexts: named clusters
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Log in to a cluster by an identity provider, and store the token in a context
+    Login(login::LoginArguments),
+    /// Show which limits and sandboxes this machine enforces, and why others are missing
+    Doctor,
+    /// Benchmark this machine with a temporary cluster, or a given cluster
+    Bench(bench::BenchArguments),
+    /// Simulate a cluster under faults, and print the seed of each failure
+    #[command(hide = hosting::IS_ABSENT)]
+    Sim(hosting::SimArguments),
+    /// Print the JSON Schema of task files
+    Schema,
+    /// Print shell completions
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Print the contexts, jobs or tasks that a shell completes
+    #[command(name = "__complete", hide = true)]
+    Complete {
+        /// The kind of names
+        what: completions::Live,
+        /// The words before the cursor, for `next`
+        #[arg(last = true)]
+        words: Vec<OsString>,
+    },
+    /// Run the local cluster's background process
+    #[command(name = "__local", hide = true)]
+    Local(hosting::LocalArguments),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_arguments_are_well_formed() {
+        <Arguments as clap::CommandFactory>::command().debug_assert();
+    }
+}

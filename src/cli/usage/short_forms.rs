@@ -1,0 +1,172 @@
+//! Short forms of frequent commands: `grey logs t1` means `grey task logs t1`.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Command;
+
+use super::command_line::subcommand_place;
+
+/// Short forms that a task or a job follows.
+pub const VERBS: [&str; 11] =
+    ["logs", "status", "result", "proof", "wait", "cancel", "timeout", "explain", "rerun", "stop", "kill"];
+
+/// The noun of an identifier: `task` for t12, `job` for j3.
+fn noun(argument: &OsStr) -> Option<&'static str> {
+    let text = argument.to_str()?;
+    let (kind, number) = text.split_at_checked(1)?;
+    let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+    match kind {
+        "t" if is_number => Some("task"),
+        "j" if is_number => Some("job"),
+        _ => None,
+    }
+}
+
+/// The long form of a command line of `command` whose subcommand `unknown` does not exist; `None` if it is no short form.
+pub fn expanded(command: &Command, arguments: &[OsString], unknown: &str) -> Option<Vec<OsString>> {
+    let place = subcommand_place(command, arguments)?;
+    // The unknown word may be below a subcommand that exists.
+    arguments.get(place).filter(|word| *word == unknown)?;
+    let (before, rest) = (arguments.get(..place)?, arguments.get(place + 1..)?);
+    let noun = rest.iter().find_map(|argument| noun(argument));
+    let long = match (unknown, noun) {
+        ("ps", _) => ["task", "list"],
+        ("version", _) if rest.is_empty() => {
+            return Some(before.iter().cloned().chain(["--version".into()]).collect());
+        }
+        ("jobs", _) => ["job", "list"],
+        ("logs" | "status" | "result" | "proof" | "wait" | "cancel" | "timeout", Some(noun)) => {
+            [noun, unknown]
+        }
+        ("explain", Some("task")) => ["task", "explain"],
+        ("rerun", Some("job")) => ["job", "rerun"],
+        ("stop" | "kill", Some(noun)) => [noun, "cancel"],
+        _ => return None,
+    };
+    Some(before.iter().cloned().chain(long.map(OsString::from)).chain(rest.iter().cloned()).collect())
+}
+
+/// The replacement for a subcommand that does not exist, if it is a habit from other tools.
+pub fn advice(unknown: &str, arguments: &[OsString]) -> Option<String> {
+    // `grey status 12` lacks the letter of the identifier.
+    let is_number = |word: &&str| word.bytes().all(|byte| byte.is_ascii_digit()) && !word.is_empty();
+    let number = arguments.iter().filter_map(|word| word.to_str()).find(is_number).unwrap_or("1");
+    Some(match unknown {
+        "stop" | "kill" => {
+            format!(
+                "`grey {unknown} t{number}` and `grey {unknown} j{number}` cancel a task or job; `grey down` stops the local cluster"
+            )
+        }
+        "logs" | "status" | "result" | "proof" | "wait" | "cancel" | "timeout" => {
+            format!("name a task or a job: `grey {unknown} t{number}`, `grey {unknown} j{number}`")
+        }
+        "explain" => format!("name a task: `grey explain t{number}`"),
+        "rerun" => format!("name a job: `grey rerun j{number}`"),
+        "list" | "ls" => "`grey job list`, `grey task list`, `grey node list`".to_owned(),
+        "start" | "up" => {
+            "the local cluster starts by itself with the first task: `grey run echo hello`".to_owned()
+        }
+        "exec" => {
+            "`grey task exec TASK COMMAND` inside of a task, `grey run COMMAND` as a new one".to_owned()
+        }
+        "start-task" => "`grey run COMMAND`".to_owned(),
+        "remove" | "delete" | "rm" if arguments.windows(2).any(|words| words == ["tenant", unknown]) => {
+            "tenants cannot be removed; `grey tenant suspend NAME` refuses their new jobs".to_owned()
+        }
+        "info" => "`grey cluster status`, `grey doctor`".to_owned(),
+        _ => return None,
+    })
+}
+
+/// The most characters of a command line that advice repeats.
+const MAX_SHOWN_CHARS: usize = 200;
+
+/// The replacement for an unknown argument, if it is a habit from other tools.
+pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str) -> Option<String> {
+    let place = subcommand_place(command, arguments)?;
+    let option = unknown.split('=').next().unwrap_or_default();
+    Some(match (arguments.get(place)?.to_str()?, option) {
+        ("submit", word) if [".toml", ".yaml", ".yml", ".json"].iter().any(|end| word.ends_with(end)) => {
+            "`grey submit` takes one task file; submit each file by itself".to_owned()
+        }
+        ("submit", word) if !word.starts_with('-') => {
+            let words = arguments.get(place + 1..)?.iter().filter(|word| *word != "--");
+            let words: Vec<_> = words.map(|word| word.to_string_lossy()).collect();
+            let line: String = words.join(" ").chars().take(MAX_SHOWN_CHARS).collect();
+            format!("`grey submit` takes one task file; for one command: grey run {line}")
+        }
+        ("submit" | "run", "--array" | "--parallel" | "--jobs" | "--count") => {
+            "`count`, `each` and `parallel` of a task file make and limit arrays: grey submit job.yaml"
+                .to_owned()
+        }
+        ("run", "--gpus" | "--gpu" | "--gres") => "`--device gpu=1` reserves a device".to_owned(),
+        ("run", "--time" | "--time-limit" | "--walltime") => "`--timeout 2h` limits the run time".to_owned(),
+        ("run", "--rm") => "leave it out: the files of a task are removed when it ends".to_owned(),
+        ("run", "-d" | "--detach" | "--background") => {
+            "`grey submit` does not wait for the tasks of a file: grey submit job.yaml".to_owned()
+        }
+        ("run", "-i" | "--interactive") => {
+            "`--stdin -` sends standard input; `grey task exec -it t1 -- sh` opens a shell in a running task"
+                .to_owned()
+        }
+        ("run", "--workdir" | "--cwd" | "--chdir") => {
+            "each task has a working directory of its own, into which `--in FILE` copies files".to_owned()
+        }
+        ("run", "-v" | "--volume" | "--bind") => {
+            "`--in FILE` copies files, and `--mount NAME` shows a directory of the worker".to_owned()
+        }
+        ("schedule", word) if !word.starts_with('-') && arguments.get(place + 1)? == "create" => {
+            "a command follows `--`: grey schedule create NAME --cron @daily -- echo hello".to_owned()
+        }
+        ("job", "--results" | "--junit") => {
+            format!("`grey job result JOB {option} PATH` writes them once the job has ended")
+        }
+        ("verify", word) if !word.starts_with('-') => {
+            "`grey verify` takes 1 file, which can have many proofs: cat proofs/* | grey verify /dev/stdin"
+                .to_owned()
+        }
+        ("token", "--expires" | "--ttl" | "--expiration" | "--lifetime") => {
+            "`--valid 30d` sets the lifetime".to_owned()
+        }
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_form_becomes_command_of_named_task_or_job() {
+        let command = <crate::cli::usage::arguments::Arguments as clap::CommandFactory>::command();
+        for (short, long) in [
+            ("ps", Some("task list")),
+            ("ps --state failed", Some("task list --state failed")),
+            ("jobs", Some("job list")),
+            ("version", Some("--version")),
+            ("logs t1", Some("task logs t1")),
+            ("logs --follow j12", Some("job logs --follow j12")),
+            ("--json status j3", Some("--json job status j3")),
+            ("stop t4", Some("task cancel t4")),
+            ("rerun j1", Some("job rerun j1")),
+            ("explain j1", None),
+            ("logs", None),
+            ("logs task", None),
+            ("job explain t1", None),
+            ("stop", None),
+            ("--context logs logs t1", Some("--context logs task logs t1")),
+            ("--context=logs logs t1", Some("--context=logs task logs t1")),
+            ("-q -o json logs t1", Some("-q -o json task logs t1")),
+            ("-qojson logs t1", Some("-qojson task logs t1")),
+            ("-qo json logs t1", Some("-qo json task logs t1")),
+        ] {
+            let arguments: Vec<OsString> =
+                std::iter::once("grey").chain(short.split(' ')).map(OsString::from).collect();
+            let unknown = ["ps", "jobs", "version", "logs", "status", "stop", "rerun", "explain"];
+            let unknown = unknown.into_iter().find(|word| short.split(' ').any(|given| given == *word));
+            let found = expanded(&command, &arguments, unknown.unwrap());
+            let found = found.map(|found| found.join(OsStr::new(" ")));
+            assert_eq!(found, long.map(|long| OsString::from(format!("grey {long}"))), "{short}");
+        }
+    }
+}
