@@ -290,3 +290,54 @@ fn task_stream_takes_keys_of_128_bytes() {
         assert_eq!(home.grey(&["job", "list", "--output", "name"]).text.lines().count(), jobs);
     }
 }
+
+#[test]
+fn run_sets_disk_processes_open_files_and_the_other_options_of_task_files() {
+    let home = Home::new();
+    // No worker has this label, so the task waits, whatever this machine can enforce.
+    let flags = "run --constraint zone=none --disk 1MiB --processes 20 --open-files 64 --infrastructure-retries 1 \
+                 --name capped";
+    let flags: Vec<&str> = flags.split(' ').collect();
+    let mut waiting = home.command(&[&flags[..], &["--key", "k", "--", "true"]].concat());
+    let mut waiting = waiting.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = std::io::BufReader::new(waiting.stderr.take().unwrap()).lines();
+    assert!(notes.any(|note| note.unwrap().contains("task t1 (job j1)")));
+    // The cluster takes a key again only for an equal job.
+    let submit = |limits: &str| {
+        let file = format!(
+            "version: 1\nname: capped\ntask: {{ name: capped, command: ['true'], {limits},\n  \
+             retries: {{ infrastructure: 1 }}, constraints: {{ labels: {{ zone: none }} }} }}\n"
+        );
+        std::fs::write(home.path("job.yaml"), file).unwrap();
+        home.grey(&["submit", "job.yaml", "--key", "k"])
+    };
+    let same = submit("disk: 1MiB, processes: 20, open_files: 64");
+    assert_eq!((same.status, same.text.as_str()), (0, "j1\n"), "{}", same.errors);
+    for other in ["processes: 20, open_files: 64", "disk: 1MiB, open_files: 64", "disk: 1MiB, processes: 20"]
+    {
+        assert_eq!(submit(other).status, 3, "{other}");
+    }
+    assert_eq!(home.grey(&["cancel", "t1"]).status, 0);
+    assert_eq!(waiting.wait().unwrap().code(), Some(130));
+    assert_eq!(home.grey(&["run", "--executor", "noop"]).status, 0);
+    let refused = home.grey(&["run", "--verify", "always", "--", "true"]);
+    assert!(refused.errors.contains("a re-execution needs another one"), "{}", refused.errors);
+    let refused = home.grey(&["run", "--disk", "300TiB", "--", "true"]);
+    assert!(refused.status == 125 && refused.errors.contains("`--disk`"), "{}", refused.errors);
+}
+
+#[test]
+fn run_prints_a_task_file_that_does_the_same() {
+    let home = Home::new();
+    std::fs::create_dir(home.path("in")).unwrap();
+    std::fs::write(home.path("in/a.txt"), "content\n").unwrap();
+    let flags = ["--in", "in/a.txt", "-e", "N=7", "--timeout", "90s", "--", "sh", "-c", "cat a.txt; echo $N"];
+    let printed = home.grey(&[&["run", "--print-task-file"], &flags[..]].concat());
+    assert_eq!(printed.status, 0, "{}", printed.errors);
+    assert!(!home.data().exists(), "nothing runs");
+    std::fs::write(home.path("job.toml"), printed.text).unwrap();
+    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    assert_eq!(home.grey(&["logs", "t1"]).text, "content\n7\n");
+    assert_eq!(home.grey(&[&["run"], &flags[..]].concat()).text, "content\n7\n");
+    assert_eq!(home.grey(&["run", "--print-task-file", "--stdin", "-", "cat"]).status, 2);
+}

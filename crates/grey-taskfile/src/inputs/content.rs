@@ -8,7 +8,7 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use grey_api::{BlobRequest, InputRequest, TreeRequest};
+use grey_api::{BlobRequest, InputRequest};
 use grey_proof::{DIRECTORY_MARK, Digest, StreamDigest};
 
 use super::archives;
@@ -25,13 +25,9 @@ const PIECE_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub struct Inputs {
     /// Files for the request.
-    pub files: Vec<InputRequest>,
+    pub(crate) files: Vec<InputRequest>,
     /// Standard input for the request.
-    pub stdin: Option<BlobRequest>,
-    /// The container image for the request.
-    pub image: Option<BlobRequest>,
-    /// Archives for the request.
-    pub trees: Vec<TreeRequest>,
+    pub(crate) stdin: Option<BlobRequest>,
     sources: BTreeMap<String, (Source, u64)>,
     /// Whether files are only opened, and get the digest of their path.
     is_without_content: bool,
@@ -101,13 +97,16 @@ impl Inputs {
     }
 
     /// Gathers files and directories, each under its own name, and standard input, `-` for this process's.
-    pub fn gather(self, paths: &[PathBuf], stdin: Option<&Path>) -> Result<Inputs, Error> {
-        let mut inputs = self;
+    pub(crate) fn gather<'p>(
+        &mut self,
+        paths: impl Iterator<Item = &'p Path>,
+        stdin: Option<&Path>,
+    ) -> Result<(), Error> {
         let mut origins = BTreeMap::new();
         for path in paths {
-            let before = inputs.files.len();
-            inputs.add_by_name(path)?;
-            for file in inputs.files.iter().skip(before) {
+            let before = self.files.len();
+            self.add_by_name(path)?;
+            for file in self.files.iter().skip(before) {
                 if let Some(other) = origins.insert(file.path.clone(), path) {
                     let (other, path) = (other.display(), path.display());
                     let error =
@@ -117,14 +116,14 @@ impl Inputs {
             }
         }
         match stdin {
-            Some(path) if path == Path::new("-") => inputs.spool(std::io::stdin().lock())?,
+            Some(path) if path == Path::new("-") => self.spool(std::io::stdin().lock())?,
             Some(path) if is_pipe(path) => {
-                inputs.spool(File::open(path).map_err(|error| unreadable(path, &error))?)?
+                self.spool(File::open(path).map_err(|error| unreadable(path, &error))?)?
             }
-            Some(path) => inputs.read_stdin(path)?,
+            Some(path) => self.read_stdin(path)?,
             None => {}
         }
-        Ok(inputs)
+        Ok(())
     }
 
     /// Adds a file, a directory or objects under the last name of its path.
@@ -134,9 +133,18 @@ impl Inputs {
         }
         must_be_no_pipe(path)?;
         let whole = path.canonicalize().map_err(|error| unreadable(path, &error))?;
-        // A link keeps its own name. `.` and `..` have none.
-        let name = path.file_name().or_else(|| whole.file_name());
-        self.add(&whole, Path::new(name.ok_or_else(|| Error::usage("--in / is not possible"))?))
+        self.add(&whole, &Inputs::last_name(path)?)
+    }
+
+    /// The last name of a path. A link keeps its own name, and `.` and `..` have that of their directory.
+    pub(crate) fn last_name(path: &Path) -> Result<PathBuf, Error> {
+        let name = match path.file_name() {
+            Some(name) => Some(name.into()),
+            None => {
+                path.canonicalize().map_err(|error| unreadable(path, &error))?.file_name().map(PathBuf::from)
+            }
+        };
+        name.ok_or_else(|| Error::usage("--in / is not possible"))
     }
 
     /// Inputs that cannot be sent: files are opened and not read.
@@ -302,7 +310,7 @@ impl Inputs {
     }
 
     /// Adds an archive that a task sees unpacked. A directory becomes one.
-    pub fn add_archive(&mut self, path: &Path) -> Result<BlobRequest, Error> {
+    pub(crate) fn add_archive(&mut self, path: &Path) -> Result<BlobRequest, Error> {
         if let Some(location) = Location::of(path)? {
             return self.add_object(&location);
         }
@@ -323,7 +331,7 @@ impl Inputs {
     }
 
     /// Adds the file of a container image. `name` is its path as the user wrote it.
-    pub fn add_image(&mut self, path: &Path, name: &str) -> Result<BlobRequest, Error> {
+    pub(crate) fn add_image(&mut self, path: &Path, name: &str) -> Result<BlobRequest, Error> {
         let is_missing = !path.exists() && !path.starts_with("s3:");
         self.add_archive(path).map_err(|error| match is_missing {
             true => error.hint(format!("an image is a file: `docker save {name} -o image.tar` writes one")),

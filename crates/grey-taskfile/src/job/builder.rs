@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    BlobRequest, ConstraintsRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, MountRequest, OutputsRequest,
-    Problem, RetriesRequest, TaskRequest, TreeRequest, closest_match,
+    BlobRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, OutputsRequest, Problem, TaskRequest, TreeRequest,
+    closest_match,
 };
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{Calendar, amount, check_job};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::empty::EmptyTasks;
@@ -21,6 +21,8 @@ use crate::document::syntax::Format;
 use crate::error::Error;
 use crate::inputs::Inputs;
 use crate::inputs::objects::{Location, SCHEME, is_object};
+use crate::keys::options::{self, Options};
+use crate::keys::tables::key_of_api;
 
 /// The remedy for a job that exceeds a size limit.
 const SMALLER_JOB: &str = "each task has its own copy of `defaults` and of the names of its input files; make \
@@ -44,7 +46,7 @@ pub struct Job {
     after_any: Vec<String>,
     schedule: Option<ScheduleSettings>,
     #[serde(default)]
-    defaults: Settings,
+    defaults: Options,
     task: Vec<Entry>,
 }
 
@@ -55,58 +57,6 @@ pub struct ScheduleSettings {
     pub zone: Option<String>,
     pub overlap: Option<String>,
     pub missed: Option<String>,
-}
-
-/// Settings that `defaults` and tasks have in common. Amounts are in the smallest unit.
-#[derive(Clone, Default, Deserialize)]
-struct Settings {
-    executor: Option<String>,
-    #[serde(default)]
-    env: BTreeMap<String, String>,
-    #[serde(default)]
-    secrets: Vec<String>,
-    #[serde(default)]
-    secret_files: Vec<String>,
-    cpu: Option<u64>,
-    memory: Option<u64>,
-    disk: Option<u64>,
-    processes: Option<u32>,
-    open_files: Option<u32>,
-    network: Option<String>,
-    timeout: Option<u64>,
-    stop_grace: Option<u64>,
-    verify: Option<String>,
-    output_limit: Option<u64>,
-    priority: Option<u8>,
-    retries: Option<RetriesRequest>,
-    devices: Option<BTreeMap<String, u32>>,
-    constraints: Option<ConstraintsRequest>,
-    mounts: Option<Vec<MountRequest>>,
-    image: Option<String>,
-    trees: Option<BTreeMap<String, String>>,
-}
-
-impl Settings {
-    /// The keys of `defaults` that a task loses, because it has other keys of the same table.
-    fn dropped(&self, defaults: &Settings) -> Vec<String> {
-        fn keys(table: &impl Serialize) -> Vec<String> {
-            let Ok(Value::Object(table)) = serde_json::to_value(table) else { return Vec::new() };
-            let is_set =
-                |value: &Value| !value.is_null() && !value.as_object().is_some_and(|inner| inner.is_empty());
-            table.into_iter().filter(|(_, value)| is_set(value)).map(|(key, _)| key).collect()
-        }
-        fn lost(name: &str, own: &impl Serialize, default: &impl Serialize) -> Vec<String> {
-            // An empty table drops the default on purpose.
-            let own = keys(own);
-            let default = if own.is_empty() { Vec::new() } else { keys(default) };
-            default.iter().filter(|key| !own.contains(key)).map(|key| format!("{name}.{key}")).collect()
-        }
-        [
-            lost("constraints", &self.constraints, &defaults.constraints),
-            lost("trees", &self.trees, &defaults.trees),
-        ]
-        .concat()
-    }
 }
 
 /// A task, or several of a kind.
@@ -126,7 +76,7 @@ struct Entry {
     #[serde(default)]
     outputs: Vec<String>,
     #[serde(flatten)]
-    settings: Settings,
+    options: Options,
 }
 
 /// Files for the working directory: exactly one of `path` and `from`.
@@ -279,7 +229,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn add_task(&mut self, position: usize, mut entry: Entry, defaults: &Settings) {
+    fn add_task(&mut self, position: usize, entry: Entry, defaults: &Options) {
         let mut inputs = self.prepared.inputs.another();
         let mut inputs_from = Vec::new();
         for (number, input) in entry.inputs.iter().enumerate() {
@@ -312,7 +262,7 @@ impl<'a> Builder<'a> {
         {
             self.problems.note(&at(position, &["stdin".into()]), said(error));
         }
-        let dropped = entry.settings.dropped(defaults);
+        let dropped = options::dropped(&entry.options, defaults);
         if !dropped.is_empty() {
             let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
             // A generated file can have 100,000 such tasks.
@@ -321,12 +271,12 @@ impl<'a> Builder<'a> {
                 self.prepared.notes.push(note);
             }
         }
-        let image = entry.settings.image.take().or_else(|| defaults.image.clone());
-        let trees = entry.settings.trees.take().or_else(|| defaults.trees.clone()).unwrap_or_default();
-        let image = image.and_then(|file| self.archive(position, "image", file));
-        let trees = trees.into_iter().filter_map(|(path, file)| {
-            let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file)?;
-            Some(TreeRequest { path, digest, size_bytes })
+        let mut options = options::with_defaults(entry.options, defaults);
+        let (image, trees) = (options.remove("image"), options.remove("trees"));
+        let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
+        let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
+            let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file.as_str()?)?;
+            Some(TreeRequest { path: path.clone(), digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
         if entry.each.is_none() && inputs_from.is_empty() && trees.is_empty() {
@@ -334,11 +284,26 @@ impl<'a> Builder<'a> {
         }
         let notes = &mut self.prepared.notes;
         notes.extend(items::unexpanded_variable(&entry.command).filter(|note| !notes.contains(note)));
-        let each = entry.each.take();
-        let mut task = TaskRequest { image, trees, ..request(entry, defaults, &inputs, inputs_from) };
+        let with_options = match options::request(options) {
+            Ok(task) => task,
+            Err(reason) => return self.problems.note(&at(position, &[]), reason),
+        };
+        let mut task = TaskRequest {
+            name: Some(entry.name).filter(|name| !name.is_empty()),
+            command: entry.command,
+            count: entry.count,
+            after: entry.after,
+            outputs: entry.outputs,
+            stdin: inputs.stdin.clone(),
+            inputs: inputs.files.clone(),
+            inputs_from,
+            image,
+            trees,
+            ..with_options
+        };
         notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
         self.prepared.inputs.absorb(&mut inputs);
-        if let Some(each) = each {
+        if let Some(each) = entry.each {
             let (key, allow_empty) = (each.key(), each.allow_empty);
             let Prepared { inputs, notes, .. } = &mut self.prepared;
             let earlier_notes = notes.len();
@@ -386,9 +351,9 @@ impl<'a> Builder<'a> {
     }
 
     /// The content of an archive or an image.
-    fn archive(&mut self, position: usize, key: &'static str, file: String) -> Option<BlobRequest> {
-        let (path, is_image) = (self.path(&file), key == "image");
-        let known = (is_image, file);
+    fn archive(&mut self, position: usize, key: &'static str, file: &str) -> Option<BlobRequest> {
+        let (path, is_image) = (self.path(file), key == "image");
+        let known = (is_image, file.to_owned());
         if let Some(read) = self.archives.get(&known) {
             return Some(read.clone());
         }
@@ -468,18 +433,7 @@ fn refused(problem: &Problem, place: impl Fn(usize) -> usize) -> (Vec<Step>, Str
     let in_task = field.strip_prefix("tasks[").and_then(|rest| rest.split_once(']'));
     let task = in_task.and_then(|(number, _)| number.parse().ok());
     let name = in_task.map_or(field, |(_, name)| name.trim_start_matches('.'));
-    let key = match name {
-        "cpu_millicores" => "cpu",
-        "memory_bytes" => "memory",
-        "disk_bytes" => "disk",
-        "timeout_ms" => "timeout",
-        "stop_grace_ms" => "stop_grace",
-        "output_limit_bytes" => "output_limit",
-        "inputs_from" => "inputs",
-        "items" | "first_item" => "each",
-        "tasks" => "task",
-        other => other,
-    };
+    let key = if name == "tasks" { "task" } else { key_of_api(name).unwrap_or(name) };
     let message = problem.detail.strip_prefix(&format!("`{field}` ")).unwrap_or(&problem.detail);
     let mut message = message.replace(&format!("/{DIRECTORY_MARK}`"), "/`");
     if problem.code == ErrorCode::TooLarge {
@@ -487,50 +441,4 @@ fn refused(problem: &Problem, place: impl Fn(usize) -> usize) -> (Vec<Step>, Str
     }
     let keys: Vec<Step> = key.split('.').filter(|key| !key.is_empty()).map(Step::from).collect();
     (task.map_or_else(|| keys.clone(), |task| at(place(task), &keys)), message)
-}
-
-/// The request of an entry, before `each` makes several tasks of it.
-fn request(
-    entry: Entry,
-    defaults: &Settings,
-    inputs: &Inputs,
-    inputs_from: Vec<OutputsRequest>,
-) -> TaskRequest {
-    let own = entry.settings;
-    let mut env = defaults.env.clone();
-    env.extend(own.env);
-    let both = |defaults: &[String], own: Vec<String>| [defaults, &own].concat();
-    TaskRequest {
-        name: Some(entry.name).filter(|name| !name.is_empty()),
-        executor: own.executor.or_else(|| defaults.executor.clone()),
-        command: entry.command,
-        env,
-        secrets: both(&defaults.secrets, own.secrets),
-        secret_files: both(&defaults.secret_files, own.secret_files),
-        stdin: inputs.stdin.clone(),
-        inputs: inputs.files.clone(),
-        outputs: entry.outputs,
-        cpu_millicores: own.cpu.or(defaults.cpu),
-        memory_bytes: own.memory.or(defaults.memory),
-        disk_bytes: own.disk.or(defaults.disk),
-        processes: own.processes.or(defaults.processes),
-        open_files: own.open_files.or(defaults.open_files),
-        network: own.network.or_else(|| defaults.network.clone()),
-        priority: own.priority.or(defaults.priority),
-        timeout_ms: own.timeout.or(defaults.timeout),
-        stop_grace_ms: own.stop_grace.or(defaults.stop_grace),
-        output_limit_bytes: own.output_limit.or(defaults.output_limit),
-        retries: own.retries.or(defaults.retries),
-        count: entry.count,
-        devices: own.devices.or_else(|| defaults.devices.clone()).unwrap_or_default(),
-        constraints: own.constraints.or_else(|| defaults.constraints.clone()),
-        items: None,
-        first_item: None,
-        after: entry.after,
-        inputs_from,
-        verify: own.verify.or_else(|| defaults.verify.clone()),
-        mounts: own.mounts.or_else(|| defaults.mounts.clone()).unwrap_or_default(),
-        trees: Vec::new(),
-        image: None,
-    }
 }

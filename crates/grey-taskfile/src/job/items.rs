@@ -12,7 +12,8 @@ use super::places::Places;
 use crate::document::problems::shown;
 use crate::inputs::objects::is_object;
 use crate::inputs::{Inputs, read_bounded};
-use crate::keys::tables::{MAX_ITEMS, ends};
+use crate::keys::rules::ends;
+use crate::keys::tables::MAX_ITEMS;
 
 /// The most bytes of a file of lines.
 const MAX_LIST_BYTES: u64 = 256 * 1024 * 1024;

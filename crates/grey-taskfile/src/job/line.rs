@@ -11,32 +11,11 @@ use crate::document::syntax::{self, Format, Node, Value};
 use crate::keys::advice;
 use crate::keys::reader::Reader;
 use crate::keys::shape::Field;
-use crate::keys::tables::TASK;
-
-/// Keys that only the HTTP API has.
-const API_KEYS: [&str; 9] = [
-    "cpu_millicores",
-    "memory_bytes",
-    "disk_bytes",
-    "timeout_ms",
-    "stop_grace_ms",
-    "output_limit_bytes",
-    "items",
-    "first_item",
-    "inputs_from",
-];
+use crate::keys::tables::{TASK, key_of_api};
 
 /// The key of the HTTP API for a key of task files.
 fn api_key(key: &str) -> &str {
-    match key {
-        "cpu" => "cpu_millicores",
-        "memory" => "memory_bytes",
-        "disk" => "disk_bytes",
-        "timeout" => "timeout_ms",
-        "stop_grace" => "stop_grace_ms",
-        "output_limit" => "output_limit_bytes",
-        other => other,
-    }
+    TASK.field(key).map_or(key, |field| field.api)
 }
 
 /// The line as the HTTP API reads it, if it has another form.
@@ -96,7 +75,7 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
                 let value = reader.read_key(name, node, &field.shape);
                 request.extend(value.map(|value| (api_key(name).to_owned(), value)));
             }
-            None if API_KEYS.contains(&name) => {}
+            None if key_of_api(name).is_some() => {}
             None => {
                 let message = advice::unknown(Format::Json, &TASK, name, node);
                 reader.problems.note(&[name.into()], message);
@@ -160,10 +139,9 @@ mod tests {
 
     #[test]
     fn line_of_the_api_stays_as_it_is() {
-        let keys = API_KEYS
-            .map(|key| format!("\"{key}\":null"))
-            .join(",")
-            .replace("\"inputs_from\":null", "\"inputs_from\":[]");
+        let renamed = TASK.fields().filter(|field| field.api != field.name);
+        let keys: String = renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
+        let keys = keys + r#""first_item":null,"inputs_from":[]"#;
         for line in [r#"{ "command": ["x"], "timeout_ms": 10 }"#, &format!("{{{keys}}}"), ""] {
             assert_eq!(translated(line), Ok(None), "{line}");
         }

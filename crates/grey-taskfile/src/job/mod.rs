@@ -8,6 +8,7 @@ mod check_tests;
 mod empty;
 mod file;
 mod file_search;
+mod flagged;
 mod gather;
 mod items;
 mod line;
@@ -17,4 +18,5 @@ mod tests;
 
 pub use builder::{Prepared, ScheduleSettings};
 pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_piped};
+pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};

@@ -3,8 +3,9 @@
 use grey_api::closest_match;
 use serde_json::{Value as Json, json};
 
+use super::rules::ends;
 use super::shape::{Field, Table};
-use super::tables::{JOB, TASK, ends};
+use super::tables::{JOB, TASK};
 use crate::document::problems::shown;
 use crate::document::spelling::{scalar, written};
 use crate::document::syntax::{Format, Node};

@@ -1,8 +1,12 @@
-//! The keys of a task file, and everything that follows from them: the reader, advice, and the JSON Schema.
+//! The keys of a task file, and everything that follows from them: the reader, advice, the JSON Schema, the flags of
+//! `grey run`, and the page of the manual.
 
 pub mod advice;
 pub mod amounts;
+pub mod flags;
+pub mod options;
 pub mod reader;
+pub mod rules;
 pub mod schema;
 pub mod shape;
 pub mod tables;

@@ -222,7 +222,7 @@ impl<'a> Reader<'a> {
             return self
                 .wrong(format!("a list of the program and its arguments is expected; write {instead}{or}"));
         };
-        let words = self.each(words, |reader, word| reader.read(word, &super::tables::WORD))?;
+        let words = self.each(words, |reader, word| reader.read(word, &super::options::WORD))?;
         if words.first().is_some_and(|program| program == "") {
             return self.wrong("the program's name is empty");
         }

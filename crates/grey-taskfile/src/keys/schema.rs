@@ -120,7 +120,7 @@ fn keywords(of: &'static Shape, definitions: &mut BTreeMap<&'static str, Json>) 
             schema
         }
         Shape::Command => {
-            let word = shape(&super::tables::WORD, false, definitions);
+            let word = shape(&super::options::WORD, false, definitions);
             let mut program = word.clone();
             add(&mut program, json!({ "minLength": 1 }));
             json!({ "maxItems": limits::COMMAND_WORDS, "prefixItems": [program], "items": word })

@@ -49,10 +49,94 @@ pub struct Amount {
     pub pattern: &'static str,
 }
 
+/// A key of a table.
 pub struct Field {
     pub name: &'static str,
     pub about: &'static str,
     pub shape: Shape,
+    /// Its name in the HTTP API.
+    pub api: &'static str,
+    pub merge: Merge,
+    /// Its flag of `grey run`.
+    pub flag: Option<Flag>,
+}
+
+/// A key that has the same name in the HTTP API, replaces its default, and has no flag.
+pub const fn field(name: &'static str, about: &'static str, shape: Shape) -> Field {
+    Field { name, about, shape, api: name, merge: Merge::Replace, flag: None }
+}
+
+impl Field {
+    pub const fn api(self, api: &'static str) -> Field {
+        Field { api, ..self }
+    }
+
+    pub const fn merge(self, merge: Merge) -> Field {
+        Field { merge, ..self }
+    }
+
+    pub const fn flag(self, flag: Flag) -> Field {
+        Field { flag: Some(flag), ..self }
+    }
+}
+
+/// How the value of a task and that of `defaults` combine.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Merge {
+    Replace,
+    /// The task's table replaces the default one, and a note names the keys that it loses.
+    ReplaceWithNote,
+    /// The task's list or table adds to the default one.
+    Add,
+}
+
+/// A flag of `grey run`. One for a list or a table may be repeated.
+#[derive(Clone, Copy)]
+pub struct Flag {
+    pub long: &'static str,
+    pub short: Option<char>,
+    pub value_name: &'static str,
+    /// Its heading in the help.
+    pub subject: &'static str,
+    /// Its help, if that of the key does not fit.
+    pub help: Option<&'static str>,
+    pub form: Form,
+    /// The reason why 2 values for one key of a table are refused. Without one, the last value counts.
+    pub conflict: Option<&'static str>,
+}
+
+/// The form of a flag's value.
+#[derive(Clone, Copy)]
+pub enum Form {
+    /// As in a task file.
+    Plain,
+    /// A path of this machine, which need not be UTF-8.
+    Path,
+    /// The function makes an item of the key's list, or a table with one of its entries.
+    Own(fn(&str) -> Result<Json, String>),
+}
+
+/// A flag with the value and the help of its key.
+pub const fn flag(long: &'static str, value_name: &'static str, subject: &'static str) -> Flag {
+    Flag { long, short: None, value_name, subject, help: None, form: Form::Plain, conflict: None }
+}
+
+impl Flag {
+    pub const fn short(self, letter: char) -> Flag {
+        Flag { short: Some(letter), ..self }
+    }
+
+    pub const fn help(self, help: &'static str) -> Flag {
+        Flag { help: Some(help), ..self }
+    }
+
+    pub const fn form(self, form: Form) -> Flag {
+        Flag { form, ..self }
+    }
+
+    pub const fn conflict(self, reason: &'static str) -> Flag {
+        Flag { conflict: Some(reason), ..self }
+    }
 }
 
 /// A table with known keys.

@@ -6,6 +6,7 @@ pub mod job;
 pub mod listing;
 pub mod run;
 mod run_advice;
+mod run_arguments;
 pub mod schedule;
 pub mod secret;
 mod standard_input;

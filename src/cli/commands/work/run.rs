@@ -1,18 +1,18 @@
 //! `grey run`: one task, its streams, its exit status.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Address, BlobRequest, Client, ClusterStatus, ConstraintsRequest, JobRequest, MountRequest,
-    TaskExplanation, TaskRequest, TaskResult, TaskStatus, TreeRequest,
+    Address, Client, ClusterStatus, JobRequest, TaskExplanation, TaskRequest, TaskResult, TaskStatus,
 };
-use grey_taskfile::inputs::Inputs;
 
 use super::run_advice::{advice, unsent_stdin};
+pub use super::run_arguments::RunArguments;
+use super::run_arguments::with_options;
 use crate::cli::connection::retry::{again, has_ended};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
@@ -28,7 +28,6 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::live_output::LiveOutput;
 use crate::cli::results::task_results::{save_outputs, save_proof};
 use crate::cli::system::{has_unread_input, runtime};
-use crate::cli::units;
 
 /// How long one request waits for the task to end, in milliseconds.
 const REQUEST_WAIT_MS: u64 = 30_000;
@@ -41,234 +40,33 @@ const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a cancel may still take after a second signal. Both signals can come at once.
 const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Arguments of `grey run`.
-#[derive(clap::Args)]
-#[command(after_help = "\
-Examples:
-  grey run echo hello
-  grey run --timeout 30s --cpu 500m --memory 256MiB -- ./simulate --steps 1000
-  grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
-  grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
-  grey run --in s3://bucket/data.csv -- wc -l data.csv
-  grey run --image app.tar -- python3 -c 'print(1)'
-  sort names | grey run --stdin - -- uniq -c
-  grey run --secret DB_PASSWORD -- ./migrate
-  grey run --after j12 -- ./publish
-  grey run --env LEVEL=9 --proof proof.json -- sh -c 'echo $LEVEL'
-  grey run --notify https://ci.example/hook -- make release
-
-The task sees PATH, HOME, TMPDIR, LANG, its own variables and GREY_TASK, GREY_JOB, GREY_INDEX, GREY_ATTEMPT and
-GREY_OUT, nothing of this shell.
-
-stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
-output that was already printed is skipped. If the new output differs, a terminal shows it below a new line, and a
-pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
-
-Ctrl-C and SIGTERM cancel the task.")]
-pub struct RunArguments {
-    /// Tenant of the task [default: the context's, else `default`] [env: GREY_TENANT]
-    #[arg(long, short, value_name = "TENANT")]
-    tenant: Option<String>,
-    /// Name of the task
-    #[arg(long)]
-    name: Option<String>,
-    /// Processor share, such as 500m or 2
-    #[arg(long, value_parser = units::cpu_millicores, value_name = "CORES")]
-    cpu: Option<u64>,
-    /// Memory, such as 64MiB
-    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
-    memory: Option<u64>,
-    /// Maximum run time of an attempt, such as 30s
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    timeout: Option<u64>,
-    /// Time between SIGTERM and SIGKILL when the task is stopped, such as 30s [default: 2s]
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
-    stop_grace: Option<u64>,
-    /// Maximum total size of stdout, stderr and output files, such as 1GiB
-    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
-    output_limit: Option<u64>,
-    /// Priority from 0 to 255, higher first; a waiting task gains one level per minute [default: 100]
-    #[arg(long, value_name = "LEVEL")]
-    priority: Option<u8>,
-    /// Devices for exclusive use, such as gpu=1; may be repeated
-    #[arg(long = "device", value_parser = units::devices, value_name = "KIND=COUNT")]
-    devices: Vec<(String, u32)>,
-    /// Required label of the worker; may be repeated
-    #[arg(long = "constraint", value_parser = units::label, value_name = "KEY=VALUE")]
-    constraints: Vec<(String, String)>,
-    /// Minimum attestation tier of the worker: software, measured-tpm, hardware-degraded, hardware
-    #[arg(long, value_name = "TIER")]
-    tier: Option<String>,
-    /// Minimum isolation level of the task: process-group, pid-namespace, limits, full. With `limits` and `full`, the
-    /// resources that you name are caps
-    #[arg(long, value_name = "LEVEL")]
-    sandbox: Option<String>,
-    /// Directory of the worker that the task sees, read-only unless :rw follows; may be repeated. The worker's operator
-    /// declares it. Demands the isolation level `full`
-    #[arg(long = "mount", value_parser = units::mount, value_name = "NAME[=PATH][:rw]")]
-    mounts: Vec<units::Mount>,
-    /// Network of the task: none, internet, host. `none` and `internet` imply `--sandbox full`, where tasks have no network
-    /// by default
-    #[arg(long, value_name = "NETWORK")]
-    network: Option<String>,
-    /// File with a container image, as `docker save` and `buildah push IMAGE oci-archive:FILE` write it, or an OCI layout.
-    /// The task sees its files instead of the worker's programs. Demands the isolation level `full`
-    #[arg(long, value_name = "FILE")]
-    image: Option<PathBuf>,
-    /// Archive (.tar, .tar.gz, .tar.zst) or directory that the task sees at a path, such as /opt/env=env.tar.gz; may be
-    /// repeated. The worker unpacks it once. Demands the isolation level `full`
-    #[arg(long = "tree", value_parser = units::tree, value_name = "PATH=FILE")]
-    trees: Vec<(String, PathBuf)>,
-    /// Start only after this job has succeeded, such as j12; may be repeated. If it fails, the task is cancelled
-    #[arg(long, value_name = "JOB")]
-    after: Vec<String>,
-    /// Start only after this job has ended, with any result; may be repeated
-    #[arg(long, value_name = "JOB")]
-    after_any: Vec<String>,
-    /// Maximum retries after a failure
-    #[arg(long, default_value_t = 0, value_name = "TIMES")]
-    retries: u16,
-    /// Environment variable of the task; a name alone takes the value of this shell; may be repeated
-    #[arg(long = "env", short = 'e', value_parser = units::variable_or_own, value_name = "NAME[=VALUE]")]
-    environment: Vec<(String, String)>,
-    /// Secret of the tenant for the environment variable of the same name; may be repeated
-    #[arg(long = "secret", value_name = "NAME")]
-    secrets: Vec<String>,
-    /// Secret of the tenant for the file of the same name in $GREY_SECRETS; may be repeated
-    #[arg(long = "secret-file", value_name = "NAME")]
-    secret_files: Vec<String>,
-    /// File, directory or s3:// object to copy into the task's working directory, where a/b becomes b; may be
-    /// repeated
-    #[arg(long = "in", value_name = "PATH")]
-    inputs: Vec<PathBuf>,
-    /// Standard input of the task: a file or s3:// object, or `-` for standard input of this command [default: empty]
-    #[arg(long, value_name = "FILE")]
-    stdin: Option<PathBuf>,
-    /// Files to keep, relative to $GREY_OUT; may be repeated
-    #[arg(long = "out", value_name = "PATTERN")]
-    outputs: Vec<String>,
-    /// Directory or s3:// prefix for the kept files
-    #[arg(long, value_name = "DIR", requires = "outputs")]
-    results: Option<PathBuf>,
-    /// File for the signed proof
-    #[arg(long, value_name = "FILE")]
-    proof: Option<PathBuf>,
-    /// URL that gets a signed request when the task has ended; the operator must allow its host
-    #[arg(long, value_name = "URL")]
-    notify: Option<String>,
-    /// Secret of the tenant that signs this request [default: WEBHOOK_SECRET]
-    #[arg(long, value_name = "NAME", requires = "notify")]
-    notify_secret: Option<String>,
-    /// Idempotency key: repeating the command with the same key returns the same task
-    #[arg(long, value_parser = units::key)]
-    key: Option<String>,
-    /// Print stdout and stderr when the task has ended, exactly as its last attempt wrote them
-    #[arg(long)]
-    buffered: bool,
-    /// The program and its arguments, as separate words [default: the program of the image]
-    #[arg(required_unless_present = "image", trailing_var_arg = true, value_name = "COMMAND")]
-    command: Vec<String>,
-}
-
-/// A pattern as the API takes it: shells complete `dist/`, and `./dist` is a habit.
-fn plain(pattern: &str) -> String {
-    let below = pattern.strip_prefix("./").unwrap_or(pattern);
-    below.strip_suffix('/').unwrap_or(below).to_owned()
-}
-
-impl RunArguments {
-    fn request(&self, inputs: &Inputs, tenant: Option<String>) -> JobRequest {
-        let task = TaskRequest {
-            name: self.name.clone(),
-            command: self.command.clone(),
-            env: self.environment.iter().cloned().collect(),
-            secrets: self.secrets.clone(),
-            secret_files: self.secret_files.clone(),
-            stdin: inputs.stdin.clone(),
-            inputs: inputs.files.clone(),
-            image: inputs.image.clone(),
-            trees: inputs.trees.clone(),
-            outputs: self.outputs.iter().map(|pattern| plain(pattern)).collect(),
-            cpu_millicores: self.cpu,
-            memory_bytes: self.memory,
-            priority: self.priority,
-            devices: self.devices.iter().cloned().collect(),
-            mounts: self
-                .mounts
-                .iter()
-                .map(|mount| MountRequest {
-                    name: mount.name.clone(),
-                    path: mount.path.clone(),
-                    writable: mount.writable,
-                })
-                .collect(),
-            constraints: Some(ConstraintsRequest {
-                labels: self.constraints.iter().cloned().collect(),
-                tier: self.tier.clone(),
-                sandbox: self.sandbox.clone(),
-            })
-            .filter(|asked| *asked != ConstraintsRequest::default()),
-            network: self.network.clone(),
-            timeout_ms: self.timeout,
-            stop_grace_ms: self.stop_grace,
-            output_limit_bytes: self.output_limit,
-            retries: Some(grey_api::RetriesRequest { failure: self.retries, infrastructure: 5 }),
-            ..TaskRequest::default()
-        };
-        JobRequest {
-            name: self.name.clone().unwrap_or_default(),
-            tenant: self.tenant.clone().or(tenant),
-            notify: self.notify.clone(),
-            notify_secret: self.notify_secret.clone(),
-            tasks: vec![task],
-            after: self.after.clone(),
-            after_any: self.after_any.clone(),
-            ..JobRequest::default()
-        }
-    }
-}
-
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
-    writable("--proof", arguments.proof.as_deref())?;
-    let constraints = &arguments.constraints;
-    let is_contradicted = |(key, value): &&(String, String)| {
-        constraints.iter().any(|other| other.0 == *key && other.1 != *value)
-    };
-    if let Some((key, _)) = constraints.iter().find(is_contradicted) {
-        return Err(CliError::usage(format!(
-            "--constraint names 2 values of `{}`, and a worker has only 1",
-            harmless(key)
-        )));
+    let flags = &arguments.task.0;
+    if arguments.print_task_file {
+        output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
+        return Ok(0);
     }
+    writable("--proof", arguments.proof.as_deref())?;
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let gather = || {
-        let mut inputs = with_objects().gather(&arguments.inputs, arguments.stdin.as_deref())?;
-        inputs.image = arguments
-            .image
-            .as_deref()
-            .map(|image| inputs.add_image(image, &image.display().to_string()))
-            .transpose()?;
-        for (path, file) in &arguments.trees {
-            let BlobRequest { digest, size_bytes } = inputs.add_archive(file)?;
-            inputs.trees.push(TreeRequest { path: path.clone(), digest, size_bytes });
-        }
-        Ok::<Inputs, CliError>(inputs)
-    };
+    let mut inputs = with_objects();
+    let mut gather = || flags.request(&arguments.command, &mut inputs);
     // Progress would overwrite the text that a person types.
-    let is_typed = arguments.stdin.as_deref() == Some(Path::new("-")) && std::io::stdin().is_terminal();
-    let inputs = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
+    let asked = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
     let runtime = runtime()?;
     let ran = runtime.block_on(async {
         let client = connect(target, output).await?;
         if let Target::Local(_) = target {
-            check_devices(&client, &arguments.devices).await?;
+            check_devices(&client, &asked.devices).await?;
         }
         if let Some(results) = &results {
             results.check().await?;
         }
         upload::send(&inputs, &client, output).await?;
         let key = arguments.key.as_deref();
-        let request = arguments.request(&inputs, target.tenant());
+        let job = arguments.job();
+        let (name, tenant) = (asked.name.clone().unwrap_or_default(), job.tenant.or_else(|| target.tenant()));
+        let request = JobRequest { name, tenant, tasks: vec![asked.clone()], ..job };
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
         let submit = async || submit_job(target, &client, &request, key, output).await;
@@ -285,7 +83,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             let status = if arguments.buffered {
                 wait(&client, task, &mut stops, output).await?
             } else {
-                let grace = arguments.stop_grace.map_or(Duration::ZERO, Duration::from_millis);
+                let grace = asked.stop_grace_ms.map_or(Duration::ZERO, Duration::from_millis);
                 follow_until_end(&client, task, &mut stops, &mut live, grace, output).await?
             };
             let Some(status) = status else {
@@ -300,7 +98,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             let rest = async {
                 if let Some(result) = status.last_result().filter(|_| status.state != "cancelled") {
                     live.complete(result).await?;
-                    return finish(arguments, results.as_ref(), &inputs, &client, result, output).await;
+                    return finish(arguments, results.as_ref(), &asked, &client, result, output).await;
                 }
                 Ok(without_result(arguments, &status, output))
             };
@@ -339,45 +137,9 @@ fn still_running(error: CliError, task: &str) -> CliError {
     }
 }
 
-/// The options of the fields that a refusal can name.
-const OPTIONS: [(&str, &str); 15] = [
-    ("cpu_millicores", "--cpu"),
-    ("memory_bytes", "--memory"),
-    ("timeout_ms", "--timeout"),
-    ("stop_grace_ms", "--stop-grace"),
-    ("output_limit_bytes", "--output-limit"),
-    ("inputs", "--in"),
-    ("outputs", "--out"),
-    ("env", "--env"),
-    ("secrets", "--secret"),
-    ("secret_files", "--secret-file"),
-    ("devices", "--device"),
-    ("mounts", "--mount"),
-    ("trees", "--tree"),
-    ("constraints.tier", "--tier"),
-    ("constraints.sandbox", "--sandbox"),
-];
-
-/// Names options instead of the fields of the API in the message of a refusal.
-fn with_options(mut error: CliError) -> CliError {
-    const TASK: &str = "`tasks[0]";
-    if let Some((before, (field, after))) =
-        error.message.split_once(TASK).and_then(|(before, rest)| Some((before, rest.split_once('`')?)))
-    {
-        let field = field.trim_start_matches('.');
-        let option = OPTIONS.iter().find(|(name, _)| *name == field).map_or(field, |(_, option)| option);
-        let subject = if option.is_empty() { "the task".to_owned() } else { format!("`{option}`") };
-        let after =
-            after.strip_prefix(" name `").map_or_else(|| after.to_owned(), |rest| format!(" names `{rest}"));
-        let after = after.replace("`secret_files`", "`--secret-file`");
-        error.message = format!("{before}{subject}{after}");
-    }
-    error
-}
-
 /// Refuses devices that the running local cluster does not have: no other worker can join it, so the task would wait
 /// for ever.
-async fn check_devices(client: &Client, asked: &[(String, u32)]) -> Result<(), CliError> {
+async fn check_devices(client: &Client, asked: &BTreeMap<String, u32>) -> Result<(), CliError> {
     if asked.is_empty() {
         return Ok(());
     }
@@ -536,7 +298,7 @@ fn without_result(arguments: &RunArguments, status: &TaskStatus, output: &Output
 async fn finish(
     arguments: &RunArguments,
     results: Option<&Destination>,
-    inputs: &Inputs,
+    asked: &TaskRequest,
     client: &Client,
     result: &TaskResult,
     output: &Output,
@@ -553,11 +315,11 @@ async fn finish(
             .map(|()| output.note(&format!("{} output file(s) in {results}", result.files.len())));
     }
     summarise(result, output);
-    if let Some(advice) = advice(&arguments.command, &inputs.files, result) {
+    if let Some(advice) = advice(&arguments.command, &asked.inputs, result) {
         output.note(&harmless(&advice));
     }
-    if arguments.stdin.is_none()
-        && let Some(advice) = unsent_stdin(&arguments.command, &inputs.files).filter(|_| has_unread_input())
+    if asked.stdin.is_none()
+        && let Some(advice) = unsent_stdin(&arguments.command, &asked.inputs).filter(|_| has_unread_input())
     {
         output.note(&advice);
     }

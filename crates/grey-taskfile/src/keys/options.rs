@@ -1,0 +1,325 @@
+//! The one table of task options.
+//!
+//! A row gives an option its key in task files and in their schema, its merging with `defaults`, its flag of `grey run`,
+//! and its row in the manual. A test compares the rows with the task of the HTTP API, from whose description the types
+//! of Python and Go are generated.
+
+use grey_api::{MountRequest, TaskRequest};
+use grey_request::limits;
+use serde_json::{Map, Value as Json, json};
+
+use super::amounts::{CORES, GRACE, OUTPUT, SIZE, TIMEOUT};
+use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE, TASK_PATH, VARIABLE};
+use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
+use crate::words;
+
+/// The headings of flags in the help of `grey run`.
+const RESOURCES: &str = "Resources";
+const TIME: &str = "Time and retries";
+const PLACEMENT: &str = "Worker and isolation";
+const ENVIRONMENT: &str = "Environment";
+pub const FILES: &str = "Input files";
+pub const RESULTS: &str = "Results";
+pub const JOB: &str = "Job";
+/// The order of the headings.
+pub const SUBJECTS: [&str; 7] = [RESOURCES, TIME, FILES, ENVIRONMENT, PLACEMENT, RESULTS, JOB];
+
+/// The options of a task: the keys that `defaults` has, too.
+pub static OPTIONS: &[Field] = &[
+    field("executor", "`process`, or `noop`, which runs nothing.", Shape::Word(&["process", "noop"]))
+        .flag(flag("executor", "EXECUTOR", ENVIRONMENT)),
+    field("env", "Environment variables.", Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES))
+        .merge(Merge::Add)
+        .flag(
+            flag("env", "NAME[=VALUE]", ENVIRONMENT)
+                .short('e')
+                .form(Form::Own(|text| words::variable_or_own(text).map(entry)))
+                .help("Environment variable of the task; a name alone takes the value of this shell"),
+        ),
+    field(
+        "secrets",
+        "Secrets of the tenant for environment variables of the same names. A task also gets those of \
+         `defaults`.",
+        Shape::List(&SECRET_VARIABLE_NAME, 0, limits::TASK_SECRETS),
+    )
+    .merge(Merge::Add)
+    .flag(
+        flag("secret", "NAME", ENVIRONMENT)
+            .help("Secret of the tenant for the environment variable of the same name"),
+    ),
+    field(
+        "secret_files",
+        "Secrets of the tenant for files of the same names in `$GREY_SECRETS`. A task also gets those of \
+         `defaults`.",
+        Shape::List(&SECRET_NAME, 0, limits::TASK_SECRETS),
+    )
+    .merge(Merge::Add)
+    .flag(
+        flag("secret-file", "NAME", ENVIRONMENT)
+            .help("Secret of the tenant for the file of the same name in $GREY_SECRETS"),
+    ),
+    field("cpu", "Processor share, such as `500m` or `2`.", Shape::Amount(&CORES))
+        .api("cpu_millicores")
+        .flag(flag("cpu", "CORES", RESOURCES)),
+    field("memory", "Memory, such as `256MiB`.", Shape::Amount(&SIZE))
+        .api("memory_bytes")
+        .flag(flag("memory", "SIZE", RESOURCES)),
+    field("disk", "Scratch disk, such as `1GiB`.", Shape::Amount(&SIZE))
+        .api("disk_bytes")
+        .flag(flag("disk", "SIZE", RESOURCES)),
+    field(
+        "processes",
+        "Maximum number of processes and threads at the same time. It demands the sandbox level `limits`.",
+        Shape::Whole(1, limits::PROCESSES),
+    )
+    .flag(flag("processes", "COUNT", RESOURCES)),
+    field(
+        "open_files",
+        "Maximum number of open files of each process. It demands the sandbox level `limits`.",
+        Shape::Whole(limits::MIN_OPEN_FILES, limits::OPEN_FILES),
+    )
+    .flag(flag("open-files", "COUNT", RESOURCES)),
+    field(
+        "network",
+        "The network: `none`, `internet` or `host`. `none` and `internet` demand the sandbox level \
+         `full`, where it is `none` when left out.",
+        Shape::Word(&["none", "internet", "host"]),
+    )
+    .flag(flag("network", "NETWORK", PLACEMENT)),
+    field("timeout", "Maximum run time of an attempt, such as `10m`.", Shape::Amount(&TIMEOUT))
+        .api("timeout_ms")
+        .flag(flag("timeout", "TIME", TIME)),
+    field(
+        "stop_grace",
+        "The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, such as `30s`; `2s` when \
+         left out.",
+        Shape::Amount(&GRACE),
+    )
+    .api("stop_grace_ms")
+    .flag(flag("stop-grace", "TIME", TIME)),
+    field(
+        "output_limit",
+        "Maximum total size of stdout, stderr and output files, such as `1GiB`.",
+        Shape::Amount(&OUTPUT),
+    )
+    .api("output_limit_bytes")
+    .flag(flag("output-limit", "SIZE", RESOURCES)),
+    field(
+        "priority",
+        "Priority from 0 to 255, higher first; 100 when left out. A waiting task gains 1 per minute.",
+        Shape::Whole(0, u8::MAX as u64),
+    )
+    .flag(flag("priority", "LEVEL", TIME)),
+    field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),
+    field(
+        "devices",
+        "Devices for exclusive use: how many of each kind, such as `{ gpu = 1 }`.",
+        Shape::Map(&DEVICE, &DEVICE_COUNT, limits::DEVICE_KINDS),
+    )
+    .flag(
+        flag("device", "KIND=COUNT", RESOURCES)
+            .form(Form::Own(|text| words::devices(text).map(entry)))
+            .help("Devices for exclusive use, such as gpu=1"),
+    ),
+    field("constraints", "Requirements for the worker.", Shape::Table(&CONSTRAINTS))
+        .merge(Merge::ReplaceWithNote),
+    field(
+        "verify",
+        "`always` runs the task again on another worker once it has ended, and compares the results.",
+        Shape::Word(&["always"]),
+    )
+    .flag(flag("verify", "POLICY", RESULTS)),
+    field(
+        "mounts",
+        "Directories of the worker that the task sees. They demand the sandbox level `full`.",
+        Shape::List(&MOUNT_SHAPE, 0, limits::MOUNTS),
+    )
+    .flag(flag("mount", "NAME[=PATH][:rw]", FILES).form(Form::Own(mount)).help(
+        "Directory of the worker that the task sees, read-only unless :rw follows. The worker's \
+             operator declares it. It demands the sandbox level `full`",
+    )),
+    field(
+        "image",
+        "File with a container image, as `docker save` writes it. The task sees its files instead of the \
+         worker's programs.",
+        Shape::Text(&ANY),
+    )
+    .flag(flag("image", "FILE", FILES).form(Form::Path).help(
+        "File with a container image, as `docker save` and `buildah push IMAGE oci-archive:FILE` \
+             write it, or an OCI layout. The task sees its files instead of the worker's programs. It \
+             demands the sandbox level `full`",
+    )),
+    field(
+        "trees",
+        "Archives or directories that the task sees, by path: `{ \"/opt/env\" = \"env.tar.gz\" }`.",
+        Shape::Map(&TASK_PATH, &WORD, limits::TREES - 1),
+    )
+    .merge(Merge::ReplaceWithNote)
+    .flag(
+        flag("tree", "PATH=FILE", FILES)
+            .form(Form::Own(|text| words::tree(text).map(entry)))
+            .conflict("a path shows only 1 archive")
+            .help(
+                "Archive (.tar, .tar.gz, .tar.zst) or directory that the task sees at a path, such as \
+             /opt/env=env.tar.gz. The worker unpacks it once. It demands the sandbox level `full`",
+            ),
+    ),
+];
+
+/// A word of a command.
+pub static WORD: Shape = Shape::Text(&ANY);
+pub static LABEL_VALUE: Shape = Shape::Text(&NAME);
+static DEVICE_COUNT: Shape = Shape::Whole(1, limits::DEVICES as u64);
+static SECRET_VARIABLE_NAME: Shape = Shape::Text(&SECRET_VARIABLE);
+static SECRET_NAME: Shape = Shape::Text(&SECRET);
+static MOUNT_SHAPE: Shape = Shape::Table(&MOUNT);
+
+static MOUNT: Table = Table {
+    name: "Mount",
+    about: "A directory of the worker. A name stands for `name`.",
+    fields: &[&[
+        field("name", "The name that the worker's operator gave the directory.", Shape::Text(&MOUNT_NAME)),
+        field(
+            "path",
+            "Path at which the task sees it. When left out, its path on the worker.",
+            Shape::Text(&TASK_PATH),
+        ),
+        field(
+            "writable",
+            "Whether the task may write to it. The operator has to allow it, too.",
+            Shape::Flag,
+        ),
+    ]],
+    required: &["name"],
+    one_of: &[],
+    exclusive: &[],
+    short_for: Some("name"),
+    may_be_null: false,
+    is_useful_in_part: false,
+    schema: None,
+};
+
+static RETRIES: Table = Table {
+    name: "Retries",
+    about: "Number of retries of a task, by cause of the failure. A number stands for `failure`.",
+    fields: &[&[
+        field(
+            "failure",
+            "Retries after a failure of the task itself; 0 when left out.",
+            Shape::Whole(0, u16::MAX as u64),
+        )
+        .flag(flag("retries", "TIMES", TIME)),
+        field(
+            "infrastructure",
+            "Retries after the loss of the worker; 5 when left out.",
+            Shape::Whole(0, u16::MAX as u64),
+        )
+        .flag(flag("infrastructure-retries", "TIMES", TIME)),
+    ]],
+    required: &[],
+    one_of: &[],
+    exclusive: &[],
+    short_for: Some("failure"),
+    may_be_null: true,
+    is_useful_in_part: false,
+    schema: None,
+};
+
+static CONSTRAINTS: Table = Table {
+    name: "Constraints",
+    about: "Requirements on the worker of a task.",
+    fields: &[&[
+        field(
+            "labels",
+            "Labels that the worker must have.",
+            Shape::Map(&LABEL, &LABEL_VALUE, limits::LABELS),
+        )
+        .flag(
+            flag("constraint", "KEY=VALUE", PLACEMENT)
+                .form(Form::Own(|text| words::label(text).map(entry)))
+                .conflict("a worker has only 1")
+                .help("Required label of the worker"),
+        ),
+        field(
+            "tier",
+            "The lowest trust tier of the worker: `software` when left out.",
+            Shape::Word(&["software", "measured-tpm", "hardware-degraded", "hardware"]),
+        )
+        .flag(flag("tier", "TIER", PLACEMENT)),
+        field(
+            "sandbox",
+            "The lowest sandbox level of the task: `none` when left out. At `limits` and `full`, the \
+             amounts that the task names are caps.",
+            Shape::Word(&["none", "process-group", "pid-namespace", "limits", "full"]),
+        )
+        .flag(flag("sandbox", "LEVEL", PLACEMENT)),
+    ]],
+    required: &[],
+    one_of: &[],
+    exclusive: &[],
+    short_for: None,
+    may_be_null: true,
+    is_useful_in_part: false,
+    schema: None,
+};
+
+/// A table with 1 entry.
+fn entry((key, value): (String, impl serde::Serialize)) -> Json {
+    json!({ key: value })
+}
+
+fn mount(text: &str) -> Result<Json, String> {
+    let words::Mount { name, path, writable } = words::mount(text)?;
+    Ok(json!(MountRequest { name, path, writable }))
+}
+
+/// Options by their keys, as the reader returns them.
+pub type Options = Map<String, Json>;
+
+/// The options of a task together with those of `defaults`.
+pub fn with_defaults(mut own: Options, defaults: &Options) -> Options {
+    for option in OPTIONS {
+        let Some(default) = defaults.get(option.name) else { continue };
+        let merged = match (own.remove(option.name), default) {
+            (None, _) => default.clone(),
+            (Some(Json::Array(own)), Json::Array(default)) if option.merge == Merge::Add => {
+                default.iter().cloned().chain(own).collect()
+            }
+            (Some(Json::Object(own)), Json::Object(default)) if option.merge == Merge::Add => {
+                default.clone().into_iter().chain(own).collect()
+            }
+            (Some(own), _) => own,
+        };
+        own.insert(option.name.to_owned(), merged);
+    }
+    own
+}
+
+/// The keys of `defaults` that a task loses, because it has other keys of the same table.
+pub fn dropped(own: &Options, defaults: &Options) -> Vec<String> {
+    fn keys<'a>(options: &'a Options, name: &str) -> Vec<&'a String> {
+        let entries = options.get(name).and_then(Json::as_object).into_iter().flatten();
+        entries
+            .filter(|(_, value)| !value.as_object().is_some_and(Map::is_empty))
+            .map(|(key, _)| key)
+            .collect()
+    }
+    let mut lost = Vec::new();
+    for Field { name, .. } in OPTIONS.iter().filter(|option| option.merge == Merge::ReplaceWithNote) {
+        let own = keys(own, name);
+        // An empty table drops the default on purpose.
+        let missing = keys(defaults, name).into_iter().filter(|key| !own.is_empty() && !own.contains(key));
+        lost.extend(missing.map(|key| format!("{name}.{key}")));
+    }
+    lost
+}
+
+/// The task of the HTTP API with these options. The caller has taken out those that name files.
+pub fn request(options: Options) -> Result<TaskRequest, String> {
+    let renamed =
+        options.into_iter().map(|(key, value)| match OPTIONS.iter().find(|option| option.name == key) {
+            Some(option) => (option.api.to_owned(), value),
+            None => (key, value),
+        });
+    serde_json::from_value(renamed.collect()).map_err(|error| error.to_string())
+}

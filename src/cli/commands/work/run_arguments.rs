@@ -1,0 +1,148 @@
+//! The arguments of `grey run`. Those of its task come from the table of task options.
+
+use std::path::PathBuf;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use grey_api::JobRequest;
+use grey_taskfile::{FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
+use serde_json::Value as Json;
+
+use crate::cli::error::CliError;
+use crate::cli::units;
+
+/// Arguments of `grey run`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  grey run echo hello
+  grey run --timeout 30s --cpu 500m --memory 256MiB -- ./simulate --steps 1000
+  grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
+  grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
+  grey run --in s3://bucket/data.csv -- wc -l data.csv
+  grey run --image app.tar -- python3 -c 'print(1)'
+  sort names | grey run --stdin - -- uniq -c
+  grey run --secret DB_PASSWORD -- ./migrate
+  grey run --after j12 -- ./publish
+  grey run --env LEVEL=9 --proof proof.json -- sh -c 'echo $LEVEL'
+  grey run --notify https://ci.example/hook -- make release
+  grey run --print-task-file --cpu 2 -- make >job.toml
+
+The task sees PATH, HOME, TMPDIR, LANG, its own variables and GREY_TASK, GREY_JOB, GREY_INDEX, GREY_ATTEMPT and
+GREY_OUT, nothing of this shell.
+
+stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
+output that was already printed is skipped. If the new output differs, a terminal shows it below a new line, and a
+pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
+
+Ctrl-C and SIGTERM cancel the task.")]
+pub struct RunArguments {
+    #[command(flatten)]
+    pub task: TaskArguments,
+    /// Directory or s3:// prefix for the kept files
+    #[arg(long, value_name = "DIR", requires = "out", help_heading = RESULTS_SUBJECT)]
+    pub results: Option<PathBuf>,
+    /// File for the signed proof
+    #[arg(long, value_name = "FILE", help_heading = RESULTS_SUBJECT)]
+    pub proof: Option<PathBuf>,
+    /// Print stdout and stderr when the task has ended, exactly as its last attempt wrote them
+    #[arg(long, help_heading = RESULTS_SUBJECT)]
+    pub buffered: bool,
+    /// Tenant of the task [default: the context's, else `default`] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT", help_heading = JOB_SUBJECT)]
+    tenant: Option<String>,
+    /// Start only after this job has succeeded, such as j12; may be repeated. If it fails, the task is cancelled
+    #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
+    after: Vec<String>,
+    /// Start only after this job has ended, with any result; may be repeated
+    #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
+    after_any: Vec<String>,
+    /// URL that gets a signed request when the task has ended; the operator must allow its host
+    #[arg(long, value_name = "URL", help_heading = JOB_SUBJECT)]
+    notify: Option<String>,
+    /// Secret of the tenant that signs this request [default: WEBHOOK_SECRET]
+    #[arg(long, value_name = "NAME", requires = "notify", help_heading = JOB_SUBJECT)]
+    notify_secret: Option<String>,
+    /// Idempotency key: repeating the command with the same key returns the same task
+    #[arg(long, value_parser = units::key, help_heading = JOB_SUBJECT)]
+    pub key: Option<String>,
+    /// Run nothing, and print a task file with this job, for `grey submit` in this directory
+    #[arg(long, conflicts_with_all = ["results", "proof", "buffered", "key"], help_heading = JOB_SUBJECT)]
+    pub print_task_file: bool,
+    /// The program and its arguments, as separate words [default: the program of the image]
+    #[arg(required_unless_present_any = ["image", "executor"], trailing_var_arg = true, value_name = "COMMAND")]
+    pub command: Vec<String>,
+}
+
+impl RunArguments {
+    /// The job, without its name and its task.
+    pub fn job(&self) -> JobRequest {
+        JobRequest {
+            tenant: self.tenant.clone(),
+            notify: self.notify.clone(),
+            notify_secret: self.notify_secret.clone(),
+            after: self.after.clone(),
+            after_any: self.after_any.clone(),
+            ..JobRequest::default()
+        }
+    }
+}
+
+/// The flags that set keys of the task.
+pub struct TaskArguments(pub FlaggedTask);
+
+impl clap::Args for TaskArguments {
+    fn augment_args(command: Command) -> Command {
+        command.args(task_flags().into_iter().map(|flag| {
+            let action = if flag.is_repeated() { ArgAction::Append } else { ArgAction::Set };
+            let argument = Arg::new(flag.long()).long(flag.long()).short(flag.short()).action(action);
+            let argument =
+                argument.value_name(flag.value_name()).help(flag.help()).help_heading(flag.subject());
+            match flag.takes_path() {
+                true => argument.value_parser(value_parser!(PathBuf)),
+                false => argument.value_parser(move |text: &str| flag.parse(text)),
+            }
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        TaskArguments::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for TaskArguments {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<TaskArguments, clap::Error> {
+        let mut arguments = TaskArguments(FlaggedTask::default());
+        arguments.update_from_arg_matches(matches).map(|()| arguments)
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        for flag in task_flags() {
+            if flag.takes_path() {
+                let paths = matches.get_many::<PathBuf>(flag.long()).into_iter().flatten();
+                paths.for_each(|path| self.0.add_path(flag, path.clone()));
+            } else {
+                let values = matches.get_many::<Json>(flag.long()).into_iter().flatten();
+                values.for_each(|value| self.0.add(flag, value.clone()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Names options instead of the fields of the API in the message of a refusal.
+pub fn with_options(mut error: CliError) -> CliError {
+    const TASK: &str = "`tasks[0]";
+    if let Some((before, (field, after))) =
+        error.message.split_once(TASK).and_then(|(before, rest)| Some((before, rest.split_once('`')?)))
+    {
+        let field = field.trim_start_matches('.');
+        let flag = task_flags().into_iter().find(|flag| flag.api_field() == field);
+        let option = flag.map_or_else(|| field.to_owned(), |flag| format!("--{}", flag.long()));
+        let subject = if option.is_empty() { "the task".to_owned() } else { format!("`{option}`") };
+        let after =
+            after.strip_prefix(" name `").map_or_else(|| after.to_owned(), |rest| format!(" names `{rest}"));
+        let after = after.replace("`secret_files`", "`--secret-file`");
+        error.message = format!("{before}{subject}{after}");
+    }
+    error
+}
