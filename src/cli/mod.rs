@@ -35,11 +35,11 @@ use connection::session::{self, Target};
 use error::CliError;
 use output::{Format, Output};
 use usage::arguments::{Arguments, Command};
-use usage::{command_line, completions, field_options, short_forms};
+use usage::{command_line, completions, field_options, help, short_forms};
 
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {
-    let arguments = match Arguments::try_parse().or_else(parse_short_form) {
+    let arguments = match parse(&std::env::args_os().collect::<Vec<_>>()).or_else(parse_short_form) {
         Ok(arguments) => arguments,
         Err(error) => {
             // `print` writes help and version to stdout, and errors to stderr. A closed stream is not an error.
@@ -64,6 +64,16 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Parses a command line. A request for help is an error with its text.
+fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
+    Arguments::try_parse_from(words).map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            help::with_help(Arguments::command()).try_get_matches_from(words).err().unwrap_or(error)
+        }
+        _ => error,
+    })
+}
+
 /// Parses a command line whose subcommand is a short form. Otherwise the error stays.
 fn parse_short_form(mut error: clap::Error) -> Result<Arguments, clap::Error> {
     let unknown = match error.get(ContextKind::InvalidSubcommand) {
@@ -72,7 +82,7 @@ fn parse_short_form(mut error: clap::Error) -> Result<Arguments, clap::Error> {
     };
     let given: Vec<OsString> = std::env::args_os().collect();
     if let Some(long) = short_forms::expanded(&Arguments::command(), &given, &unknown) {
-        return Arguments::try_parse_from(long);
+        return parse(&long);
     }
     if let Some(advice) = short_forms::advice(&unknown, &given) {
         // A subcommand of similar spelling does something else.

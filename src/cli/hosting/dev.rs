@@ -35,10 +35,10 @@ Examples:
   grey dev --retain-logs 7d --retain-history 1000d     other retention times, until a start without them")]
 pub struct DevArguments {
     /// Loopback address to listen on
-    #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS")]
+    #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS", help_heading = "Node")]
     listen: SocketAddr,
     /// Loopback address, or port of 127.0.0.1, for metrics [default: no metrics]
-    #[arg(long, env = "GREY_METRICS_LISTEN", value_parser = metrics_listen, value_name = "ADDRESS")]
+    #[arg(long, env = "GREY_METRICS_LISTEN", value_parser = metrics_listen, value_name = "ADDRESS", help_heading = "Monitoring")]
     metrics_listen: Option<SocketAddr>,
     #[command(flatten)]
     traces: TracesArguments,

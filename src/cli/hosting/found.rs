@@ -15,7 +15,7 @@ use crate::cli::system::create_private_directory;
 pub struct InitArguments {
     /// Create a cluster for tests of attestation: it can accept evidence under your own roots, and its root file,
     /// status and certificates say `lab`
-    #[arg(long)]
+    #[arg(long, help_heading = "New cluster")]
     lab: bool,
     #[command(flatten)]
     server: ServerArguments,

@@ -14,30 +14,42 @@ use crate::cli::units;
 #[derive(Debug, Default, clap::Args)]
 pub struct NodeArguments {
     /// Configuration file of the node (TOML); flags and variables override it
-    #[arg(long, env = "GREY_CONFIG", value_name = "FILE")]
+    #[arg(long, env = "GREY_CONFIG", value_name = "FILE", help_heading = "Node")]
     config: Option<PathBuf>,
     /// Name under which the node joins; it keeps that one [default: the host's name]
-    #[arg(long, env = "GREY_NODE_NAME", value_name = "NAME")]
+    #[arg(long, env = "GREY_NODE_NAME", value_name = "NAME", help_heading = "Node")]
     name: Option<String>,
     /// Servers of the cluster, separated by commas; one reachable server is enough
-    #[arg(long, env = "GREY_JOIN", value_delimiter = ',', value_name = "HOST:PORT")]
+    #[arg(
+        long,
+        env = "GREY_JOIN",
+        value_delimiter = ',',
+        value_name = "HOST:PORT",
+        help_heading = "Joining"
+    )]
     join: Vec<String>,
     /// File with the join token
-    #[arg(long, env = "GREY_JOIN_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, env = "GREY_JOIN_TOKEN_FILE", value_name = "FILE", help_heading = "Joining")]
     join_token_file: Option<PathBuf>,
     /// The join token; other users of this machine can see it on a command line, but not in the variable
-    #[arg(long, env = "GREY_JOIN_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    #[arg(
+        long,
+        env = "GREY_JOIN_TOKEN",
+        hide_env_values = true,
+        value_name = "TOKEN",
+        help_heading = "Joining"
+    )]
     join_token: Option<String>,
     /// Address and port for metrics, or a port of 127.0.0.1 [default: no metrics]
-    #[arg(long, env = "GREY_METRICS_LISTEN", value_name = "ADDRESS")]
+    #[arg(long, env = "GREY_METRICS_LISTEN", value_name = "ADDRESS", help_heading = "Monitoring")]
     metrics_listen: Option<String>,
     #[command(flatten)]
     traces: TracesArguments,
     /// Log format: text or json [default: text]
-    #[arg(long, env = "GREY_LOG_FORMAT", value_name = "FORMAT")]
+    #[arg(long, env = "GREY_LOG_FORMAT", value_name = "FORMAT", help_heading = "Monitoring")]
     log_format: Option<String>,
     /// Log level, such as info or grey_node=debug [default: info]
-    #[arg(long, env = "GREY_LOG", value_name = "LEVEL")]
+    #[arg(long, env = "GREY_LOG", value_name = "LEVEL", help_heading = "Monitoring")]
     log_level: Option<String>,
 }
 
@@ -49,13 +61,13 @@ const HTTP: &str = "http/protobuf";
 pub struct TracesArguments {
     /// Collector for traces (OTLP), such as http://127.0.0.1:4317 for gRPC or http://127.0.0.1:4318 for HTTP [default:
     /// OTEL_EXPORTER_OTLP_ENDPOINT, or no traces]
-    #[arg(long, env = "GREY_TRACES_ENDPOINT", value_name = "URL")]
+    #[arg(long, env = "GREY_TRACES_ENDPOINT", value_name = "URL", help_heading = "Monitoring")]
     traces_endpoint: Option<String>,
     /// File with the collector's certificate authorities, for https [default: OTEL_EXPORTER_OTLP_CERTIFICATE]
-    #[arg(long, env = "GREY_TRACES_CA_FILE", value_name = "FILE")]
+    #[arg(long, env = "GREY_TRACES_CA_FILE", value_name = "FILE", help_heading = "Monitoring")]
     traces_ca_file: Option<PathBuf>,
     /// Sampling ratio for new traces, 0 to 1; requests with a `traceparent` keep their caller's decision [default: 1]
-    #[arg(long, env = "GREY_TRACES_RATIO", value_name = "RATIO")]
+    #[arg(long, env = "GREY_TRACES_RATIO", value_name = "RATIO", help_heading = "Monitoring")]
     traces_ratio: Option<f64>,
 }
 
@@ -152,78 +164,96 @@ pub struct ServerArguments {
     #[command(flatten)]
     node: NodeArguments,
     /// Address to listen on, for clients and nodes [default: 0.0.0.0:7654]
-    #[arg(long, env = "GREY_LISTEN", value_name = "ADDRESS")]
+    #[arg(long, env = "GREY_LISTEN", value_name = "ADDRESS", help_heading = "Node")]
     listen: Option<String>,
     /// Address that other nodes and clients connect to [default: the listening address, if it is a single one]
-    #[arg(long, env = "GREY_ADVERTISE", value_name = "HOST:PORT")]
+    #[arg(long, env = "GREY_ADVERTISE", value_name = "HOST:PORT", help_heading = "Node")]
     advertise: Option<String>,
     /// Certificate for clients of the API, with those of its issuers (PEM); read again when it changes [default: the cluster's]
-    #[arg(long, env = "GREY_CERTIFICATE", value_name = "FILE", requires = "certificate_key")]
+    #[arg(
+        long,
+        env = "GREY_CERTIFICATE",
+        value_name = "FILE",
+        requires = "certificate_key",
+        help_heading = "Node"
+    )]
     certificate: Option<PathBuf>,
     /// Private key of this certificate (PEM)
-    #[arg(long, env = "GREY_CERTIFICATE_KEY", value_name = "FILE", requires = "certificate")]
+    #[arg(
+        long,
+        env = "GREY_CERTIFICATE_KEY",
+        value_name = "FILE",
+        requires = "certificate",
+        help_heading = "Node"
+    )]
     certificate_key: Option<PathBuf>,
     /// Retention of large output streams after the end of their job [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_LOGS", value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_LOGS", value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<String>,
     /// Retention of large output files [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_RESULTS", value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_RESULTS", value_name = "TIME", help_heading = "Retention")]
     retain_results: Option<String>,
     /// Retention of records and proofs [default: 90d]
-    #[arg(long, env = "GREY_RETAIN_HISTORY", value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_HISTORY", value_name = "TIME", help_heading = "Retention")]
     retain_history: Option<String>,
     /// Retention of unused inputs, at least 24h [default: 7d]
-    #[arg(long, env = "GREY_RETAIN_INPUTS", value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_INPUTS", value_name = "TIME", help_heading = "Retention")]
     retain_inputs: Option<String>,
     /// Retention of audit records [default: 400d]
-    #[arg(long, env = "GREY_RETAIN_AUDIT", value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_AUDIT", value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<String>,
     /// Price for usage reports: currency=EUR, cpu_hour=0.04, memory_gib_hour=0.005 or output_gib=0.1; may be repeated
-    #[arg(long = "price", env = "GREY_PRICES", value_delimiter = ',', value_parser = units::label, value_name = "NAME=PRICE")]
+    #[arg(long = "price", env = "GREY_PRICES", value_delimiter = ',', value_parser = units::label, value_name = "NAME=PRICE", help_heading = "Tenants")]
     prices: Vec<(String, String)>,
     /// Sustained submission rate of a tenant, in tasks per second
-    #[arg(long, env = "GREY_SUBMIT_RATE", value_name = "TASKS")]
+    #[arg(long, env = "GREY_SUBMIT_RATE", value_name = "TASKS", help_heading = "Tenants")]
     submit_rate: Option<u32>,
     /// Maximum burst of a tenant, in tasks
-    #[arg(long, env = "GREY_SUBMIT_BURST", value_name = "TASKS")]
+    #[arg(long, env = "GREY_SUBMIT_BURST", value_name = "TASKS", help_heading = "Tenants")]
     submit_burst: Option<u32>,
     /// Maximum submissions in flight
-    #[arg(long, env = "GREY_UNDER_WAY", value_name = "COUNT")]
+    #[arg(long, env = "GREY_UNDER_WAY", value_name = "COUNT", help_heading = "Tenants")]
     under_way: Option<u32>,
     /// Failure detector for workers: phi (adapts to their heartbeats) or heartbeat
     /// (fixed timeout) [default: phi]
-    #[arg(long, env = "GREY_FAILURE_DETECTOR", value_name = "DETECTOR")]
+    #[arg(long, env = "GREY_FAILURE_DETECTOR", value_name = "DETECTOR", help_heading = "Replication")]
     failure_detector: Option<String>,
     /// Timeout of the heartbeat detector [default: 2s]
-    #[arg(long, env = "GREY_HEARTBEAT_TIMEOUT", value_name = "TIME")]
+    #[arg(long, env = "GREY_HEARTBEAT_TIMEOUT", value_name = "TIME", help_heading = "Replication")]
     heartbeat_timeout: Option<String>,
     /// Join as a spare: a server without a vote, until it replaces a lost voter or is promoted
-    #[arg(long, env = "GREY_SPARE", value_parser = clap::builder::BoolishValueParser::new())]
+    #[arg(long, env = "GREY_SPARE", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Joining")]
     spare: bool,
     /// Time after which a spare replaces a lost voter [default: 10m]
-    #[arg(long, env = "GREY_REPLACE_LOST_AFTER", value_name = "TIME")]
+    #[arg(long, env = "GREY_REPLACE_LOST_AFTER", value_name = "TIME", help_heading = "Replication")]
     replace_lost_after: Option<String>,
     /// Log size that triggers a checkpoint; log older than the previous checkpoint is then deleted [default: 64MiB]
-    #[arg(long, env = "GREY_CHECKPOINT_EVERY", value_name = "SIZE")]
+    #[arg(long, env = "GREY_CHECKPOINT_EVERY", value_name = "SIZE", help_heading = "Replication")]
     checkpoint_every: Option<String>,
     /// Newest feature level to support, to rehearse an upgrade [default: the newest of this version]
-    #[arg(long, env = "GREY_FEATURE_LEVEL_LIMIT", value_name = "LEVEL")]
+    #[arg(long, env = "GREY_FEATURE_LEVEL_LIMIT", value_name = "LEVEL", help_heading = "Replication")]
     feature_level_limit: Option<u16>,
     /// Directory for automatic backups of the cluster [default: no backups]
-    #[arg(long, env = "GREY_BACKUP_TO", value_name = "DIRECTORY")]
+    #[arg(long, env = "GREY_BACKUP_TO", value_name = "DIRECTORY", help_heading = "Backups")]
     backup_to: Option<String>,
     /// Interval between backups [default: 6h]
-    #[arg(long, env = "GREY_BACKUP_EVERY", value_name = "TIME")]
+    #[arg(long, env = "GREY_BACKUP_EVERY", value_name = "TIME", help_heading = "Backups")]
     backup_every: Option<String>,
     /// Number of backups to keep [default: 28]
-    #[arg(long, env = "GREY_BACKUP_KEEP", value_name = "COUNT")]
+    #[arg(long, env = "GREY_BACKUP_KEEP", value_name = "COUNT", help_heading = "Backups")]
     backup_keep: Option<u32>,
     /// File with the key that encrypts tenants' secrets: 32 bytes, also in hexadecimal digits or base64 [default: Grey
     /// creates one in the data directory]
-    #[arg(long, env = "GREY_SECRETS_KEY_FILE", value_name = "FILE")]
+    #[arg(long, env = "GREY_SECRETS_KEY_FILE", value_name = "FILE", help_heading = "Node")]
     secrets_key_file: Option<PathBuf>,
     /// Host to which webhooks may go, such as ci.example or *.corp.example:8443; may be repeated [default: none]
-    #[arg(long, env = "GREY_WEBHOOK_ALLOW", value_delimiter = ',', value_name = "HOST")]
+    #[arg(
+        long,
+        env = "GREY_WEBHOOK_ALLOW",
+        value_delimiter = ',',
+        value_name = "HOST",
+        help_heading = "Tenants"
+    )]
     webhook_allow: Vec<String>,
 }
 
@@ -234,25 +264,37 @@ pub struct WorkerArguments {
     #[command(flatten)]
     node: NodeArguments,
     /// Label for task constraints, such as zone=a; may be repeated
-    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE")]
+    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
     labels: Vec<(String, String)>,
     /// Devices for tasks, such as gpu=2; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT")]
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
     devices: Vec<(String, u32)>,
     /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; for all tenants, unless
     /// the file names some; may be repeated
-    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]")]
+    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
     mounts: Vec<units::Mount>,
     /// Private addresses that tasks with the network `internet` may reach, such as 10.1.0.0/16; may be repeated
-    #[arg(long, env = "GREY_WORKER_NETWORK_ALLOW", value_delimiter = ',', value_name = "RANGE")]
+    #[arg(
+        long,
+        env = "GREY_WORKER_NETWORK_ALLOW",
+        value_delimiter = ',',
+        value_name = "RANGE",
+        help_heading = "Offers to tasks"
+    )]
     network_allow: Vec<String>,
     /// Directory with CDI files, which name the device nodes and driver files of devices; may be repeated [default:
     /// /etc/cdi and /var/run/cdi]
-    #[arg(long = "cdi-dir", env = "GREY_CDI_DIRS", value_delimiter = ',', value_name = "DIRECTORY")]
+    #[arg(
+        long = "cdi-dir",
+        env = "GREY_CDI_DIRS",
+        value_delimiter = ',',
+        value_name = "DIRECTORY",
+        help_heading = "Offers to tasks"
+    )]
     cdi_dirs: Vec<PathBuf>,
     /// SIGTERM ends the worker permanently: its tasks have this time to end, and others run again elsewhere [default:
     /// SIGTERM means a restart, and tasks continue]
-    #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME")]
+    #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
     drain_on_term: Option<String>,
 }
 

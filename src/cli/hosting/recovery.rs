@@ -35,10 +35,10 @@ pub struct RestoreArguments {
     /// The backup
     file: PathBuf,
     /// Root key of the cluster, created by `grey cluster init`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Restore")]
     root_key: PathBuf,
     /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
-    #[arg(long)]
+    #[arg(long, help_heading = "Restore")]
     extend_retention: bool,
     #[command(flatten)]
     server: ServerArguments,

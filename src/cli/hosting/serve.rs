@@ -43,19 +43,19 @@ pub struct LocalArguments {
 #[derive(clap::Args)]
 pub struct RetentionArguments {
     /// Retention of large output streams after the end of their job [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_LOGS", value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_LOGS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_logs: Option<u64>,
     /// Retention of large output files [default: 30d]
-    #[arg(long, env = "GREY_RETAIN_RESULTS", value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_RESULTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_results: Option<u64>,
     /// Retention of records, small outputs and proofs [default: 90d]
-    #[arg(long, env = "GREY_RETAIN_HISTORY", value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_HISTORY", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_history: Option<u64>,
     /// Retention of unused inputs, at least 24h [default: 7d]
-    #[arg(long, env = "GREY_RETAIN_INPUTS", value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_INPUTS", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_inputs: Option<u64>,
     /// Retention of audit records [default: 400d]
-    #[arg(long, env = "GREY_RETAIN_AUDIT", value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, env = "GREY_RETAIN_AUDIT", value_parser = units::duration_ms, value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<u64>,
 }
 
@@ -77,20 +77,32 @@ impl RetentionArguments {
 #[derive(clap::Args)]
 pub struct WorkerArguments {
     /// Label of the worker for task constraints; may be repeated
-    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE")]
+    #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
     labels: Vec<(String, String)>,
     /// Devices of the worker, such as gpu=2; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT")]
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
     devices: Vec<(String, u32)>,
     /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; may be repeated
-    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]")]
+    #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
     mounts: Vec<units::Mount>,
     /// Private addresses that tasks with the network `internet` may reach, such as 10.1.0.0/16; may be repeated
-    #[arg(long, env = "GREY_WORKER_NETWORK_ALLOW", value_delimiter = ',', value_name = "RANGE")]
+    #[arg(
+        long,
+        env = "GREY_WORKER_NETWORK_ALLOW",
+        value_delimiter = ',',
+        value_name = "RANGE",
+        help_heading = "Offers to tasks"
+    )]
     network_allow: Vec<AddressRange>,
     /// Directory with CDI files, which name the device nodes and driver files of devices; may be repeated [default:
     /// /etc/cdi and /var/run/cdi]
-    #[arg(long = "cdi-dir", env = "GREY_CDI_DIRS", value_delimiter = ',', value_name = "DIRECTORY")]
+    #[arg(
+        long = "cdi-dir",
+        env = "GREY_CDI_DIRS",
+        value_delimiter = ',',
+        value_name = "DIRECTORY",
+        help_heading = "Offers to tasks"
+    )]
     cdi_dirs: Vec<PathBuf>,
 }
 
@@ -130,13 +142,13 @@ impl WorkerArguments {
 #[derive(clap::Args)]
 pub struct IntakeArguments {
     /// Sustained submission rate of a tenant, in tasks per second
-    #[arg(long = "submit-rate", env = "GREY_SUBMIT_RATE", value_name = "TASKS")]
+    #[arg(long = "submit-rate", env = "GREY_SUBMIT_RATE", value_name = "TASKS", help_heading = "Tenants")]
     tasks_per_second: Option<u64>,
     /// Maximum burst of a tenant, in tasks; larger submissions are refused
-    #[arg(long = "submit-burst", env = "GREY_SUBMIT_BURST", value_name = "TASKS")]
+    #[arg(long = "submit-burst", env = "GREY_SUBMIT_BURST", value_name = "TASKS", help_heading = "Tenants")]
     burst_tasks: Option<u64>,
     /// Maximum submissions in flight; more are refused
-    #[arg(long = "under-way", env = "GREY_UNDER_WAY", value_name = "COUNT")]
+    #[arg(long = "under-way", env = "GREY_UNDER_WAY", value_name = "COUNT", help_heading = "Tenants")]
     proposals: Option<u64>,
 }
 
@@ -151,7 +163,13 @@ impl IntakeArguments {
 #[derive(clap::Args)]
 pub struct WebhookArguments {
     /// Host to which webhooks may go, such as ci.example, or http://127.0.0.1:8080 without TLS; may be repeated
-    #[arg(long = "webhook-allow", env = "GREY_WEBHOOK_ALLOW", value_delimiter = ',', value_name = "HOST")]
+    #[arg(
+        long = "webhook-allow",
+        env = "GREY_WEBHOOK_ALLOW",
+        value_delimiter = ',',
+        value_name = "HOST",
+        help_heading = "Tenants"
+    )]
     allow: Vec<WebhookHost>,
 }
 

@@ -30,37 +30,37 @@ Examples:
 Exit status: 0 every promise held, 1 one was broken.")]
 pub struct SimArguments {
     /// Run one seed
-    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes"], value_parser = clap::value_parser!(u64).range(..u64::MAX))]
+    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes"], value_parser = clap::value_parser!(u64).range(..u64::MAX), help_heading = "Runs")]
     seed: Option<u64>,
     /// Range of seeds, without the last [default: 1..21]
-    #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with = "minutes")]
+    #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with = "minutes", help_heading = "Runs")]
     seeds: Option<(u64, u64)>,
     /// Run random seeds for this many minutes
-    #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..=10_000), help_heading = "Runs")]
     minutes: Option<u64>,
     /// Fault classes, instead of those of the seed: a list, `all` or `none`. Each must occur in every run
-    #[arg(long, value_name = "NAMES", value_parser = faults)]
+    #[arg(long, value_name = "NAMES", value_parser = faults, help_heading = "Faults")]
     faults: Option<Classes>,
     /// Number of servers
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9), help_heading = "Cluster")]
     servers: u8,
     /// Number of workers
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000), help_heading = "Cluster")]
     workers: u16,
     /// Duration of the faults, in virtual seconds
-    #[arg(long, default_value_t = STORM_SECONDS, value_parser = clap::value_parser!(u64).range(3..=3_600))]
+    #[arg(long, default_value_t = STORM_SECONDS, value_parser = clap::value_parser!(u64).range(3..=3_600), help_heading = "Runs")]
     seconds: u64,
     /// Write all events to a file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Failures")]
     trace: Option<PathBuf>,
     /// Reduce a failing run to a smaller one
-    #[arg(long)]
+    #[arg(long, help_heading = "Failures")]
     shrink: bool,
     /// Faults to leave out, by number
-    #[arg(long, value_name = "NUMBERS", value_parser = numbers)]
+    #[arg(long, value_name = "NUMBERS", value_parser = numbers, help_heading = "Faults")]
     without_faults: Option<Numbers>,
     /// Operations of a client to leave out, by number; may be repeated
-    #[arg(long, value_name = "CLIENT:NUMBERS", value_parser = operations)]
+    #[arg(long, value_name = "CLIENT:NUMBERS", value_parser = operations, help_heading = "Faults")]
     without_operations: Vec<(usize, Numbers)>,
 }
 

@@ -34,25 +34,25 @@ pub struct AppraiseArguments {
     #[arg(value_name = "QUOTE")]
     quote: PathBuf,
     /// The collateral of an Intel platform, JSON
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["signature", "registers", "key", "endorsement"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["signature", "registers", "key", "endorsement"], help_heading = "Evidence")]
     collateral: Option<PathBuf>,
     /// The signature of a TPM's quote
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Evidence")]
     signature: Option<PathBuf>,
     /// The SHA-256 values of the registers that a TPM quoted, one after another
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Evidence")]
     registers: Option<PathBuf>,
     /// The public part of the TPM's attestation key
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Evidence")]
     key: Option<PathBuf>,
     /// The certificate of the TPM's endorsement key, then those of its issuers, PEM or DER
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Evidence")]
     endorsement: Vec<PathBuf>,
     /// The trust policy, TOML
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Appraisal")]
     policy: PathBuf,
     /// Time of the appraisal: a date or a time in UTC [default: now]
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Appraisal")]
     at: Option<u64>,
 }
 

@@ -79,8 +79,11 @@ fn task_file_becomes_job_and_each_expands_in_order() {
 #[test]
 fn published_task_file_schema_is_current() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/task-file.schema.json");
+    if std::env::var("GREY_UPDATE_DOCS").is_ok_and(|value| value == "1") {
+        std::fs::write(path, format!("{:#}\n", schema())).unwrap();
+    }
     let published: serde_json::Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-    assert_eq!(published, schema(), "`grey schema > docs/task-file.schema.json` writes it anew");
+    assert_eq!(published, schema(), "{path} is stale; run this test with GREY_UPDATE_DOCS=1");
 }
 
 #[test]

@@ -15,6 +15,7 @@ const TIME_PATTERN: &str = "^\\s*([0-9]+(\\.[0-9]+)?\\s*d\\s*)?([0-9]+(\\.[0-9]+
 const CORES_PATTERN: &str = "^([0-9]+(\\.0+)?\\s*m|[0-9]+(\\.[0-9]+)?\\s*)$";
 
 pub static CORES: Amount = Amount {
+    kind: "processor share",
     parse: words::cpu_millicores,
     from: 0,
     to: limits::RESOURCE_TOTAL,
@@ -31,6 +32,7 @@ pub static CORES: Amount = Amount {
 
 const fn size(to: u64) -> Amount {
     Amount {
+        kind: "size",
         parse: size_bytes,
         from: 0,
         to,
@@ -51,6 +53,7 @@ pub static OUTPUT: Amount = size(limits::OUTPUT_LIMIT_BYTES);
 
 const fn time(from: u64, to: u64) -> Amount {
     Amount {
+        kind: "time",
         parse: duration_ms,
         from,
         to,

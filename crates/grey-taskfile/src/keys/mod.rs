@@ -6,6 +6,8 @@ pub mod amounts;
 pub mod flags;
 pub mod options;
 pub mod reader;
+#[cfg(test)]
+mod reference;
 pub mod rules;
 pub mod schema;
 pub mod shape;

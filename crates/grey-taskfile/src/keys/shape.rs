@@ -35,6 +35,9 @@ pub struct Rule {
 
 /// A quantity with a unit.
 pub struct Amount {
+    /// Its name in the manual.
+    #[cfg_attr(not(test), expect(dead_code, reason = "a test writes the manual"))]
+    pub kind: &'static str,
     pub parse: fn(&str) -> Result<u64, String>,
     /// The least and the largest amount, in the smallest unit.
     pub from: u64,

@@ -23,7 +23,7 @@ Examples:
   grey --context production job list
   grey context use local                  back to the local cluster
 
-What decides, first to last: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT; GREY_DATA; the current context;
+The first of these counts: --addr, --context or --data-dir; GREY_ADDR or GREY_CONTEXT; GREY_DATA; the current context;
 the local cluster. A cluster that does not answer is never replaced by another one.")]
 pub enum ContextCommand {
     /// Show a context, without its token

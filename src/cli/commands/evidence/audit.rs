@@ -51,25 +51,25 @@ pub enum AuditCommand {
 #[derive(clap::Args)]
 pub struct ListArguments {
     /// Only records of this tenant
-    #[arg(long, short, value_name = "NAME")]
+    #[arg(long, short, value_name = "NAME", help_heading = "Filters")]
     tenant: Option<String>,
     /// Only records of this actor: a token, a node, `owner` or `cluster`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "Filters")]
     actor: Option<String>,
     /// Only this action, such as `tenant.create`, or all of a kind, such as `tenant`
-    #[arg(long, value_name = "ACTION")]
+    #[arg(long, value_name = "ACTION", help_heading = "Filters")]
     action: Option<String>,
     /// Only applied changes, or only refused requests
-    #[arg(long, value_name = "OUTCOME", value_parser = ["applied", "refused"])]
+    #[arg(long, value_name = "OUTCOME", value_parser = ["applied", "refused"], help_heading = "Filters")]
     outcome: Option<String>,
     /// Only records from this time on: a date, a time in UTC, or a duration before now
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Filters")]
     since: Option<u64>,
     /// Only records before this time
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Filters")]
     until: Option<u64>,
     /// Maximum number of records, 0 for all
-    #[arg(long, default_value_t = 50, value_name = "COUNT")]
+    #[arg(long, default_value_t = 50, value_name = "COUNT", help_heading = "Pages")]
     limit: u64,
 }
 

@@ -52,7 +52,7 @@ pub struct VerifyArguments {
     /// Minimum number of servers that must have signed the log's root, such as 2 of 3
     #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..))]
     quorum: Option<u32>,
-    /// Execution key to compare with the signed one; docs/proofs.md describes how to compute it
+    /// Execution key to compare with the signed one; docs/reference/proof-format.md describes how to compute it
     #[arg(long, value_name = "KEY")]
     exec_key: Option<Digest>,
     /// Secret salt of the execution key, which proofs of version 2 need

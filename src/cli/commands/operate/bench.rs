@@ -37,25 +37,25 @@ Without --addr, --context or their variables, it starts a cluster of its own and
 A cluster that is named runs the tasks as yours, beside whatever else it does; they stay in its history.")]
 pub struct BenchArguments {
     /// Directory for the temporary cluster, removed afterwards [default: the system's temporary directory]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Selection")]
     dir: Option<PathBuf>,
     /// Measure only this figure
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, help_heading = "Selection")]
     only: Option<Figure>,
     /// Number of tasks for the throughput figures
-    #[arg(long, default_value_t = 200_000)]
+    #[arg(long, default_value_t = 200_000, help_heading = "Load")]
     tasks: u32,
     /// Tasks per request
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Load")]
     batch: u32,
     /// Maximum requests in flight
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64), help_heading = "Load")]
     connections: u32,
     /// Number of samples for the latency figures
-    #[arg(long, default_value_t = 2_000)]
+    #[arg(long, default_value_t = 2_000, help_heading = "Load")]
     samples: u32,
     /// Number of processes for the process figure
-    #[arg(long, default_value_t = 2_000)]
+    #[arg(long, default_value_t = 2_000, help_heading = "Load")]
     processes: u32,
 }
 

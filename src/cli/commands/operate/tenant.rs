@@ -72,22 +72,22 @@ pub struct CreateArguments {
     /// Name of the tenant: lower-case letters, digits and hyphens
     name: String,
     /// Weight in the fair share, in thousandths
-    #[arg(long, default_value_t = 1_000, value_parser = units::weight, value_name = "THOUSANDTHS")]
+    #[arg(long, default_value_t = 1_000, value_parser = units::weight, value_name = "THOUSANDTHS", help_heading = "Fair share")]
     weight: u32,
     /// Default processor share of a task, such as 500m or 2 [default: 1]
-    #[arg(long, value_parser = units::cpu_millicores, value_name = "CORES")]
+    #[arg(long, value_parser = units::cpu_millicores, value_name = "CORES", help_heading = "Defaults of tasks")]
     cpu: Option<u64>,
     /// Default memory of a task [default: 64MiB]
-    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
+    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE", help_heading = "Defaults of tasks")]
     memory: Option<u64>,
     /// Default maximum run time of an attempt [default: 24h]
-    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME", help_heading = "Defaults of tasks")]
     timeout: Option<u64>,
     /// Default maximum output of an attempt [default: 64MiB]
-    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE")]
+    #[arg(long, value_parser = units::size_bytes, value_name = "SIZE", help_heading = "Defaults of tasks")]
     output_limit: Option<u64>,
     /// Default priority of a task [default: 100]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", help_heading = "Defaults of tasks")]
     priority: Option<u8>,
     #[command(flatten)]
     limits: LimitArguments,

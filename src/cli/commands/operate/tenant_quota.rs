@@ -78,29 +78,29 @@ fn device_limit(text: &str) -> Result<(String, Limit), String> {
 #[derive(clap::Args)]
 pub struct LimitArguments {
     /// Maximum memory of the running tasks, such as 64GiB; `none` for the cluster's default
-    #[arg(long, value_parser = size_limit, value_name = "SIZE")]
+    #[arg(long, value_parser = size_limit, value_name = "SIZE", help_heading = "Quota")]
     max_memory: Option<Limit>,
     /// Maximum processor share of the running tasks, such as 2.5; `none` for the cluster's default
-    #[arg(long, value_parser = cpu_limit, value_name = "CORES")]
+    #[arg(long, value_parser = cpu_limit, value_name = "CORES", help_heading = "Quota")]
     max_cpu: Option<Limit>,
     /// Maximum running tasks; `none` for the cluster's default
-    #[arg(long, value_parser = task_limit, value_name = "TASKS")]
+    #[arg(long, value_parser = task_limit, value_name = "TASKS", help_heading = "Quota")]
     max_concurrent: Option<Limit>,
     /// Maximum stored content, such as 500GiB: logs, output files and inputs until their retention ends, and the output
     /// limits of the running tasks; `none` for the cluster's default
-    #[arg(long, value_parser = size_limit, value_name = "SIZE")]
+    #[arg(long, value_parser = size_limit, value_name = "SIZE", help_heading = "Quota")]
     max_storage: Option<Limit>,
     /// Maximum devices of the running tasks, such as gpu=2; `gpu=none` for the cluster's default
-    #[arg(long, value_parser = device_limit, value_name = "KIND=COUNT")]
+    #[arg(long, value_parser = device_limit, value_name = "KIND=COUNT", help_heading = "Quota")]
     max_devices: Vec<(String, Limit)>,
     /// Maximum waiting tasks; `none` for the cluster's default
-    #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
+    #[arg(long, value_parser = count_or_none, value_name = "TASKS", help_heading = "Submissions")]
     queued: Option<Limit>,
     /// Sustained submission rate, in tasks per second; `none` for the cluster's default. It also sets the burst
-    #[arg(long, value_parser = count_or_none, value_name = "TASKS")]
+    #[arg(long, value_parser = count_or_none, value_name = "TASKS", help_heading = "Submissions")]
     rate: Option<Limit>,
     /// Maximum burst, in tasks; it is set only together with --rate, and `--rate none` clears it [default: the tasks of one second]
-    #[arg(long, requires = "rate", value_parser = burst, value_name = "TASKS")]
+    #[arg(long, requires = "rate", value_parser = burst, value_name = "TASKS", help_heading = "Submissions")]
     burst: Option<u64>,
 }
 
@@ -131,7 +131,7 @@ pub struct QuotaArguments {
     /// Name of the tenant
     pub name: String,
     /// Weight in the fair share, in thousandths
-    #[arg(long, value_parser = units::weight, value_name = "THOUSANDTHS")]
+    #[arg(long, value_parser = units::weight, value_name = "THOUSANDTHS", help_heading = "Fair share")]
     weight: Option<u32>,
     #[command(flatten)]
     limits: LimitArguments,

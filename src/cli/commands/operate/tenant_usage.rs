@@ -31,25 +31,25 @@ part of what they were owed.";
 #[derive(clap::Args)]
 pub struct UsageArguments {
     /// Begin of the period: a date, a time in UTC, or a duration before now [default: 30 days before its end]
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Selection")]
     from: Option<u64>,
     /// End of the period, which does not belong to it [default: now]
-    #[arg(long, value_parser = time_ms, value_name = "TIME")]
+    #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Selection")]
     to: Option<u64>,
     /// A whole month in UTC, such as 2026-11
-    #[arg(long, value_parser = month, value_name = "MONTH", conflicts_with_all = ["from", "to"])]
+    #[arg(long, value_parser = month, value_name = "MONTH", conflicts_with_all = ["from", "to"], help_heading = "Selection")]
     month: Option<(u64, u64)>,
     /// Only this tenant
-    #[arg(long, short, value_name = "NAME")]
+    #[arg(long, short, value_name = "NAME", help_heading = "Selection")]
     tenant: Option<String>,
     /// A row for each day, submitter, label (all labels of a job) or label:NAME
-    #[arg(long, value_name = "GROUP")]
+    #[arg(long, value_name = "GROUP", help_heading = "Report")]
     by: Option<String>,
     /// Write comma-separated values, for spreadsheets
-    #[arg(long)]
+    #[arg(long, help_heading = "Report")]
     csv: bool,
     /// Also write the proof of each attempt to a file, for `grey verify`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = "Report")]
     proofs: Option<PathBuf>,
 }
 

@@ -132,28 +132,28 @@ pub enum JobCommand {
 #[derive(clap::Args)]
 pub struct ListArguments {
     /// List only jobs of this name
-    #[arg(long)]
+    #[arg(long, help_heading = "Filters")]
     name: Option<String>,
     /// List only jobs whose id, name, submitter or labels contain this text
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", help_heading = "Filters")]
     search: Option<String>,
     /// List only jobs in this state: active, completed, failed or cancelled
-    #[arg(long, value_parser = units::state)]
+    #[arg(long, value_parser = units::state, help_heading = "Filters")]
     state: Option<String>,
     /// List only jobs with this label, such as team=a, or team for any value; may be repeated
-    #[arg(long = "label", value_name = "KEY[=VALUE]")]
+    #[arg(long = "label", value_name = "KEY[=VALUE]", help_heading = "Filters")]
     labels: Vec<String>,
     /// List only jobs of this tenant
-    #[arg(long, short)]
+    #[arg(long, short, help_heading = "Filters")]
     tenant: Option<String>,
     /// List only jobs that this schedule has submitted
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "Filters")]
     schedule: Option<String>,
     /// List only jobs before this one
-    #[arg(long)]
+    #[arg(long, help_heading = "Pages")]
     before: Option<String>,
     /// Maximum number of jobs; 0 for all
-    #[arg(long, default_value_t = 20)]
+    #[arg(long, default_value_t = 20, help_heading = "Pages")]
     limit: u64,
 }
 

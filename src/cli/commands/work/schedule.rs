@@ -79,24 +79,24 @@ pub struct CreateArguments {
     #[arg(value_name = "FILE", conflicts_with = "command")]
     file: Option<PathBuf>,
     /// Cron expression, such as '0 3 * * mon-fri', or @hourly, @daily, @weekly, @monthly, @yearly
-    #[arg(long, value_name = "EXPRESSION", required_unless_present = "file")]
+    #[arg(long, value_name = "EXPRESSION", required_unless_present = "file", help_heading = "Due times")]
     cron: Option<String>,
     /// Time zone of the expression, such as Europe/Berlin [default: UTC]
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE", help_heading = "Due times")]
     zone: Option<String>,
     /// If the previous run has not ended: skip the new one, replace the previous one, or allow both [default: skip]
-    #[arg(long, value_name = "RULE", value_parser = ["skip", "replace", "allow"])]
+    #[arg(long, value_name = "RULE", value_parser = ["skip", "replace", "allow"], help_heading = "Runs")]
     overlap: Option<String>,
     /// If due times passed while no server led or the schedule was paused: skip them, run once, or run all, up to 100
     /// [default: once]
-    #[arg(long, value_name = "RULE", value_parser = ["skip", "once", "all"])]
+    #[arg(long, value_name = "RULE", value_parser = ["skip", "once", "all"], help_heading = "Runs")]
     missed: Option<String>,
     /// Count due times since then as missed runs: a date or a time in the schedule's zone, a time in UTC with `Z`, or a
     /// duration before now
-    #[arg(long, value_parser = Since::parse, value_name = "TIME")]
+    #[arg(long, value_parser = Since::parse, value_name = "TIME", help_heading = "Due times")]
     since: Option<Since>,
     /// Replace the schedule of this name, if there is one. Its missed runs stay, unless --since is given
-    #[arg(long)]
+    #[arg(long, help_heading = "Schedule")]
     replace: bool,
     #[command(flatten)]
     tenant: TenantArgument,

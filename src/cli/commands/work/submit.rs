@@ -50,32 +50,32 @@ pub struct SubmitArguments {
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// Tenant of the tasks [default: the task file's, the context's, else `default`] [env: GREY_TENANT]
-    #[arg(long, short, value_name = "TENANT")]
+    #[arg(long, short, value_name = "TENANT", help_heading = "Job")]
     pub tenant: Option<String>,
     /// Idempotency key: repeating the command with the same key returns the same job
-    #[arg(long, value_parser = units::key)]
+    #[arg(long, value_parser = units::key, help_heading = "Job")]
     pub key: Option<String>,
     /// Refuse the job if the tenant's quota has no room now for all of its tasks, or for `parallel` of them
-    #[arg(long)]
+    #[arg(long, help_heading = "Job")]
     within_quota: bool,
     /// Start the job only after this one has succeeded, such as j12; may be repeated. If it fails, the job is cancelled
-    #[arg(long, value_name = "JOB")]
+    #[arg(long, value_name = "JOB", help_heading = "Job")]
     after: Vec<String>,
     /// Start the job only after this one has ended, with any result; may be repeated
-    #[arg(long, value_name = "JOB")]
+    #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_any: Vec<String>,
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
-    #[arg(long, conflicts_with_all = ["wait", "key"])]
+    #[arg(long, conflicts_with_all = ["wait", "key"], help_heading = "Job")]
     check: bool,
     /// Wait until the job has ended; exits with 0 when all of its tasks succeeded
-    #[arg(long)]
+    #[arg(long, help_heading = "Results")]
     pub wait: bool,
     /// Directory or s3:// prefix for the results: a directory per task with stdout, stderr, output files, result and
     /// proof
-    #[arg(long, value_name = "DIR", requires = "wait")]
+    #[arg(long, value_name = "DIR", requires = "wait", help_heading = "Results")]
     results: Option<PathBuf>,
     /// Write a JUnit report of the tasks to this file
-    #[arg(long, value_name = "FILE", requires = "wait")]
+    #[arg(long, value_name = "FILE", requires = "wait", help_heading = "Results")]
     junit: Option<PathBuf>,
 }
 
