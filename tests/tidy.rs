@@ -24,7 +24,7 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
     ("taskfile", &["api", "proof", "request"]),
-    ("ui", &["api", "proof"]),
+    ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),
     ("tree", &["proof"]),

@@ -1,6 +1,6 @@
 //! Values of options, and amounts for people.
 
-pub use grey_request::amount::time as shown_span;
+pub use grey_request::amount::{size as shown_size, time as shown_span};
 use grey_request::units::with_unit;
 
 pub use grey_taskfile::words::*;
@@ -28,19 +28,6 @@ pub fn declared_mount(text: &str) -> Result<Mount, String> {
         "a directory for tasks is written NAME=PATH, then :rw to let tasks write, such as data=/data:rw"
             .to_owned()
     })
-}
-
-/// A size for people.
-pub fn shown_size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut tenths = u128::from(bytes) * 10;
-    let mut unit = 0;
-    while tenths >= 10_240 && unit + 1 < UNITS.len() {
-        tenths /= 1_024;
-        unit += 1;
-    }
-    let name = UNITS.get(unit).copied().unwrap_or("B");
-    if unit == 0 { format!("{bytes} B") } else { format!("{}.{} {name}", tenths / 10, tenths % 10) }
 }
 
 /// A time for people.
@@ -83,8 +70,6 @@ mod tests {
 
     #[test]
     fn figures_are_shown_in_the_unit_that_suits_them() {
-        assert_eq!(shown_size(999), "999 B");
-        assert_eq!(shown_size(3 * 1_024 * 1_024 + 200_000), "3.1 MiB");
         assert_eq!(shown_time(12_345), "12.3 ms");
         assert_eq!(shown_span(90 * 86_400_000), "90 d");
         assert_eq!((shown_span(90_000), shown_span(1_500)), ("90 s".to_owned(), "1500 ms".to_owned()));

@@ -1,5 +1,6 @@
 //! Numbers, sizes and times as people read them.
 
+pub(crate) use grey_request::amount::size;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_api::shell_word;
@@ -32,21 +33,6 @@ pub(crate) fn number(number: u64) -> String {
 /// A number with its noun, which gets an `s` unless there is one.
 pub(crate) fn count(amount: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(amount), if amount == 1 { "" } else { "s" })
-}
-
-/// A size in bytes: `1.5 GiB`.
-pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut tenths, mut unit) = (u128::from(bytes) * 10, 0);
-    while tenths >= 10_240 && unit + 1 < UNITS.len() {
-        tenths /= 1_024;
-        unit += 1;
-    }
-    let name = UNITS.get(unit).copied().unwrap_or("B");
-    match tenths % 10 {
-        0 => format!("{} {name}", tenths / 10),
-        tenth => format!("{}.{tenth} {name}", tenths / 10),
-    }
 }
 
 /// Thousandths of processor cores: `1.5 cores`.

@@ -215,17 +215,9 @@ impl Drop for Capped<'_> {
     }
 }
 
-/// A size in the largest unit in which it is whole, up to a rounding error of 1 %.
+/// A size as a user writes it in a task file or after a flag.
 fn shown(bytes: u64) -> String {
-    let units = [("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    for (unit, shift) in units {
-        let count = bytes >> shift;
-        let rest = bytes - (count << shift);
-        if count > 0 && rest <= bytes / 100 {
-            return format!("{count}{unit}");
-        }
-    }
-    format!("{bytes}B")
+    grey_core::amount::size(bytes).replace(' ', "")
 }
 
 #[cfg(test)]
@@ -245,10 +237,10 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_shown_in_whole_units() {
+    fn sizes_are_shown_as_users_write_them() {
         assert_eq!(shown(64 << 20), "64MiB");
         assert_eq!(shown((64 << 20) + 4096), "64MiB");
-        assert_eq!(shown(3 << 29), "1536MiB");
-        assert_eq!(shown(1000), "1000B");
+        assert_eq!(shown(3 << 29), "1.5GiB");
+        assert_eq!(shown(1000), "1kB");
     }
 }

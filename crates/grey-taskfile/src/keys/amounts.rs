@@ -37,9 +37,9 @@ const fn size(to: u64) -> Amount {
         from: 0,
         to,
         written: |bytes| {
-            const UNITS: [(u32, &str); 4] = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-            let unit = UNITS.iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits && bytes > 0);
-            unit.map_or_else(|| format!("{bytes}B"), |(bits, name)| format!("{}{name}", bytes >> bits))
+            // The formatter rounds a size that no unit has with one decimal.
+            let text = amount::size(bytes).replace(' ', "");
+            if size_bytes(&text) == Ok(bytes) { text } else { format!("{bytes}B") }
         },
         repaired: words::repaired_size,
         may_be_number: false,
