@@ -35,7 +35,7 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
         "node",
         &[
             "proof", "core", "agent", "health", "replica", "store", "blob", "exec", "api", "request",
-            "trust", "tree", "attest", "wire", "ui",
+            "trust", "tree", "attest", "wire", "ui", "taskfile",
         ],
     ),
     (

@@ -1,7 +1,7 @@
 //! Task files: jobs in TOML, YAML or JSON, with the files that they name.
 //!
 //! `document` parses any format, `keys` checks the values against the keys of a task file, and `job` makes a request of
-//! them. Every step collects all problems.
+//! them. Every step collects all problems. The configurations of nodes are documents, too.
 
 pub mod document;
 mod drafts;

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use grey_taskfile::document::Section;
+
 use super::directory;
-use super::reader::Section;
 
 /// The sources of evidence that a node sends when it joins a cluster or renews its certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

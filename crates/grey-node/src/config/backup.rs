@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use grey_request::units::duration_ms;
+use grey_taskfile::document::Section;
 
 use super::directory;
-use super::reader::Section;
 
 /// The default interval between backups, in milliseconds.
 const DEFAULT_INTERVAL_MS: u64 = 6 * 3_600 * 1_000;

@@ -2,8 +2,8 @@
 
 use grey_core::RateLimit;
 use grey_replica::AdmissionOptions;
+use grey_taskfile::document::Section;
 
-use super::reader::Section;
 use crate::error::NodeError;
 
 /// Limits for submissions. Unset fields have their defaults.

@@ -2,8 +2,7 @@
 
 use grey_core::{TaskLimits, limits};
 use grey_request::units::size_bytes;
-
-use super::reader::Section;
+use grey_taskfile::document::Section;
 
 fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
     let number = section.number(name)?;

@@ -1,6 +1,6 @@
 //! The form and the levels of a node's log.
 
-use super::reader::Section;
+use grey_taskfile::document::Section;
 
 /// How a node writes its log.
 #[derive(Debug, Clone, PartialEq, Eq)]

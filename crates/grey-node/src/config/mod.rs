@@ -9,7 +9,6 @@ mod log;
 mod mounts;
 mod oidc;
 mod prices;
-mod reader;
 mod retention;
 mod secrets;
 mod traces;
@@ -30,7 +29,8 @@ use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_request::text;
 use grey_request::units::{duration_ms, size_bytes};
-use toml::{Table, Value};
+use grey_taskfile::document::{Section, Setting, Settings};
+pub use grey_taskfile::document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
 
 pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
@@ -43,7 +43,6 @@ pub use mounts::MountConfig;
 pub(crate) use mounts::all_labels;
 pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
 pub use prices::Prices;
-use reader::{Problems, Section};
 pub use retention::Retention;
 pub(crate) use retention::{SECOND_MS, shown};
 pub use traces::{HTTP_PATH, TracesConfig};
@@ -80,35 +79,6 @@ pub(crate) fn host_name() -> String {
     let name = rustix::system::uname();
     let name = name.nodename().to_string_lossy().into_owned();
     name.chars().take(64).collect()
-}
-
-/// One error in a configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConfigProblem {
-    /// The field, such as `server.listen`; empty if the error concerns the whole configuration.
-    pub field: String,
-    /// The error, and a valid value.
-    pub problem: String,
-}
-
-impl fmt::Display for ConfigProblem {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.field.is_empty() {
-            return formatter.write_str(&self.problem);
-        }
-        write!(formatter, "`{}`: {}", self.field, self.problem)
-    }
-}
-
-/// All errors in a configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
-pub struct ConfigError(pub Vec<ConfigProblem>);
-
-impl ConfigError {
-    fn whole(problem: impl Into<String>) -> ConfigError {
-        ConfigError(vec![ConfigProblem { field: String::new(), problem: problem.into() }])
-    }
 }
 
 /// The source of a token. `Debug` does not show the token.
@@ -270,7 +240,7 @@ impl NodeKind {
 /// The values of a configuration file, after flags and variables have replaced some.
 #[derive(Debug, Clone, Default)]
 pub struct Configuration {
-    table: Table,
+    settings: Settings,
     /// The collector that the environment names for all programs, and the file with its certificate authorities.
     shared_collector: Option<(String, Option<PathBuf>)>,
 }
@@ -285,7 +255,7 @@ impl Configuration {
             .map_err(|error| ConfigError::whole(format!("{}: {error}", path.display())))?;
         let configuration: Configuration = text.parse()?;
         // With flags for the rest, the node would start without the limits that the file was to set.
-        if !configuration.table.values().any(has_setting) {
+        if configuration.settings.is_empty() {
             return Err(ConfigError::whole(
                 "the file sets nothing; to use only flags and variables, name no file",
             ));
@@ -294,29 +264,13 @@ impl Configuration {
     }
 
     /// Sets the value at a path of keys, and replaces that of the file.
-    pub fn set(&mut self, path: &[&str], value: impl Into<Value>) {
-        let Some((last, tables)) = path.split_last() else { return };
-        let mut table = &mut self.table;
-        for name in tables {
-            let entry = table.entry((*name).to_owned()).or_insert_with(|| Value::Table(Table::new()));
-            if !entry.is_table() {
-                *entry = Value::Table(Table::new());
-            }
-            let Value::Table(inner) = entry else { return };
-            table = inner;
-        }
-        table.insert((*last).to_owned(), value.into());
+    pub fn set(&mut self, path: &[&str], value: impl Into<Setting>) {
+        self.settings.replace(path, Some(value.into()));
     }
 
     /// Removes the value at a path of keys.
     pub fn unset(&mut self, path: &[&str]) {
-        let Some((last, tables)) = path.split_last() else { return };
-        let mut table = &mut self.table;
-        for name in tables {
-            let Some(Value::Table(inner)) = table.get_mut(*name) else { return };
-            table = inner;
-        }
-        table.remove(*last);
+        self.settings.replace(path, None);
     }
 
     /// Sets the collector that the environment names for all programs, and the file with its certificate authorities.
@@ -328,12 +282,7 @@ impl Configuration {
 
     /// Whether there is a value at a path of keys, valid or not.
     pub fn has(&self, path: &[&str]) -> bool {
-        let Some((first, rest)) = path.split_first() else { return false };
-        let mut value = self.table.get(*first);
-        for name in rest {
-            value = value.and_then(|value| value.as_table()).and_then(|table| table.get(*name));
-        }
-        value.is_some()
+        self.settings.has(path)
     }
 
     /// Reads the settings for traces alone.
@@ -341,10 +290,10 @@ impl Configuration {
     /// # Errors
     /// All errors in them.
     pub fn traces(&self) -> Result<Option<TracesConfig>, ConfigError> {
-        let problems = Problems::default();
-        let mut root = Section::root(&self.table, &problems);
-        let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
-        finished(Some(traces), problems)
+        self.settings.read(|mut root| {
+            let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
+            Some(traces)
+        })
     }
 
     /// Reads the configuration of a server.
@@ -352,27 +301,27 @@ impl Configuration {
     /// # Errors
     /// All errors in it.
     pub fn server(&self) -> Result<ServerConfig, ConfigError> {
-        let problems = Problems::default();
-        let mut root = Section::root(&self.table, &problems);
-        let log = log(&mut root);
-        let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
-        let backup = backup::backup(root.section("backup"));
-        let attestation = attestation::attestation(root.section("attestation"));
-        let config = server(root.section("server"), log, traces);
-        let secrets_key_file = secrets::key_file(root.section("secrets"));
-        let webhooks = webhooks::hosts(root.section("webhooks"));
-        let oidc = oidc::providers(root.section("oidc"));
-        let config = config.map(|config| ServerConfig {
-            backup,
-            secrets_key_file,
-            webhooks,
-            oidc,
-            attestation,
-            ..config
-        });
-        root.section("worker");
-        root.end();
-        finished(config, problems)
+        self.settings.read(|mut root| {
+            let log = log(&mut root);
+            let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
+            let backup = backup::backup(root.section("backup"));
+            let attestation = attestation::attestation(root.section("attestation"));
+            let config = server(root.section("server"), log, traces);
+            let secrets_key_file = secrets::key_file(root.section("secrets"));
+            let webhooks = webhooks::hosts(root.section("webhooks"));
+            let oidc = oidc::providers(root.section("oidc"));
+            let config = config.map(|config| ServerConfig {
+                backup,
+                secrets_key_file,
+                webhooks,
+                oidc,
+                attestation,
+                ..config
+            });
+            root.section("worker");
+            root.end();
+            config
+        })
     }
 
     /// Reads the configuration of a worker.
@@ -380,22 +329,22 @@ impl Configuration {
     /// # Errors
     /// All errors in it.
     pub fn worker(&self) -> Result<WorkerConfig, ConfigError> {
-        let problems = Problems::default();
-        let mut root = Section::root(&self.table, &problems);
-        let log = log(&mut root);
-        let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
-        let attestation = attestation::attestation(root.section("attestation"));
-        let of_server =
-            self.table.get("server").and_then(|server| directory(server.get("data_dir")?.as_str()?).ok());
-        let config = worker(root.section("worker"), of_server.as_deref(), log, traces);
-        let config = config.map(|config| WorkerConfig { attestation, ..config });
-        root.section("server");
-        // A worker ignores the settings for backups, the key of secrets, webhooks and logins.
-        for name in ["backup", "secrets", "webhooks", "oidc"] {
-            root.section(name);
-        }
-        root.end();
-        finished(config, problems)
+        self.settings.read(|mut root| {
+            let log = log(&mut root);
+            let traces = traces::traces(root.section("traces"), self.shared_collector.as_ref());
+            let attestation = attestation::attestation(root.section("attestation"));
+            let of_server =
+                self.settings.text(&["server", "data_dir"]).and_then(|text| directory(&text).ok());
+            let config = worker(root.section("worker"), of_server.as_deref(), log, traces);
+            let config = config.map(|config| WorkerConfig { attestation, ..config });
+            root.section("server");
+            // A worker ignores the settings for backups, the key of secrets, webhooks and logins.
+            for name in ["backup", "secrets", "webhooks", "oidc"] {
+                root.section(name);
+            }
+            root.end();
+            config
+        })
     }
 
     /// Checks the tables `[server]` and `[worker]`, of which one must exist, and returns those that do.
@@ -405,7 +354,7 @@ impl Configuration {
     pub fn check(&self) -> Result<Vec<NodeKind>, ConfigError> {
         let kinds: Vec<NodeKind> = [NodeKind::Server, NodeKind::Worker]
             .into_iter()
-            .filter(|kind| self.table.contains_key(kind.name()))
+            .filter(|kind| self.has(&[kind.name()]))
             .collect();
         if kinds.is_empty() {
             return Err(ConfigError::whole("there is neither a table [server] nor a table [worker]"));
@@ -431,22 +380,7 @@ impl FromStr for Configuration {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<Configuration, ConfigError> {
-        let table = text.parse::<Table>();
-        let table = table.map_err(|error| ConfigError::whole(error.to_string().trim_end()))?;
-        Ok(Configuration { table, shared_collector: None })
-    }
-}
-
-/// Whether a value is more than empty tables.
-fn has_setting(value: &Value) -> bool {
-    value.as_table().is_none_or(|table| table.values().any(has_setting))
-}
-
-fn finished<T>(config: Option<T>, problems: Problems) -> Result<T, ConfigError> {
-    let problems = problems.into_list();
-    match config {
-        Some(config) if problems.is_empty() => Ok(config),
-        _ => Err(ConfigError(problems)),
+        Ok(Configuration { settings: text.parse()?, shared_collector: None })
     }
 }
 
@@ -584,10 +518,8 @@ fn worker(
     // A worker that has joined knows the servers.
     let servers = if section.has("servers") { servers(&mut section) } else { Vec::new() };
     let token = token_source(&mut section);
-    let labels = section.entries("labels", "a text", |value| value.as_str().map(str::to_owned));
-    let devices = section.entries("devices", &format!("a whole number from 1 to {}", u32::MAX), |value| {
-        u32::try_from(value.as_integer()?).ok().filter(|count| *count > 0)
-    });
+    let labels = section.texts("labels");
+    let devices = section.counts("devices");
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);

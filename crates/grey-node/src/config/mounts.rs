@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use grey_core::DeclaredMount;
-use grey_core::{is_mount_name, limits};
+use grey_core::{DeclaredMount, is_mount_name, limits};
+use grey_taskfile::document::Section;
 
-use super::reader::{Problems, Section};
-use super::{ConfigError, Configuration, directory, finished};
+use super::{ConfigError, Configuration, directory};
 
 /// The most directories of a worker. They share its labels with those of the operator.
 const MAX_MOUNTS: usize = limits::MOUNTS;
@@ -31,10 +30,10 @@ impl Configuration {
     /// # Errors
     /// All errors in them.
     pub fn mounts(&self, data_dir: &Path) -> Result<Vec<MountConfig>, ConfigError> {
-        let problems = Problems::default();
-        let mut root = Section::root(&self.table, &problems);
-        let found = mounts(root.section("worker").section("mounts"), &[Some(data_dir)]);
-        finished(Some(found), problems)
+        self.settings.read(|mut root| {
+            let found = mounts(root.section("worker").section("mounts"), &[Some(data_dir)]);
+            Some(found)
+        })
     }
 }
 

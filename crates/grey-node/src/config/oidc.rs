@@ -8,9 +8,9 @@ use std::str::FromStr;
 use grey_api::Role;
 use grey_core::{WebhookUrl, limits};
 use grey_request::units::duration_ms;
+use grey_taskfile::document::Section;
 
 use super::directory;
-use super::reader::Section;
 
 /// The validity of a token after a login, in milliseconds: the default and the range.
 const TOKEN_MS: u64 = 3_600 * 1_000;
@@ -124,7 +124,7 @@ fn holders(text: &str, has_client: bool) -> Result<RuleHolders, String> {
 }
 
 fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
-    let claims = section.entries("claims", "a text", |value| value.as_str().map(str::to_owned));
+    let claims = section.texts("claims");
     // Some issuers authenticate everybody in the world.
     if claims.is_empty() {
         section

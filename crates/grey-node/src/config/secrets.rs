@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use grey_taskfile::document::Section;
+
 use super::directory;
-use super::reader::Section;
 
 /// Reads the table `[secrets]`.
 pub(super) fn key_file(mut section: Section<'_>) -> Option<PathBuf> {

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use grey_taskfile::document::Section;
+
 use super::directory;
-use super::reader::Section;
 
 /// All traces, in parts per million.
 const ALL_PER_MILLION: u32 = 1_000_000;

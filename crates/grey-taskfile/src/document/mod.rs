@@ -2,8 +2,12 @@
 
 pub(crate) mod distinct_keys;
 pub(crate) mod problems;
+mod section;
+mod settings;
 pub(crate) mod spelling;
 pub(crate) mod syntax;
 pub mod typography;
 
+pub use section::Section;
+pub use settings::{Setting, SettingProblem, Settings, SettingsError};
 pub use syntax::Format;

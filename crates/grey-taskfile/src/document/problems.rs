@@ -139,6 +139,18 @@ impl<'a> Problems<'a> {
         }
     }
 
+    /// The problems of a list that an error shows, and the number of the others.
+    pub fn first(mut found: Vec<Problem>) -> (Vec<Problem>, usize) {
+        let more = found.len().saturating_sub(MAX_SHOWN);
+        found.truncate(MAX_SHOWN);
+        (found, more)
+    }
+
+    /// The problems that were kept, and the number of the others.
+    pub fn take(&mut self) -> (Vec<Problem>, usize) {
+        (std::mem::take(&mut self.found), std::mem::take(&mut self.more))
+    }
+
     /// All problems in one message, without their lines, if there are any.
     pub fn into_message(self) -> Result<(), String> {
         let shown = self.found.iter().map(|problem| format!("{}: {}", problem.field, problem.message));

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use grey_api::closest_match;
 use serde_json::{Value as Json, json};
 
 use super::syntax::{Format, Node, Value};
@@ -51,4 +52,34 @@ pub fn scalar<'n>(node: &'n Node) -> Option<&'n str> {
         Value::Bare(text) => Some(text),
         _ => None,
     }
+}
+
+/// The kind of a value, for messages.
+pub fn kind(node: &Node) -> &'static str {
+    match &node.value {
+        Value::Null(_) => "nothing",
+        Value::Bare(text)
+            if text.starts_with(|letter: char| letter.is_ascii_digit() || "+-.".contains(letter)) =>
+        {
+            "a number"
+        }
+        Value::Bare(_) => "a truth value",
+        Value::Text(_) => "a text",
+        Value::List(_) => "a list",
+        Value::Table(_) => "a table",
+    }
+}
+
+/// The most letters of a key that are compared.
+const MAX_COMPARED_CHARS: usize = 100;
+
+/// The known key that a misspelt one probably means.
+pub fn meant_key<'k>(key: &str, known: impl Iterator<Item = &'k str> + Clone) -> Option<&'k str> {
+    // Letters in another order are the most likely mistake.
+    let letters = |text: &str| {
+        let mut letters: Vec<char> = text.chars().take(MAX_COMPARED_CHARS).collect();
+        letters.sort_unstable();
+        letters
+    };
+    known.clone().find(|name| letters(name) == letters(key)).or_else(|| closest_match(key, known))
 }

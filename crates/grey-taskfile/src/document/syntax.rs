@@ -10,6 +10,8 @@ use serde_saphyr::Spanned;
 use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
 use toml::de::{DeTable, DeValue};
 
+use super::typography;
+
 /// The deepest nesting of a JSON document. The parsers of TOML and YAML have such a limit themselves.
 const MAX_JSON_DEPTH: usize = 64;
 /// The most values of a YAML document: several for each of the tasks that a list may make.
@@ -40,6 +42,18 @@ impl Format {
 pub struct Node<'a> {
     pub at: usize,
     pub value: Value<'a>,
+}
+
+impl<'a> Node<'a> {
+    /// The value at a path of keys.
+    pub fn get(&self, path: &[&str]) -> Option<&Node<'a>> {
+        path.iter().try_fold(self, |node, name| match &node.value {
+            Value::Table(entries) => {
+                entries.iter().find(|(key, _)| key.name == **name).map(|(_, value)| value)
+            }
+            _ => None,
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -85,11 +99,19 @@ pub fn parse(format: Format, text: &str) -> Result<Node<'_>, Vec<Problem>> {
         Format::Yaml => yaml(text).map_err(|problem| vec![problem]),
         Format::Json => json(text).map_err(|problem| vec![problem]),
     };
-    parsed.map_err(|problems| {
+    let with_causes = |problems: Vec<Problem>| -> Vec<Problem> {
         if text.trim_start().starts_with("```") {
             return vec![Problem::at(0, "the file begins with a Markdown fence; remove the lines with ```")];
         }
         problems.into_iter().map(|problem| with_cause(text, problem)).collect()
+    };
+    parsed.map_err(with_causes).map_err(|mut problems| {
+        if let Some(first) = problems.first_mut()
+            && let Some(found) = typography::found_near(text, first.at)
+        {
+            first.message.push_str(&format!("; the text there has {found}"));
+        }
+        problems
     })
 }
 

@@ -95,9 +95,7 @@ pub fn list<'n, 'a>(node: &'n Node<'a>) -> &'n [Node<'a>] {
 
 /// The value at a path of keys.
 pub fn at<'n, 'a>(node: &'n Node<'a>, path: &[&str]) -> Option<&'n Node<'a>> {
-    path.iter().try_fold(node, |node, name| {
-        entries(node).iter().find_map(|(key, value)| (key.name == **name).then_some(value))
-    })
+    node.get(path)
 }
 
 pub fn text<'n>(node: &'n Node, path: &[&str]) -> Option<&'n str> {

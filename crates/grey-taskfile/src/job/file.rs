@@ -5,8 +5,8 @@ use std::path::Path;
 use grey_request::text;
 
 use super::builder::{Job, Prepared, build};
+use crate::document::problems;
 use crate::document::syntax::{self, Format};
-use crate::document::{problems, typography};
 use crate::drafts;
 use crate::error::Error;
 use crate::inputs::{Inputs, read_bounded};
@@ -69,14 +69,8 @@ pub fn read(path: &Path, inputs: Inputs) -> Result<Prepared, Error> {
 fn prepare(path: &Path, format: Format, text: &str, inputs: Inputs) -> Result<Prepared, Error> {
     // TOML keeps the line ends of Windows in texts of several lines, where shells take them for part of a word.
     let text = &*text.replace("\r\n", "\n");
-    let document = syntax::parse(format, text).map_err(|mut problems| {
-        if let Some(first) = problems.first_mut()
-            && let Some(found) = typography::found_near(text, first.at)
-        {
-            first.message.push_str(&format!("; the text there has {found}"));
-        }
-        problems::error(path, text, problems, 0)
-    })?;
+    let document =
+        syntax::parse(format, text).map_err(|problems| problems::error(path, text, problems, 0))?;
     if let Some(error) = drafts::of_document(path, &document) {
         return Err(error);
     }

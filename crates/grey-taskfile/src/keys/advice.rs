@@ -1,13 +1,12 @@
 //! Advice for what people write out of habit: keys of other tools, and values in another form.
 
-use grey_api::closest_match;
 use serde_json::{Value as Json, json};
 
 use super::rules::ends;
 use super::shape::{Field, Table};
 use super::tables::{JOB, TASK};
 use crate::document::problems::shown;
-use crate::document::spelling::{scalar, written};
+use crate::document::spelling::{meant_key, scalar, written};
 use crate::document::syntax::{Format, Node};
 use crate::document::typography;
 
@@ -71,16 +70,7 @@ pub fn meant(table: &'static Table, key: &str) -> Option<&'static Field> {
     if habit(Format::Json, core::ptr::eq(table, &JOB), key, None, None).is_some() {
         return None;
     }
-    // Letters in another order are the most likely mistake.
-    let letters = |text: &str| {
-        let mut letters: Vec<char> = text.chars().take(MAX_REPEATED_CHARS).collect();
-        letters.sort_unstable();
-        letters
-    };
-    let swapped = table.fields().find(|field| letters(field.name) == letters(key));
-    swapped.or_else(|| {
-        closest_match(key, table.fields().map(|field| field.name)).and_then(|name| table.field(name))
-    })
+    table.field(meant_key(key, table.fields().map(|field| field.name))?)
 }
 
 /// The advice for a key of another tool.

@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json, json};
 use super::advice;
 use super::shape::{Amount, Rule, Shape, Table};
 use crate::document::problems::{Problems, Step, shown};
-use crate::document::spelling::{scalar, written};
+use crate::document::spelling::{kind, scalar, written};
 use crate::document::syntax::{Format, Key, Node, Value};
 use crate::document::typography;
 use crate::words;
@@ -20,21 +20,6 @@ pub struct Reader<'a> {
     format: Format,
     path: Vec<Step>,
     pub problems: Problems<'a>,
-}
-
-fn kind(node: &Node) -> &'static str {
-    match &node.value {
-        Value::Null(_) => "nothing",
-        Value::Bare(text)
-            if text.starts_with(|letter: char| letter.is_ascii_digit() || "+-.".contains(letter)) =>
-        {
-            "a number"
-        }
-        Value::Bare(_) => "a truth value",
-        Value::Text(_) => "a text",
-        Value::List(_) => "a list",
-        Value::Table(_) => "a table",
-    }
 }
 
 /// Whether a value without a table has the short form of one.

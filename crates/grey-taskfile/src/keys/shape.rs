@@ -164,7 +164,7 @@ pub struct Table {
 }
 
 impl Table {
-    pub fn fields(&self) -> impl Iterator<Item = &'static Field> {
+    pub fn fields(&self) -> impl Iterator<Item = &'static Field> + Clone {
         self.fields.iter().copied().flatten()
     }
 
