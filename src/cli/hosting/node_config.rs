@@ -157,6 +157,13 @@ pub fn without_empty_variable(argument: clap::Arg) -> clap::Arg {
     if is_empty { argument.env(None) } else { argument }
 }
 
+/// The variable of `--max-in-flight`: its alias, if only that is set.
+pub fn in_flight_variable() -> &'static str {
+    const NAMES: [&str; 2] = ["GREY_MAX_IN_FLIGHT", "GREY_UNDER_WAY"];
+    let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    NAMES.into_iter().find(is_set).unwrap_or(NAMES[0])
+}
+
 /// Arguments of `grey server`.
 #[derive(Debug, Default, clap::Args)]
 #[command(mut_args = without_empty_variable)]
@@ -212,8 +219,8 @@ pub struct ServerArguments {
     #[arg(long, env = "GREY_SUBMIT_BURST", value_name = "TASKS", help_heading = "Tenants")]
     submit_burst: Option<u32>,
     /// Maximum submissions in flight
-    #[arg(long, env = "GREY_UNDER_WAY", value_name = "COUNT", help_heading = "Tenants")]
-    under_way: Option<u32>,
+    #[arg(long, alias = "under-way", env = in_flight_variable(), value_name = "COUNT", help_heading = "Tenants")]
+    max_in_flight: Option<u32>,
     /// Failure detector for workers: phi (adapts to their heartbeats) or heartbeat
     /// (fixed timeout) [default: phi]
     #[arg(long, env = "GREY_FAILURE_DETECTOR", value_name = "DETECTOR", help_heading = "Replication")]
@@ -407,10 +414,13 @@ impl ServerArguments {
                 configuration.set(path, value.as_str());
             }
         }
+        if self.max_in_flight.is_some() {
+            configuration.unset(&["server", "intake", "under_way"]);
+        }
         for (name, value) in [
             ("tasks_per_second", self.submit_rate),
             ("burst_tasks", self.submit_burst),
-            ("under_way", self.under_way),
+            ("max_in_flight", self.max_in_flight),
         ] {
             if let Some(value) = value {
                 configuration.set(&["server", "intake", name], i64::from(value));
@@ -617,5 +627,22 @@ mod tests {
         assert_eq!(with(&[file]), Ok((Some("t"), None)));
         assert!(with(&[token, file]).unwrap_err().ends_with("unset one"));
         assert!(with(&[]).unwrap_err().ends_with("leave out one"));
+    }
+
+    #[test]
+    fn limit_of_submissions_in_flight_is_read_under_both_names() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("grey.toml");
+        let limit = |intake: &str, flags: &[&str]| {
+            std::fs::write(&path, format!("[server]\nadvertise = 'a'\n[server.intake]\n{intake}")).unwrap();
+            let config = server(&[&["--config", path.to_str().unwrap()], flags].concat(), Some("/d"));
+            config.map(|config| config.intake.proposals).map_err(|error| error.message)
+        };
+        for key in ["max_in_flight = 3", "under_way = 3"] {
+            assert_eq!(limit(key, &[]), Ok(Some(3)));
+            assert_eq!(limit(key, &["--max-in-flight", "5"]), Ok(Some(5)));
+            assert_eq!(limit(key, &["--under-way", "5"]), Ok(Some(5)));
+        }
+        assert!(limit("max_in_flight = 3\nunder_way = 4", &[]).unwrap_err().contains("remove this key"));
     }
 }

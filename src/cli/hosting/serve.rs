@@ -148,7 +148,7 @@ pub struct IntakeArguments {
     #[arg(long = "submit-burst", env = "GREY_SUBMIT_BURST", value_name = "TASKS", help_heading = "Tenants")]
     burst_tasks: Option<u64>,
     /// Maximum submissions in flight; more are refused
-    #[arg(long = "under-way", env = "GREY_UNDER_WAY", value_name = "COUNT", help_heading = "Tenants")]
+    #[arg(long = "max-in-flight", alias = "under-way", env = node_config::in_flight_variable(), value_name = "COUNT", help_heading = "Tenants")]
     proposals: Option<u64>,
 }
 

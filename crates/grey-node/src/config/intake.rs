@@ -47,16 +47,25 @@ impl Intake {
 }
 
 pub(super) fn intake(mut section: Section<'_>) -> Intake {
+    let in_flight = match (section.has("max_in_flight"), section.has("under_way")) {
+        (false, true) => "under_way",
+        (true, true) => {
+            section.number("under_way");
+            section.wrong("under_way", "it is another name of `max_in_flight`; remove this key");
+            "max_in_flight"
+        }
+        (_, false) => "max_in_flight",
+    };
     let intake = Intake {
         tasks_per_second: section.number("tasks_per_second"),
         burst_tasks: section.number("burst_tasks"),
-        proposals: section.number("under_way"),
+        proposals: section.number(in_flight),
     };
     let (unset, Intake { tasks_per_second, burst_tasks, proposals }) = (Intake::default(), intake);
     for (key, alone) in [
         ("tasks_per_second", Intake { tasks_per_second, ..unset }),
         ("burst_tasks", Intake { burst_tasks, ..unset }),
-        ("under_way", Intake { proposals, ..unset }),
+        (in_flight, Intake { proposals, ..unset }),
     ] {
         if let Err(error) = alone.admission() {
             section.wrong(key, error.to_string());
