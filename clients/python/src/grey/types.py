@@ -1751,20 +1751,26 @@ class TreeRequest(TypedDict):
 class TrustPolicyChange(TypedDict):
     """Replaces the trust policy."""
 
-    # The policy file, TOML, at most 64 KiB.
+    # The policy file, TOML, at most 64 KiB. One that sets nothing is refused: `minimum_tier = "software"` asks for
+    # the default.
     policy: str
 
 
-class TrustPolicyStatus(TypedDict):
+class _TrustPolicyStatus(TypedDict):
+    # The digest by which appraisals name the policy.
+    digest: str
+    # The policy file, TOML; empty for the default, which accepts any binary and no hardware.
+    policy: str
+
+
+class TrustPolicyStatus(_TrustPolicyStatus, total=False):
     """The trust policy of the cluster.
 
     Nodes are appraised under it when they join and when they renew their certificates.
     """
 
-    # The digest by which appraisals name the policy.
-    digest: str
-    # The policy file, TOML; empty for the default, which accepts any binary and no hardware.
-    policy: str
+    # In the answer to a change: the evidence that the policy accepts and the replaced one did not, one kind an item.
+    newly_allowed: list[str] | None
 
 
 class _UsageReport(TypedDict):
