@@ -76,7 +76,7 @@ fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
 
 /// Adds the section of a table, and those of the tables in it.
 fn add(table: &'static Table, page: &mut String) {
-    let is_option = |field: &&Field| OPTIONS.iter().any(|option| core::ptr::eq(option, *field));
+    let is_option = |field: &&Field| OPTIONS.iter().any(|option| option.name == field.name);
     let (options, own): (Vec<&Field>, Vec<&Field>) = table.fields().partition(is_option);
     *page += &format!("\n## {}\n\n{}\n", table.name, table.about);
     if !table.required.is_empty() {
@@ -123,4 +123,14 @@ fn example_of_the_reference_is_a_valid_task_file() {
         .unwrap();
     let prepared = crate::read(&path("job.toml"), crate::inputs::Inputs::default()).unwrap();
     assert_eq!(prepared.request.tasks[0].cpu_millicores, Some(500));
+}
+
+#[test]
+fn reference_has_each_option_once_and_says_which_add_to_defaults() {
+    let mut page = String::new();
+    add(&JOB, &mut page);
+    for option in OPTIONS {
+        assert_eq!(page.matches(&format!("\n| `{}` |", option.name)).count(), 1, "{}", option.name);
+    }
+    assert!(page.contains("A task adds to `env`, `secrets`, `secret_files`,"));
 }
