@@ -1,6 +1,7 @@
 //! A cluster of one process: server and worker on one data directory, reached over a unix socket in it.
 
 mod loopback;
+mod rollback_copy;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::{Agent, AgentOptions, Capabilities, EventSink, Executor};
 use grey_blob::BlobStore;
-use grey_core::{Devices, TaskLimits, validate};
+use grey_core::{Devices, NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, TaskLimits, validate};
 use grey_exec::{
     AddressRange, NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources,
     raise_descriptors,
@@ -139,23 +140,65 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
     let runtime = runtime()?;
     // The only worker runs in this process and there is no other server, so the server watches no workers and has no
     // links.
-    let engine_options = ServerThreadsOptions {
+    let engine_options = || ServerThreadsOptions {
         server: SERVER,
         cluster: identity.cluster(),
         checkpoint_bytes: CHECKPOINT_BYTES,
         version: own_version(None),
-        behaviour: ServerOptions { admission, ..ServerOptions::default() },
+        behaviour: ServerOptions { admission: admission.clone(), ..ServerOptions::default() },
         worker_key: Some(identity.worker_key),
         peers: None,
         blobs_to_fetch: None,
         snapshots: None,
         commits_entire_log: false,
     };
-    let mut threads = start_server_threads(disk.clone(), &options.data_dir, engine_options)?;
-    let served = runtime.block_on(serve(options, identity, disk, &mut threads, on_ready));
+    let start = || start_server_threads(disk.clone(), &options.data_dir, engine_options());
+    let mut threads = start()?;
+    let mut level = NEWEST_FEATURE_LEVEL;
+    if runtime.block_on(would_leave_released_levels(&threads)) {
+        // The level is known only once the log is applied, and the files are consistent only while they are closed.
+        end(threads)?;
+        level = level_after_rollback_copy(&options.data_dir);
+        threads = start()?;
+    }
+    let served = runtime.block_on(serve(options, identity, disk, &mut threads, level, on_ready));
     let ended = end(threads);
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
-    served.and(ended)
+    // The error of a thread says why it has ended.
+    if matches!(served, Err(NodeError::ThreadEnded(_))) { ended.and(served) } else { served.and(ended) }
+}
+
+/// Whether the cluster exists, and this version would raise it from a released feature level to an unreleased one.
+async fn would_leave_released_levels(threads: &ServerThreads) -> bool {
+    let level = async {
+        threads.role.clone().wait_for(|role| role.leads).await.ok()?;
+        ask(threads, grey_core::State::feature_level).await.ok()
+    };
+    // A thread that has ended drops its channels, and returns its error when it is joined.
+    let is_released = level.await.is_some_and(|level| (1..=RELEASED_LEVEL).contains(&level));
+    is_released && NEWEST_FEATURE_LEVEL > RELEASED_LEVEL
+}
+
+/// Copies the data, and returns the feature level to which the cluster may rise.
+fn level_after_rollback_copy(data_dir: &Path) -> u16 {
+    match rollback_copy::keep_rollback_copy(data_dir, NEWEST_FEATURE_LEVEL) {
+        Ok(copy) => {
+            tracing::warn!(
+                "feature level {NEWEST_FEATURE_LEVEL} is not released; {} is a copy of the data that the last release \
+                 can open; remove it when you will not go back",
+                copy.display()
+            );
+            NEWEST_FEATURE_LEVEL
+        }
+        Err(error) => {
+            tracing::warn!(
+                "the cluster stays at feature level {RELEASED_LEVEL}, because its data cannot be copied within {}: \
+                 {error}; the next start tries again",
+                data_dir.display()
+            );
+            RELEASED_LEVEL
+        }
+    }
 }
 
 async fn serve(
@@ -163,6 +206,7 @@ async fn serve(
     identity: Identity,
     disk: Arc<dyn Disk>,
     threads: &mut ServerThreads,
+    feature_level: u16,
     on_ready: impl FnOnce(&Ready),
 ) -> Result<(), NodeError> {
     let (socket, listener) = bind_socket(&options.data_dir)?;
@@ -176,7 +220,7 @@ async fn serve(
         None => None,
     };
     tokio::select! {
-        found = lead(threads, &identity) => found?,
+        found = lead(threads, &identity, feature_level) => found?,
         // The thread returns its error when it is joined.
         () = threads.ended.notified() => return Ok(()),
     };
@@ -278,8 +322,8 @@ async fn listen_for_metrics(
     metrics_listener::listen(address, source).await.map(Some)
 }
 
-/// Waits for leadership, and founds the cluster if it is new.
-async fn lead(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeError> {
+/// Waits for leadership, founds the cluster if it is new, and raises it to `feature_level`.
+async fn lead(threads: &ServerThreads, identity: &Identity, feature_level: u16) -> Result<(), NodeError> {
     let mut role = threads.role.clone();
     role.wait_for(|role| role.leads).await.map_err(|_| NodeError::ThreadEnded("control"))?;
     let founded = ask(threads, |state| state.meta().cluster.is_some()).await?;
@@ -288,7 +332,7 @@ async fn lead(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeEr
     }
     let (in_force, understood) =
         ask(threads, |state| (state.feature_level(), state.understood_by_all())).await?;
-    raise(&threads.control, in_force, understood).await
+    raise(&threads.control, in_force, understood.min(feature_level)).await
 }
 
 async fn found(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeError> {
