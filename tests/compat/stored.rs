@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL};
 use grey_testkit::machine::{Clock, Namespaces};
 use grey_testkit::metrics::free_port;
 use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
@@ -189,6 +190,49 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
         machine.text(&["down"]);
         let count = |list: Value| list["jobs"].as_array().unwrap().len();
         assert_eq!(count(machine.json(&["job", "list"])), count(release.json("local.jobs.json")) + 1);
+    }
+}
+
+#[test]
+fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() {
+    let name = format!("before-level-{NEWEST_FEATURE_LEVEL}");
+    for release in releases() {
+        let machine = Machine::with(&release, "local");
+        let (data, moved) = (machine.home.data(), machine.home.path("later"));
+        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], NEWEST_FEATURE_LEVEL);
+        assert!(machine.log().contains(&name), "{}", machine.log());
+        machine.text(&["down"]);
+        // When: the owner goes back to the copy.
+        std::fs::rename(data, &moved).unwrap();
+        std::fs::rename(moved.join(&name), data).unwrap();
+        // Then: it has the earlier work and no later one, at a released level, so it is copied again.
+        let (jobs, kept) = (machine.json(&["job", "list"]), release.json("local.jobs.json"));
+        assert_holds(&jobs, &kept, "jobs");
+        assert_eq!(jobs["jobs"].as_array().unwrap().len(), kept["jobs"].as_array().unwrap().len());
+        let results = machine.home.path("results");
+        machine.text(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
+        assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), release.big_file_bytes);
+        machine.text(&["down"]);
+        std::fs::remove_dir_all(data.join(&name)).unwrap();
+        // Then: a cluster at the unreleased level makes no copy.
+        machine.text(&["job", "list"]);
+        assert!(!data.join(&name).exists());
+    }
+}
+
+#[test]
+fn kept_local_directory_stays_at_the_released_level_while_it_cannot_be_copied() {
+    for release in releases() {
+        let machine = Machine::with(&release, "local");
+        let obstacle = machine.home.data().join(format!("before-level-{NEWEST_FEATURE_LEVEL}.part"));
+        std::fs::write(&obstacle, "no folder").unwrap();
+        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], RELEASED_LEVEL);
+        assert!(machine.log().contains("cannot be copied"), "{}", machine.log());
+        machine.text(&["down"]);
+        std::fs::remove_file(obstacle).unwrap();
+        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], NEWEST_FEATURE_LEVEL);
     }
 }
 
