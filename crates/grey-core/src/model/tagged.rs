@@ -140,7 +140,7 @@ pub(crate) mod tail {
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut input: A) -> Result<Vec<Item>, A::Error> {
             let missing = || A::Error::custom("the list is cut off or empty");
-            // Serde cannot ask for the end of the input, but reading 1 byte fails only there. That byte has the lowest 7
+            // Serde cannot ask for the end of the input, but reading 1 byte fails only there. This byte has the lowest 7
             // bits of the list's length, and says whether higher ones follow.
             let Ok(Some(first)) = input.next_element::<u8>() else { return Ok(Vec::new()) };
             let higher: u16 = if first < 0x80 { 0 } else { input.next_element()?.ok_or_else(missing)? };
