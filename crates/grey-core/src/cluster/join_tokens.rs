@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::NodeRole;
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, limits};
-use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, refuse};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse, too_many};
 
 /// A token that admits 1 node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ impl Transaction<'_> {
         }
         let swept = self.swept(created_wall_ms, |key| matches!(key, ClusterKey::JoinToken(_)));
         if self.rows.base.join_tokens().count().saturating_sub(swept) >= limits::JOIN_TOKENS {
-            return full("join tokens", limits::JOIN_TOKENS);
+            return Err(too_many("join tokens", limits::JOIN_TOKENS as u64));
         }
         self.rows.cluster.insert(key, ClusterRow::JoinToken(body.token));
         Ok(Answer::Identity)

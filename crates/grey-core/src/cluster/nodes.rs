@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, Tier, limits};
-use crate::state::{ClusterKey, ClusterRow, Stop, Transaction, full, name, not_admitted, refuse};
+use crate::state::{ClusterKey, ClusterRow, Stop, Transaction, check_name, not_admitted, refuse, too_many};
 use crate::tokens::TokenRow;
 use crate::workers::Worker;
 
@@ -203,7 +203,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn add_node(&mut self, new: NewNode, wall_ms: u64) -> Result<Option<u64>, Stop> {
-        name("name", &new.name)?;
+        check_name("name", &new.name)?;
         let state = self.rows.base;
         if new.node != Digest::of(&new.public_key) {
             return not_admitted("the node's identity does not match its key");
@@ -222,7 +222,7 @@ impl Transaction<'_> {
         let server = match new.role {
             NodeRole::Worker => {
                 if alike >= limits::WORKERS {
-                    return full("workers", limits::WORKERS);
+                    return Err(too_many("workers", limits::WORKERS as u64));
                 }
                 if !new.address.is_empty() {
                     return refuse("address", "is only for servers", 0);
@@ -231,7 +231,7 @@ impl Transaction<'_> {
             }
             NodeRole::Server => {
                 if alike >= limits::SERVERS {
-                    return full("servers", limits::SERVERS);
+                    return Err(too_many("servers", limits::SERVERS as u64));
                 }
                 check_address(&new.address)?;
                 let number = self.rows.meta.servers_numbered.checked_add(1);
@@ -272,7 +272,7 @@ impl Transaction<'_> {
             None => {}
         }
         if self.rows.base.certificates_kept() >= limits::CERTIFICATES {
-            return full("certificates", limits::CERTIFICATES);
+            return Err(too_many("certificates", limits::CERTIFICATES as u64));
         }
         self.rows.cluster.insert(key, ClusterRow::Certificate(node, bytes));
         Ok(())

@@ -6,7 +6,7 @@
 //!
 //! A pool has a *floor*: the highest settled service with which a tenant was placed there. Every tenant counts with at
 //! least the floor, so neither a pause nor a turn that it could not take earns credit. The exception is a backfill, which
-//! raises the floor less (`apply/pool_floor.rs`).
+//! raises the floor less (`pool_floor.rs`).
 
 use std::collections::BTreeSet;
 

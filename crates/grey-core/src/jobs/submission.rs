@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     Items, ListedOptions, OLDEST_FEATURE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection, TaskRange, TaskSpec,
-    TenantId, limits,
+    TenantId, limits, refuse,
 };
 
 /// A key that lets a client repeat a submission without creating a second job.
@@ -120,10 +120,6 @@ pub enum Source {
     Stage(u32),
     /// Tasks of an earlier job of the same tenant. They have succeeded.
     Tasks(TaskRange),
-}
-
-fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
-    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
 }
 
 /// Checks the limits of a flow over these groups.

@@ -9,7 +9,7 @@ use crate::model::{
     Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, RangeSet, Rejection, TaskId, TaskRange,
     TenantId, limits,
 };
-use crate::state::{State, Stop, Transaction};
+use crate::state::{State, Stop, Transaction, too_many};
 
 impl State {
     /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.
@@ -53,7 +53,7 @@ impl Transaction<'_> {
         };
         let queue_limit = quota.quota.queued_tasks.unwrap_or_else(|| self.rows.base.default_queued_tasks());
         if queued > queue_limit {
-            return Err(full("queued tasks", queue_limit));
+            return Err(too_many("queued tasks", queue_limit));
         }
         self.rows.base.check_quota(&body)?;
         self.rows.base.check_sources(&body)?;
@@ -65,7 +65,7 @@ impl Transaction<'_> {
         let charged = quota.charged(usual, u64::from(total), self.rows.meta.time_ms)?;
         let keys = tenant.keys + u64::from(body.key.is_some());
         if keys > limits::TENANT_KEYS {
-            return Err(full("idempotency keys", limits::TENANT_KEYS));
+            return Err(too_many("idempotency keys", limits::TENANT_KEYS));
         }
         let inputs = body.stored_inputs();
         let (job, tasks) = self.number(total)?;
@@ -147,8 +147,4 @@ impl Transaction<'_> {
             first = tasks.end();
         }
     }
-}
-
-fn full(what: &str, limit: u64) -> Stop {
-    Rejection::QueueFull { what: what.to_owned(), limit }.into()
 }

@@ -4,16 +4,12 @@ use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
     DUE_VARIABLE, Devices, ExecutorKind, JobWebhook, Rejection, SandboxLevel, TaskMounts, TaskOptions,
-    TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits,
+    TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
 /// there.
 const TAKEN_VARIABLES: [&str; 3] = ["GREY_INDEX", "GREY_ITEM", DUE_VARIABLE];
-
-fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
-    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
-}
 
 fn at_most(field: &str, size: usize, limit: usize) -> Result<(), Rejection> {
     if size > limit { refuse(field, "is too long", limit as u64) } else { Ok(()) }

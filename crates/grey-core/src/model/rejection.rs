@@ -230,6 +230,11 @@ fn raise_first(needed: u16, in_force: u16) -> &'static str {
     }
 }
 
+/// Refuses the value of a field.
+pub(crate) fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
+    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

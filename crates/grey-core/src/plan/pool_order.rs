@@ -1,4 +1,4 @@
-//! The order of the tenants that wait for the same pool (`pool.rs`).
+//! The order of the tenants that wait for the same pool (`fair_share/pool.rs`).
 //!
 //! Service in the whole cluster decides when a task of a pool is placed, and service in the pool decides whose. So a
 //! tenant lends its turn to a rival with less service in the pool.

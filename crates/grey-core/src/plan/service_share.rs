@@ -1,4 +1,4 @@
-//! Fair share by service over time. The tenant with the least service over its weight goes next (`service.rs`). Within
+//! Fair share by service over time. The tenant with the least service over its weight goes next. Within
 //! a tenant the order is priority with age, then submission. Tenants that wait for the same pool lend each other their
 //! turns (`pool_order.rs`).
 //!

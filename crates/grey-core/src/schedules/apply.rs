@@ -13,7 +13,7 @@ use crate::command::level_of_entry;
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
 use crate::model::{AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, TenantId, limits};
-use crate::state::{Stop, Transaction};
+use crate::state::{Stop, Transaction, too_many};
 
 /// Creates or replaces a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,10 +113,6 @@ pub struct SkipRuns {
     pub reason: String,
     /// Wall clock of the proposer, milliseconds since 1970.
     pub wall_ms: u64,
-}
-
-fn too_many(what: &str, limit: u64) -> Stop {
-    Rejection::QueueFull { what: what.to_owned(), limit }.into()
 }
 
 impl Transaction<'_> {

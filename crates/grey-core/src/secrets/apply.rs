@@ -9,7 +9,7 @@ use super::rotation::next_key_row;
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
 use crate::audit::{Audited, Description, audit_text};
 use crate::model::{Answer, KeyId, Rejection, TenantId, check_secret_name, limits};
-use crate::state::{Stop, Transaction};
+use crate::state::{Stop, Transaction, too_many};
 
 /// Creates a secret or replaces its value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,10 +46,6 @@ pub struct LockSecrets {
     /// The id of the key.
     pub key: Digest,
     pub is_locked: bool,
-}
-
-fn too_many(what: &str, limit: u64) -> Stop {
-    Rejection::QueueFull { what: what.to_owned(), limit }.into()
 }
 
 impl Transaction<'_> {

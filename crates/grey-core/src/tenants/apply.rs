@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::Tenant;
 use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, Resources, TaskDefaults, TenantId, limits};
-use crate::state::{Stop, Transaction, full, name, refuse};
+use crate::state::{Stop, Transaction, check_name, refuse, too_many};
 
 /// Creates a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Audited for SetTenantSuspended {
 
 impl Transaction<'_> {
     pub(crate) fn create_tenant(&mut self, body: CreateTenant) -> Result<Answer, Stop> {
-        name("name", &body.name)?;
+        check_name("name", &body.name)?;
         if !(1..=limits::WEIGHT_MILLI).contains(&body.weight_milli) {
             return refuse("weight", "is zero or too large", u64::from(limits::WEIGHT_MILLI));
         }
@@ -53,7 +53,7 @@ impl Transaction<'_> {
         let limit =
             if self.old_rules().has_few_tenants() { limits::FOUNDING_TENANTS } else { limits::TENANTS };
         if self.rows.base.tenants().len() >= limit {
-            return full("tenants", limit);
+            return Err(too_many("tenants", limit as u64));
         }
         let number = last.map_or(Some(1), |last| last.0.checked_add(1));
         let number = number.ok_or_else(|| Rejection::Exhausted("tenant".to_owned()))?;

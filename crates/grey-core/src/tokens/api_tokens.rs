@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
 use crate::model::{AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, TenantId, limits};
-use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, full, name, refuse};
+use crate::state::{
+    ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_name, refuse, too_many,
+};
 
 /// The role of a principal with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -126,7 +128,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn check_token(&self, token: &TokenRow) -> Result<(), Stop> {
-        name("name", &token.name)?;
+        check_name("name", &token.name)?;
         if token.created_by.len() > limits::NAME_BYTES {
             return refuse("created_by", "is too long", limits::NAME_BYTES as u64);
         }
@@ -161,14 +163,14 @@ impl Transaction<'_> {
         if all.saturating_sub(self.swept(wall_ms, |key| matches!(key, ClusterKey::Token(_))))
             >= limits::TOKENS
         {
-            return full("tokens", limits::TOKENS);
+            return Err(too_many("tokens", limits::TOKENS as u64));
         }
         if alike >= limits::TENANT_TOKENS {
             // Audit records have this text, so earlier levels keep theirs.
-            return full(
+            return Err(too_many(
                 if counts_expired { "tokens of the tenant" } else { "valid tokens" },
-                limits::TENANT_TOKENS,
-            );
+                limits::TENANT_TOKENS as u64,
+            ));
         }
         self.rows.cluster.insert(key, ClusterRow::Token(body.token));
         Ok(Answer::Identity)

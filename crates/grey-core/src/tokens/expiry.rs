@@ -3,7 +3,7 @@
 use grey_proof::Digest;
 
 use crate::model::limits;
-use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction, full, not_admitted};
+use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction, not_admitted, too_many};
 
 impl State {
     pub(crate) fn used_nonces(&self) -> usize {
@@ -24,7 +24,7 @@ impl Transaction<'_> {
             return not_admitted("the challenge was answered before");
         }
         if self.used_nonces(wall_ms) >= limits::USED_NONCES {
-            return full("answered challenges", limits::USED_NONCES);
+            return Err(too_many("answered challenges", limits::USED_NONCES as u64));
         }
         let until = wall_ms.saturating_add(limits::NONCE_KEPT_MS);
         self.rows.cluster.insert(key, ClusterRow::Nonce(until));

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::sandbox::SandboxLevel;
 use super::spec::BlobReference;
 use crate::model::limits;
-use crate::model::rejection::Rejection;
+use crate::model::rejection::{Rejection, refuse};
 
 /// The level of trust in a worker, from the evidence about it. A higher tier includes the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -85,10 +85,6 @@ impl Items {
             Items::Listed(blob) => ("GREY_ITEM=".to_owned(), blob.digest.to_string()),
         }
     }
-}
-
-fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
-    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
 }
 
 /// Checks the limits of the labels of jobs and workers.

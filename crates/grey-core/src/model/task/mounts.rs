@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::limits;
-use crate::model::rejection::Rejection;
+use crate::model::rejection::{Rejection, refuse};
 
 /// The beginning of the keys of these labels. The name of the directory follows, then a number for further labels.
 const LABEL_PREFIX: &str = "grey.mount/";
@@ -50,10 +50,6 @@ pub struct DeclaredMount {
     pub writable: bool,
     /// The tenants that may use it; `None` for all.
     pub tenants: Option<Vec<String>>,
-}
-
-fn refuse<T>(field: &str, problem: &str, limit: u64) -> Result<T, Rejection> {
-    Err(Rejection::OutOfBounds { field: field.to_owned(), problem: problem.to_owned(), limit })
 }
 
 /// Whether a text can be the name of a directory: 1 to 32 lower-case letters, digits, `-` and `_`.
