@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use grey_agent::{Executor, ExecutorEvent};
-use grey_core::{AttemptId, Outcome, SandboxLevel, TaskId, TaskOptions};
+use grey_core::{AttemptId, LimitsObstacle, Outcome, SandboxLevel, TaskId, TaskOptions};
 use grey_exec::EXEC_MARK;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
@@ -98,8 +98,15 @@ fn idle_shim_of_earlier_version_is_replaced() {
     let mut earlier = stand_before_shim(&left.door_path());
     // When: the next worker starts.
     let next = left.next();
+    // A worker without control groups also announces that obstacle.
+    let supported = || {
+        let mut tags = next.executor().capabilities().task_options;
+        let obstacle = LimitsObstacle::among(&tags).map(LimitsObstacle::tag);
+        tags.retain(|tag| Some(*tag) != obstacle);
+        tags
+    };
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(next.executor().capabilities().task_options, [TaskOptions::ARRAY_PART_TAG]);
+    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG]);
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -107,7 +114,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(next.executor().capabilities().task_options, [TaskOptions::ARRAY_PART_TAG]);
+    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG]);
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();
@@ -116,9 +123,12 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().release(ATTEMPT);
     // Then: a new shim replaces that one, and the worker reports the options.
     earlier.wait().unwrap();
-    let all = [TaskOptions::KNOWN_TAGS, &[EXEC_MARK]].concat();
-    assert_eq!(next.event(), ExecutorEvent::TaskOptions(all.clone()));
-    assert_eq!(next.executor().capabilities().task_options, all);
+    let ExecutorEvent::TaskOptions(reported) = next.event() else { panic!("no options were reported") };
+    assert_eq!(next.executor().capabilities().task_options, reported);
+    assert!(reported.contains(&TaskOptions::SECRETS_TAG) && reported.contains(&EXEC_MARK), "{reported:?}");
+    if reported != [TaskOptions::KNOWN_TAGS, &[EXEC_MARK]].concat() {
+        grey_testkit::missing("full-isolation", &format!("the worker supports only {reported:?}"));
+    }
     let third = AttemptId { task: TaskId(3), ..ATTEMPT };
     next.executor().start(execution(third, script("true")));
     assert_eq!(next.expect_finished().outcome, Outcome::Exited(0));

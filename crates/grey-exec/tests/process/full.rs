@@ -25,7 +25,7 @@ pub(crate) fn rig() -> Option<Rig> {
     if capabilities.task_options.contains(&TaskOptions::FULL_ISOLATION_TAG) {
         return Some(rig);
     }
-    grey_testkit::missing("full-isolation", &capabilities.notes.join("; "));
+    grey_testkit::missing("full-isolation", capabilities.notes.last().map_or("", String::as_str));
     None
 }
 

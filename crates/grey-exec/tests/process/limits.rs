@@ -59,7 +59,7 @@ fn rig() -> Option<Rig> {
     if capabilities.task_options.contains(&TaskOptions::LIMITS_TAG) {
         return Some(rig);
     }
-    grey_testkit::missing("control-groups", &capabilities.notes.join("; "));
+    grey_testkit::missing("control-groups", capabilities.notes.last().map_or("", String::as_str));
     None
 }
 

@@ -175,7 +175,7 @@ fn worker() {
     let rig = Rig::allowing(&["198.51.100.0/24"]);
     let capabilities = rig.executor.capabilities();
     if !capabilities.task_options.contains(&TaskOptions::INTERNET_TAG) {
-        return missing("full-isolation", &capabilities.notes.join("; "));
+        return missing("full-isolation", capabilities.notes.last().map_or("", String::as_str));
     }
     for network in ["internet", "host"] {
         let mut wanted = execution(fresh_attempt(), connected(network));
