@@ -99,6 +99,11 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// Whether a file is code of tests. Folders above the checkout do not count.
+fn is_test(path: &Path) -> bool {
+    path.strip_prefix(root()).unwrap().iter().any(|part| part == "tests" || part == "grey-testkit")
+}
+
 fn our_sources() -> Vec<PathBuf> {
     ["src", "tests", "benches", "crates"].iter().flat_map(|folder| sources(&root().join(folder))).collect()
 }
@@ -273,7 +278,7 @@ fn constants_and_tests_are_named_after_their_subject() {
 #[test]
 fn discouraged_phrases_in_docs_and_comments_stay_within_limits() {
     let ours = our_sources();
-    let production = ours.iter().filter(|path| !path.components().any(|part| part.as_os_str() == "tests"));
+    let production = ours.iter().filter(|path| !is_test(path));
     let code = production.map(|path| fs::read_to_string(path).unwrap()).collect::<String>();
     let comments: Vec<&str> =
         code.lines().filter_map(|line| line.split_once("// ").map(|found| found.1)).collect();

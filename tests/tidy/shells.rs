@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::{files, root, sources};
+use super::{files, is_test, root, sources};
 
 /// The only production files that start a process. The first 2 start this binary again, and the others the user's browser.
 const START_PROCESSES: [&str; 4] = [
@@ -36,8 +36,7 @@ fn production(path: &std::path::Path) -> String {
 fn files_with(directories: &[&str], texts: &[&str]) -> Vec<String> {
     let all = directories.iter().flat_map(|directory| sources(&root().join(directory)));
     let mut found: Vec<String> = all
-        .filter(|path| !path.components().any(|part| part.as_os_str() == "tests"))
-        .filter(|path| !path.starts_with(root().join("crates/grey-testkit")))
+        .filter(|path| !is_test(path))
         .filter(|path| texts.iter().any(|text| production(path).contains(text)))
         .map(|path| path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned())
         .collect();
