@@ -44,8 +44,8 @@ fn secret_is_set_replaced_used_and_removed() {
     let again = home.grey(&["secret", "remove", "PASSWORD"]);
     assert!(again.status == 3 && again.errors.contains("grey secret list"), "{}", again.errors);
     // A binary value cannot be a variable.
-    assert_eq!(set(&home, "grey_binary()", b"a\0b").status, 0);
-    let ran = home.grey(&["run", "--secret", "grey_binary()", "--", "true"]);
+    assert_eq!(set(&home, "BINARY", b"a\0b").status, 0);
+    let ran = home.grey(&["run", "--secret", "BINARY", "--", "true"]);
     assert!(ran.status == 125 && ran.errors.contains("NUL"), "{}", ran.errors);
 }
 
