@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use grey_testkit::manual::{Block, blocks, needs_machines, pages, read};
-use grey_testkit::{Home, Ran, wait_until};
+use grey_testkit::{Home, Ran, missing, wait_until};
 
 /// Pages that lead one cluster from its setup through every loss. Each continues the one before it.
 const LIFE_OF_A_CLUSTER: [&str; 11] = [
@@ -220,8 +220,20 @@ fn every_page_with_machines_is_followed() {
     }
 }
 
+/// The highest isolation level that a worker of this user offers.
+fn offered_isolation() -> String {
+    let home = Home::new();
+    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.json(&["cluster", "status", "--json"])["workers"][0]["sandbox"].as_str().unwrap().to_owned()
+}
+
 #[test]
 fn operations_page_commands_work_from_setup_through_every_loss() {
+    // The pages demand the level `full`. Without it, their first task would wait for ever.
+    let level = offered_isolation();
+    if level != "full" {
+        return missing("full-isolation", &format!("the worker offers {level}"));
+    }
     let (machines, typed) = follow(&LIFE_OF_A_CLUSTER);
     assert!(typed >= 85, "only {typed} commands were found");
     // Jobs from before the first loss are there after the last one.
