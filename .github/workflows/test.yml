@@ -43,9 +43,6 @@ jobs:
           tests: true
       - run: .ci/client
         if: matrix.suite == 'process'
-      - name: Install cargo-deny
-        run: cargo xtask security --only licenses
-        if: matrix.suite == 'pipelines'
       - run: cargo xtask test --suite "$SUITE"
         env:
           SUITE: ${{ matrix.suite }}

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::pipeline::{NOT_RUN, Pipeline};
 use crate::process::{cargo, output_of, read_text, results, root, run, write};
-use crate::tools::{from_crates, listed};
+use crate::tools::{from_conda, listed};
 use crate::{image_scan, sbom};
 
-const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.22.2");
+const CARGO_DENY: (&str, &str) = ("cargo-deny", "0.19.0");
 /// Part of its message when it cannot read the database.
 const UNREACHABLE: &str = "failed to fetch advisory database";
 /// Findings of the secret scanner that are no secrets, with their reasons.
@@ -53,7 +53,7 @@ fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
 }
 
 fn deny(arguments: &[&str], database: Option<&str>) -> Result<Command, String> {
-    let mut command = Command::new(from_crates(CARGO_DENY.0, CARGO_DENY.1)?);
+    let mut command = Command::new(from_conda(CARGO_DENY.0, CARGO_DENY.1)?);
     // These options belong before the name of the subcommand.
     command.current_dir(root()).arg("--config").arg(configuration(database)?).args(arguments);
     Ok(command)
@@ -183,7 +183,6 @@ pub fn security(only: Option<&str>, database: Option<&str>) -> Result<(), String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::installed;
 
     #[test]
     fn critical_and_unrated_vulnerabilities_block_and_others_warn() {
@@ -251,8 +250,8 @@ For a test.
     #[test]
     fn critical_advisory_of_a_named_database_blocks() {
         use std::os::unix::process::CommandExt;
-        if installed(CARGO_DENY.0, CARGO_DENY.1).is_none() {
-            return grey_testkit::missing("cargo-deny", "target/tools lacks it");
+        if let Err(error) = from_conda(CARGO_DENY.0, CARGO_DENY.1) {
+            return grey_testkit::missing("conda-forge", &error);
         }
         let directory = std::env::temp_dir().join(format!("grey-advisories-{}", std::process::id()));
         write(&directory.join("db/crates/serde/RUSTSEC-2026-9999.md"), ADVISORY.as_bytes()).unwrap();

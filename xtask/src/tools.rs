@@ -9,21 +9,10 @@ fn place() -> PathBuf {
     root().join("target/tools")
 }
 
-fn program_of(name: &str, version: &str) -> (PathBuf, PathBuf) {
-    let directory = place().join(format!("{name}-{version}"));
-    let program = directory.join("bin").join(name);
-    (directory, program)
-}
-
-/// A program from crates.io that was installed before.
-#[cfg(test)]
-pub fn installed(name: &str, version: &str) -> Option<PathBuf> {
-    Some(program_of(name, version).1).filter(|program| program.exists())
-}
-
 /// A program from crates.io. Its first installation compiles it.
 pub fn from_crates(name: &str, version: &str) -> Result<PathBuf, String> {
-    let (directory, program) = program_of(name, version);
+    let directory = place().join(format!("{name}-{version}"));
+    let program = directory.join("bin").join(name);
     if !program.exists() {
         let mut install = cargo();
         // The programs run for seconds, and their optimisation takes minutes.
