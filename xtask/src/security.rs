@@ -47,15 +47,19 @@ fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
     let Some(database) = database else { return Ok(file) };
     let changed = results().join("deny.toml");
     let copies = root().join("target/advisories");
-    let section = format!("[advisories]\ndb-urls = [\"{database}\"]\ndb-path = \"{}\"", copies.display());
+    // Only the program git takes every kind of URL.
+    let section = format!(
+        "[advisories]\ngit-fetch-with-cli = true\ndb-urls = [\"{database}\"]\ndb-path = \"{}\"",
+        copies.display()
+    );
     write(&changed, text.replacen("[advisories]", &section, 1).as_bytes())?;
     Ok(changed)
 }
 
 fn deny(arguments: &[&str], database: Option<&str>) -> Result<Command, String> {
     let mut command = Command::new(from_conda(CARGO_DENY.0, CARGO_DENY.1)?);
-    // These options belong before the name of the subcommand.
-    command.current_dir(root()).arg("--config").arg(configuration(database)?).args(arguments);
+    // `--config` is an option of the subcommand.
+    command.current_dir(root()).args(arguments).arg("--config").arg(configuration(database)?);
     Ok(command)
 }
 
