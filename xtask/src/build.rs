@@ -25,7 +25,8 @@ fn format() -> Result<(), String> {
 fn clippy() -> Result<(), String> {
     let lints = ["--", "-D", "warnings"];
     run(cargo().args(["clippy", "--locked", "--workspace", "--all-targets"]).args(lints))?;
-    run(cargo().args(["clippy", "--locked", "--test", "upgrade"]).args(lints))
+    // With the same packages, the dependencies keep their features and are not checked again.
+    run(cargo().args(["clippy", "--locked", "--workspace", "--test", "upgrade"]).args(lints))
 }
 
 fn debug() -> Result<(), String> {
