@@ -130,6 +130,9 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let explained = cluster.grey(&["task", "explain", "t3"]).text;
     assert!(explained.contains("get the free room, or it is reserved for an earlier task"), "{explained}");
     assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
+    if !cluster.isolates_fully() {
+        return;
+    }
     // The worker has room for 2 of these trees.
     for name in ["a", "b", "c"] {
         std::fs::create_dir(cluster.path(name)).unwrap();
@@ -158,6 +161,9 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
 fn cancel_during_the_unpacking_of_an_archive_fails_no_other_task() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
+    if !cluster.isolates_fully() {
+        return;
+    }
     let mut archive = tar::Builder::new(File::create(cluster.path("many.tar")).unwrap());
     for number in 0..10_000 {
         let mut header = tar::Header::new_gnu();

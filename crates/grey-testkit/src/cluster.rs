@@ -11,7 +11,7 @@ use crate::machine::{Clock, SmallDisk};
 use crate::metrics::free_port;
 use crate::network::Network;
 use crate::switch::Switch;
-use crate::{EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, wait_until};
+use crate::{EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, missing, wait_until};
 
 pub struct TestCluster {
     home: Home,
@@ -135,6 +135,14 @@ impl TestCluster {
             cluster.install(Path::new(&earlier), None);
         }
         cluster.begun().grown()
+    }
+
+    /// A cluster of 1 server that its workers reach only through a switch.
+    pub fn of_one_behind_a_switch() -> TestCluster {
+        let mut cluster = TestCluster::new(1);
+        cluster.switch = Some(Switch::before(&cluster.ports));
+        cluster.metrics_ports = free_ports(1);
+        cluster.begun()
     }
 
     /// Like `of_three`, with clocks that can be moved: those of servers, workers and the operator.
@@ -460,6 +468,18 @@ impl TestCluster {
     /// Number of workers that are present in the cluster's state.
     pub fn workers(&self) -> usize {
         self.rows(&["node", "list"]).iter().filter(|node| node["presence"] == "present").count()
+    }
+
+    /// Whether the first worker offers the level `full`. If it does not, the test is reported as not run.
+    #[must_use]
+    pub fn isolates_fully(&self) -> bool {
+        let level = || Some(self.json(&["cluster", "status"])?["workers"][0]["sandbox"].as_str()?.to_owned());
+        wait_until("a worker is there", || level().is_some());
+        let level = level().unwrap();
+        if level != "full" {
+            missing("full-isolation", &format!("the worker offers {level}"));
+        }
+        level == "full"
     }
 
     /// Applied index of a server; of the leader if none is named.
