@@ -1,7 +1,8 @@
 ---------------------------- MODULE GreyScheduler ----------------------------
-(* Assignment of tasks: quotas, fair shares, prefetch, epochs, sessions and leases. The model has one replicated *)
-(* state, because GreyConsensus shows that the servers agree on it. Workers act on their last messages. A worker *)
-(* runs 1 attempt at a time, and prefetches 1 more.                                                              *)
+(* Assignment of tasks: quotas, fair shares, prefetch, epochs, sessions, leases and tolerances. The model has one *)
+(* replicated state, because GreyConsensus shows that the servers agree on it. Workers act on their last          *)
+(* messages. A worker runs 1 attempt at a time, and prefetches 1 more. Time is an order: a wait that is at least  *)
+(* as long as another, and begins no earlier, ends after it.                                                      *)
 EXTENDS Naturals, FiniteSets, TLC
 
 CONSTANTS
@@ -13,6 +14,7 @@ CONSTANTS
     MaxLosses,  \* how often workers are lost
     MaxReturns, \* how often prefetched attempts are revoked
     MaxEpoch,   \* how often a task is assigned
+    MaxGrants,  \* how often the log grants a tolerance
     Deliveries, \* {TRUE}, or {TRUE, FALSE} if messages to workers may get lost
     Mistake     \* "none", or the name of a deliberate mistake
 
@@ -29,11 +31,15 @@ VARIABLES
     present,    \* workers that the state has as present
     accepted,   \* how many completions of a task were accepted
     given,      \* how many assignments a tenant got
+    tolerated,  \* the tasks whose attempt has a tolerance in the state
+    relied,     \* for each worker, the attempts that it lets outlive its lease
+    grants,
     losses,
     returns
 
 replicated == <<phase, epoch, worker, present, accepted, given>>
-vars == <<owner, replicated, prefetched, running, returned, results, leased, losses, returns>>
+contact == <<tolerated, relied, grants>>
+vars == <<owner, replicated, contact, prefetched, running, returned, results, leased, losses, returns>>
 
 Symmetry == Permutations(Tasks) \cup Permutations(Workers) \cup Permutations(Tenants)
 Held(tenant) == {t \in Tasks : phase[t] = "held" /\ owner[t] = tenant}
@@ -62,6 +68,9 @@ Init ==
     /\ present = Workers
     /\ accepted = [t \in Tasks |-> 0]
     /\ given = [tenant \in Tenants |-> 0]
+    /\ tolerated = {}
+    /\ relied = [w \in Workers |-> {}]
+    /\ grants = 0
     /\ losses = 0
     /\ returns = 0
 
@@ -70,6 +79,7 @@ Current(w, attempts) == {attempt \in attempts : IsCurrent(w, attempt)}
 Requeue(tasks) ==
     /\ phase' = [t \in Tasks |-> IF t \in tasks THEN "waiting" ELSE phase[t]]
     /\ worker' = [t \in Tasks |-> IF t \in tasks THEN Nobody ELSE worker[t]]
+    /\ tolerated' = tolerated \ tasks
 
 \* The quota counts a task from here on, also while it is prefetched. The message to the worker may get lost.
 \* Registration repairs that.
@@ -86,7 +96,7 @@ Assign(t, w, arrives) ==
     /\ given' = [given EXCEPT ![owner[t]] = @ + 1]
     /\ prefetched' =
         IF arrives /\ w \in leased THEN [prefetched EXCEPT ![w] = @ \cup {<<t, epoch[t] + 1>>}] ELSE prefetched
-    /\ UNCHANGED <<owner, running, returned, results, leased, present, accepted, losses, returns>>
+    /\ UNCHANGED <<owner, contact, running, returned, results, leased, present, accepted, losses, returns>>
 
 \* A worker starts an attempt without asking the leader.
 Start(w) ==
@@ -94,13 +104,14 @@ Start(w) ==
     /\ \E attempt \in prefetched[w] :
         /\ prefetched' = [prefetched EXCEPT ![w] = @ \ {attempt}]
         /\ running' = [running EXCEPT ![w] = {attempt}]
-    /\ UNCHANGED <<owner, replicated, returned, results, leased, losses, returns>>
+    /\ UNCHANGED <<owner, replicated, contact, returned, results, leased, losses, returns>>
 
 Finish(w) ==
     /\ running[w] # {}
     /\ running' = [running EXCEPT ![w] = {}]
     /\ results' = [results EXCEPT ![w] = @ \cup running[w]]
-    /\ UNCHANGED <<owner, replicated, prefetched, returned, leased, losses, returns>>
+    /\ relied' = [relied EXCEPT ![w] = {}]
+    /\ UNCHANGED <<owner, replicated, tolerated, grants, prefetched, returned, leased, losses, returns>>
 
 \* The leader asks for an attempt. The worker gives it up only if it has not started.
 Revoke(w) ==
@@ -109,7 +120,7 @@ Revoke(w) ==
     /\ \E attempt \in IF Mistake = "return_a_running_attempt" THEN running[w] ELSE prefetched[w] :
         /\ prefetched' = [prefetched EXCEPT ![w] = @ \ {attempt}]
         /\ returned' = [returned EXCEPT ![w] = @ \cup {attempt}]
-    /\ UNCHANGED <<owner, replicated, running, results, leased, losses>>
+    /\ UNCHANGED <<owner, replicated, contact, running, results, leased, losses>>
 
 \* A revoked task waits again only after the worker's report.
 ReportReturned(w) ==
@@ -118,6 +129,7 @@ ReportReturned(w) ==
     /\ returned' = [returned EXCEPT ![w] = {}]
     /\ Requeue({attempt[1] : attempt \in Current(w, returned[w])})
     /\ UNCHANGED <<owner, epoch, prefetched, running, results, leased, present, accepted, given, losses, returns>>
+    /\ UNCHANGED <<relied, grants>>
 
 \* Only the attempt that the state knows is accepted.
 Report(w) ==
@@ -130,25 +142,55 @@ Report(w) ==
             /\ phase' = IF counts THEN [phase EXCEPT ![t] = "done"] ELSE phase
             /\ worker' = IF counts THEN [worker EXCEPT ![t] = Nobody] ELSE worker
             /\ accepted' = IF counts THEN [accepted EXCEPT ![t] = @ + 1] ELSE accepted
-    /\ UNCHANGED <<owner, epoch, prefetched, running, returned, leased, present, given, losses, returns>>
+            /\ tolerated' = IF counts THEN tolerated \ {t} ELSE tolerated
+    /\ UNCHANGED <<owner, epoch, prefetched, running, returned, leased, present, given, relied, grants, losses, returns>>
 
-\* Without an answer a worker's lease ends. It stops its attempts, and drops the prefetched ones.
+\* The log grants a running attempt a tolerance. The worker relies on it only if the answer arrives.
+Grant(w, arrives) ==
+    /\ grants < MaxGrants
+    /\ grants' = grants + 1
+    /\ w \in present
+    /\ \E attempt \in Current(w, running[w]) :
+        /\ tolerated' = IF Mistake = "rely_without_a_grant" THEN tolerated ELSE tolerated \cup {attempt[1]}
+        /\ relied' = IF arrives THEN [relied EXCEPT ![w] = @ \cup {attempt}] ELSE relied
+    /\ UNCHANGED <<owner, replicated, prefetched, running, returned, results, leased, losses, returns>>
+
+\* Without an answer a worker's lease ends. It stops its attempts without a tolerance, and drops the prefetched ones.
 EndLease(w) ==
     /\ w \in leased
     /\ losses < MaxLosses
     /\ losses' = losses + 1
     /\ leased' = leased \ {w}
     /\ prefetched' = IF Mistake = "start_after_the_lease" THEN prefetched ELSE [prefetched EXCEPT ![w] = {}]
-    /\ running' = [running EXCEPT ![w] = {}]
-    /\ UNCHANGED <<owner, replicated, returned, results, returns>>
+    /\ running' = [running EXCEPT ![w] = @ \cap relied[w]]
+    /\ UNCHANGED <<owner, replicated, contact, returned, results, returns>>
 
-\* The leader counts the lease from a later moment than the worker, so it ends there first.
+\* The guards end the other attempts after their tolerance.
+EndTolerance(w) ==
+    /\ w \notin leased
+    /\ running[w] # {}
+    /\ running' = [running EXCEPT ![w] = {}]
+    /\ relied' = [relied EXCEPT ![w] = {}]
+    /\ UNCHANGED <<owner, replicated, tolerated, grants, prefetched, returned, results, leased, losses, returns>>
+
+\* The leader counts the lease from a later moment than the worker, so it ends there first. Attempts with a
+\* tolerance stay on the lost worker.
 Lose(w) ==
     /\ w \in present
     /\ w \notin leased \/ Mistake = "lose_a_worker_too_early"
     /\ present' = present \ {w}
-    /\ Requeue(IF Mistake = "leave_tasks_on_a_lost_worker" THEN {} ELSE On(w))
+    /\ Requeue(IF Mistake = "leave_tasks_on_a_lost_worker" THEN {} ELSE On(w) \ tolerated)
     /\ UNCHANGED <<owner, epoch, prefetched, running, returned, results, leased, accepted, given, losses, returns>>
+    /\ UNCHANGED <<relied, grants>>
+
+\* Any leader counts the whole tolerance of the state from the loss of the worker on, so it ends there first, too.
+GiveUp(w) ==
+    /\ w \notin present
+    /\ On(w) # {}
+    /\ running[w] = {} \/ Mistake = "wait_too_briefly"
+    /\ Requeue(On(w))
+    /\ UNCHANGED <<owner, epoch, prefetched, running, returned, results, leased, present, accepted, given, losses, returns>>
+    /\ UNCHANGED <<relied, grants>>
 
 \* A registration lists the worker's attempts. It stops those that the state does not know, and the state assigns again
 \* those that the worker does not have.
@@ -162,7 +204,8 @@ Register(w) ==
         /\ prefetched' = [prefetched EXCEPT ![w] = Current(w, @)]
         /\ running' = [running EXCEPT ![w] = Current(w, @)]
         /\ Requeue(missing)
-        /\ UNCHANGED <<owner, epoch, returned, results, accepted, given, losses, returns>>
+        /\ relied' = [relied EXCEPT ![w] = Current(w, @)]
+        /\ UNCHANGED <<owner, epoch, returned, results, accepted, given, grants, losses, returns>>
 
 AssignSome == \E t \in Tasks, w \in Workers, arrives \in Deliveries : Assign(t, w, arrives)
 
@@ -170,6 +213,7 @@ Next ==
     \/ AssignSome
     \/ \E w \in Workers : Start(w) \/ Finish(w) \/ Report(w) \/ Revoke(w) \/ ReportReturned(w)
     \/ \E w \in Workers : EndLease(w) \/ Lose(w) \/ Register(w)
+    \/ \E w \in Workers : EndTolerance(w) \/ GiveUp(w) \/ \E arrives \in Deliveries : Grant(w, arrives)
 
 Spec == Init /\ [][Next]_vars
 
@@ -184,8 +228,8 @@ NoQuotaViolation == \A tenant \in Tenants : Cardinality(Held(tenant)) <= Quota
 
 OneCompletion == \A t \in Tasks : accepted[t] <= 1 /\ (phase[t] = "done" <=> accepted[t] = 1)
 
-\* A task that is not done waits, or a worker holds it that the state has as present.
-NoTaskLost == \A t \in Tasks : phase[t] = "held" => worker[t] \in present
+\* A task that is not done waits, or a worker holds it that is present, or the cluster waits for its tolerance.
+NoTaskLost == \A t \in Tasks : phase[t] = "held" => worker[t] \in present \/ t \in tolerated
 
 \* Two workers never run the same task.
 OneRuns ==

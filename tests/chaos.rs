@@ -1,10 +1,11 @@
 //! Process and network faults, one after another, on a cluster of several processes, while tenants submit. No
-//! acknowledged job is lost, no task is done twice, and all servers reach the same state. `cargo xtask chaos`
-//! adds sustained load: one tenant with a backlog, and one whose tasks must start soon all the same. With `--waiting`,
-//! many other tenants have more tasks than the workers can run.
+//! acknowledged job is lost, no task is done twice, long tasks run once, and all servers reach the same state.
+//! `cargo xtask chaos` adds sustained load: one tenant with a backlog, and one whose tasks must start soon all the
+//! same. With `--waiting`, many other tenants have more tasks than the workers can run.
 
 mod crowd;
 mod load;
+mod long_tasks;
 mod metrics_check;
 mod restored;
 
@@ -21,6 +22,7 @@ use grey_testkit::switch::Weather;
 use grey_testkit::tenant::{EndsWithMe, agree, done, settle, submit};
 use grey_testkit::{EARLIER_VERSION, STATE_MIB, grey_binary, kill, wait_until};
 use load::Load;
+use long_tasks::LongTasks;
 use metrics_check::metrics_are_true;
 use restored::restore_from_snapshot;
 
@@ -322,7 +324,11 @@ impl Chaos {
         let (begun, mut rounds, mut keys, mut all) = (Instant::now(), 0, 1, BTreeSet::new());
         let (mut term, mut elections) = (self.term(), 0);
         while rounds == 0 || begun.elapsed() < lasts {
+            let mut long_tasks = None;
             for fault in faults.iter().copied() {
+                if long_tasks.is_none() && self.has_newest_features() {
+                    long_tasks = Some(LongTasks::start(&self.cluster, rounds));
+                }
                 let (struck, ends) = (Instant::now(), AtomicBool::new(false));
                 let probed = load.map_or(0, Load::probed);
                 let now = self.term();
@@ -354,6 +360,9 @@ impl Chaos {
                     settle(&self.cluster, &all);
                 }
                 println!("  settled after {:.1?}", struck.elapsed());
+            }
+            if let Some(long_tasks) = long_tasks {
+                long_tasks.finish(faults.iter().any(|fault| matches!(fault, Fault::KillShim)));
             }
             rounds += 1;
         }

@@ -20,6 +20,8 @@ mod login;
 mod maintenance;
 mod mounts;
 mod no_quorum;
+mod outages;
+mod ports;
 mod quarantine;
 mod rekey;
 mod schedules;
@@ -212,7 +214,7 @@ fn killed_worker_tasks_run_elsewhere_and_blocked_worker_can_return() {
     });
     // The blocked worker learns this and waits. Only a removed one ends.
     wait_until("it says so", || cluster.said("w2").contains("this node is blocked"));
-    wait_until("it logs the end of its lease", || cluster.said("w2").contains("its tasks were stopped"));
+    wait_until("it logs the end of its lease", || cluster.said("w2").contains("no leader renewed the lease"));
     assert_eq!(cluster.grey(&["node", "unblock", "w2"]).status, 0);
     wait_until("the worker is back", || cluster.workers() == 1);
 }

@@ -5,6 +5,7 @@
 
 mod attempts;
 mod choice;
+mod container;
 mod devices;
 mod files;
 mod images;

@@ -37,6 +37,7 @@ mod secrets;
 mod short_forms;
 mod task_files;
 mod task_options;
+mod task_size;
 mod task_streams;
 mod tenants;
 mod terminal;
@@ -131,8 +132,10 @@ fn task_environment_has_fixed_variables_and_none_of_shell() {
     names.sort_unstable();
     let mut promised = [
         "GREY_ATTEMPT",
+        "GREY_CPUS",
         "GREY_INDEX",
         "GREY_JOB",
+        "GREY_MEMORY_BYTES",
         "GREY_OUT",
         "GREY_TASK",
         "HOME",

@@ -100,6 +100,9 @@ type TaskRequest struct {
 	After []string `json:"after,omitempty"`
 	// `always` runs the task again on another worker once it has ended, and compares the results.
 	Verify string `json:"verify,omitempty"`
+	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
+	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
+	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
 }
 
 // Content describes uploaded content, named by its digest. See [Client.Upload].

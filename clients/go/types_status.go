@@ -81,6 +81,8 @@ type ClusterStatus struct {
 	Backup *BackupStatus `json:"backup"`
 	// Times of the latest commits. Absent until this server has led and committed something.
 	CommitTimes *CommitTimes `json:"commit_times"`
+	// The default and the cap of the tolerance for lost contact, if one of them is set.
+	Disconnect *DisconnectSetting `json:"disconnect"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
 	// The key that issues certificates; absent in a local cluster, which has none.
@@ -167,6 +169,8 @@ type TaskStatus struct {
 	Attempt uint32 `json:"attempt"`
 	// Program and arguments.
 	Command []string `json:"command"`
+	// Present while the cluster waits for an attempt whose worker has lost contact.
+	Disconnected *DisconnectedAttempt `json:"disconnected"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
 	// Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
@@ -181,6 +185,11 @@ type TaskStatus struct {
 	Result *TaskResult `json:"result"`
 	// The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
 	RunningMS uint64 `json:"running_ms"`
+	// The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
+	// the lease of 3 s. Lists of tasks do not have it.
+	ToleranceMS *uint64 `json:"tolerance_ms"`
+	// The latest sample of its running attempt.
+	Usage *UsageSample `json:"usage"`
 	// The verification of its result by re-execution, if there is one. Lists of tasks do not have it.
 	Verification *Verification `json:"verification"`
 	// The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
@@ -289,6 +298,16 @@ type CommitTimes struct {
 	P99US uint64 `json:"p99_us"`
 }
 
+// DisconnectSetting is the tolerance of attempts for lost contact, as an operator sets it for a tenant or for the
+// cluster.
+type DisconnectSetting struct {
+	// The fixed tolerance of tasks that name none, in milliseconds. With null, a tenant has the cluster's default, and
+	// in a cluster the tolerance is the time that an attempt has run, up to 10 minutes.
+	DefaultMS *uint64 `json:"default_ms"`
+	// The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
+	LongestMS *uint64 `json:"longest_ms"`
+}
+
 // IssuingKeyStatus is the key that issues the cluster's certificates. Times are milliseconds since 1970.
 type IssuingKeyStatus struct {
 	// The digest of its certificate for proofs.
@@ -393,6 +412,16 @@ type WebhookStatus struct {
 	SentAtMS *uint64 `json:"sent_at_ms"`
 }
 
+// DisconnectedAttempt is an attempt that may still run on a worker without contact. It continues if the worker
+// returns in time.
+type DisconnectedAttempt struct {
+	// When the cluster began to wait for it, in milliseconds since 1970.
+	SinceMS uint64 `json:"since_ms"`
+	// When the cluster gives it up, so that its task can run elsewhere, in milliseconds since 1970. An outage of the
+	// servers can delay that.
+	GivenUpAtMS uint64 `json:"given_up_at_ms"`
+}
+
 // TaskResources describes resources that a task asks for, and limits of its attempts.
 type TaskResources struct {
 	// Thousandths of a processor core.
@@ -450,6 +479,20 @@ type TaskResult struct {
 	Files []File `json:"files"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
+}
+
+// UsageSample is the use of resources at one moment of an attempt. Workers do not sign it.
+type UsageSample struct {
+	// The time since the start of the attempt, in milliseconds.
+	AgeMS uint64 `json:"age_ms"`
+	// The mean number of processors since the sample before, in thousandths.
+	CPUMillicores uint64 `json:"cpu_millicores"`
+	// Processor time since the start, in microseconds.
+	CPUTimeUS uint64 `json:"cpu_time_us"`
+	// Memory without cached files; in a series, the most since the sample before.
+	MemoryBytes uint64 `json:"memory_bytes"`
+	// The size of its files on the worker's disk, likewise.
+	DiskBytes uint64 `json:"disk_bytes"`
 }
 
 // Verification is a verification of a task: its own result, and those of its re-executions.

@@ -48,6 +48,13 @@ pub fn shown_time(duration_us: u64) -> String {
     }
 }
 
+/// Thousandths of a processor as a decimal number, such as `0.25` or `2`.
+pub fn shown_cores(millicores: u64) -> String {
+    let hundredths = millicores.saturating_add(5) / 10;
+    let text = format!("{}.{:02}", hundredths / 100, hundredths % 100);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -50,14 +50,24 @@ const ATTEMPTS: &[Attempt] = &[
     ("become root", || call(libc::SYS_setuid, [0, 0, 0, 0]), "EPERM"),
     ("create a device", device, "EPERM"),
     ("name the machine", || at_path("x", |name| call(libc::SYS_sethostname, [name, 1, 0, 0])), "EPERM"),
-    ("open a TCP socket", || socket(libc::AF_INET, libc::SOCK_STREAM), "EAFNOSUPPORT"),
-    ("open a TCP socket of version 6", || socket(libc::AF_INET6, libc::SOCK_STREAM), "EAFNOSUPPORT"),
-    ("open a UDP socket", || socket(libc::AF_INET, libc::SOCK_DGRAM), "EAFNOSUPPORT"),
-    ("open a raw socket", || socket(libc::AF_INET, libc::SOCK_RAW), "EAFNOSUPPORT"),
+    (
+        "open a raw socket",
+        || call(libc::SYS_socket, [libc::AF_INET.into(), libc::SOCK_RAW.into(), libc::IPPROTO_TCP.into(), 0]),
+        "EPERM",
+    ),
     ("open a packet socket", || socket(libc::AF_PACKET, libc::SOCK_RAW), "EAFNOSUPPORT"),
-    ("open a netlink socket", || socket(libc::AF_NETLINK, libc::SOCK_RAW), "EAFNOSUPPORT"),
+    (
+        "open a netlink socket of the firewall",
+        || {
+            call(
+                libc::SYS_socket,
+                [libc::AF_NETLINK.into(), libc::SOCK_RAW.into(), libc::NETLINK_NETFILTER.into(), 0],
+            )
+        },
+        "EPROTONOSUPPORT",
+    ),
     ("open a vsock socket", || socket(libc::AF_VSOCK, libc::SOCK_STREAM), "EAFNOSUPPORT"),
-    ("connect to loopback of the machine", loopback, "EAFNOSUPPORT"),
+    ("connect to loopback of the machine", loopback, "ECONNREFUSED"),
     // Without a route, no address is reachable: neither the machine's metadata service nor any other.
     ("find a route", || lines_of("/proc/net/route", 1), "none"),
     ("connect to an abstract socket", abstract_socket, "ECONNREFUSED"),
@@ -96,6 +106,7 @@ fn error_name(error: &std::io::Error) -> String {
         (libc::EROFS, "EROFS"),
         (libc::ENOSYS, "ENOSYS"),
         (libc::EAFNOSUPPORT, "EAFNOSUPPORT"),
+        (libc::EPROTONOSUPPORT, "EPROTONOSUPPORT"),
         (libc::ECONNREFUSED, "ECONNREFUSED"),
     ];
     let name = names.into_iter().find(|(number, _)| error.raw_os_error() == Some(*number));

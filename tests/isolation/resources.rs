@@ -14,7 +14,7 @@ struct Bomb {
 }
 
 /// Ends a script that does not run in a control group, which would let it harm the machine.
-const CHECKED: &str = "grep -q grey- /proc/self/cgroup || exit 99; ";
+const CHECKED: &str = "test -e /sys/fs/cgroup/pids.max -o -e /sys/fs/cgroup/pids/pids.max || exit 99; ";
 
 const BOMBS: &[Bomb] = &[
     Bomb {

@@ -174,3 +174,19 @@ fn resources_of_a_task_have_its_whole_sandbox_level() {
     home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
     assert_eq!(home.get::<TaskStatus>("/v1/tasks/t2").unwrap().resources.unwrap().sandbox, "full");
 }
+
+#[test]
+fn pages_chart_the_use_of_a_task_the_progress_of_a_job_and_the_load_of_the_cluster() {
+    let home = Home::new();
+    let task =
+        json!({ "command": ["sh", "-c", "exec sleep $((GREY_INDEX * 600 + 1))"], "count": 2, "cpu": "100m" });
+    std::fs::write(home.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
+    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    let (address, cookie) = logged_in(&home);
+    for (page, charts) in [("tasks/t2", 3), ("jobs/j1", 1), ("cluster", 2)] {
+        grey_testkit::wait_until(&format!("{page} has its charts"), || {
+            let text = answered(&address, &format!("GET /ui/{page}"), &cookie, "");
+            text.matches("<path class=\"curve\" d=\"M").count() == charts
+        });
+    }
+}

@@ -99,6 +99,14 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("RecordRefusals", &[Server]),
     ("CreateLoginToken", &[Endpoint("post /v1/login/oidc"), Endpoint("post /v1/login/root")]),
     ("RecordWebhooks", &[Server]),
+    (
+        "SetDisconnect",
+        &[Endpoint("post /v1/cluster/disconnect"), Endpoint("post /v1/tenants/{name}/disconnect")],
+    ),
+    ("DeclareOff", &[Endpoint("post /v1/nodes/{id}/declare-off")]),
+    ("ExtendLease", &[Call("Work")]),
+    ("CountWait", &[Server]),
+    ("RecordSeries", &[Call("Work")]),
     ("Requested", &[Server]),
     ("Tick", &[Server]),
 ];

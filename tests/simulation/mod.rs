@@ -205,6 +205,7 @@ impl Simulation {
             },
             name: format!("worker-{number}"),
             incarnation: 1,
+            is_successor: true,
             capacity,
             sandbox: SandboxLevel::PidNamespace,
             task_options: Vec::new(),
@@ -329,6 +330,7 @@ impl Simulation {
                         let at = |worker: &&mut SimulatedWorker| worker.key.verifying_key().id() == node;
                         self.workers.iter_mut().find(at).unwrap().agent.receive(message, WALL_MS);
                     }
+                    ServerOutput::Samples(_) => {}
                     ServerOutput::CheckReport(report) => self.server.report_checked(report.verify()),
                     ServerOutput::Refused(ticket, error) => {
                         self.answers.insert(ticket.0, Err(rejection(error)));
@@ -387,9 +389,12 @@ impl Simulation {
                 }
             }
             Effect::History(HistoryRecord::Job(job, record)) => drop(self.ended.insert(job, *record)),
-            Effect::History(HistoryRecord::Flow(..) | HistoryRecord::Audit(_) | HistoryRecord::Lost(..)) => {}
+            Effect::History(_) => {}
             Effect::LogGrew { hashes, .. } => self.tree_hashes.extend(hashes),
-            Effect::Assign(_) | Effect::Stop { .. } | Effect::ChangeTimeout { .. } => {}
+            Effect::Assign(_)
+            | Effect::Stop { .. }
+            | Effect::ChangeTimeout { .. }
+            | Effect::Tolerate { .. } => {}
             Effect::Event(event) => self.events.push((self.now_ms, event.job, event.kind)),
         }
     }
@@ -427,7 +432,9 @@ impl Simulation {
                 let Some(one) = worker.running.remove(&attempt) else { return };
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
+                        Outcome::Infrastructure
+                    }
                 };
                 worker.agent.finished(attempt, result(outcome), usage(&one, now_ms));
             }
@@ -436,6 +443,8 @@ impl Simulation {
                     one.timeout_ms = timeout_ms;
                 }
             }
+            // Workers have no lease here.
+            AgentOutput::Tolerate(..) => {}
             AgentOutput::Persist(_) => self.workers[number].agent.persisted(),
             // Workers do not restart here, so there is nothing to adopt or release.
             AgentOutput::Adopt(_) | AgentOutput::Release(_) => {}

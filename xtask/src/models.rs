@@ -55,6 +55,7 @@ const TASKS: &[(&str, &str)] = &[
     ("MaxLosses", "1"),
     ("MaxReturns", "1"),
     ("MaxEpoch", "2"),
+    ("MaxGrants", "1"),
     ("Deliveries", "{TRUE, FALSE}"),
 ];
 /// The quota lets one task wait on a worker behind the other one.
@@ -67,6 +68,7 @@ const PREFETCH: &[(&str, &str)] = &[
     ("MaxLosses", "1"),
     ("MaxReturns", "1"),
     ("MaxEpoch", "3"),
+    ("MaxGrants", "1"),
     ("Deliveries", "{TRUE, FALSE}"),
 ];
 const SHARES: &[(&str, &str)] = &[
@@ -78,6 +80,7 @@ const SHARES: &[(&str, &str)] = &[
     ("MaxLosses", "0"),
     ("MaxReturns", "0"),
     ("MaxEpoch", "1"),
+    ("MaxGrants", "0"),
     ("Deliveries", "{TRUE}"),
 ];
 /// `MaxEpoch` leaves each task an attempt after all losses and revocations.
@@ -90,6 +93,7 @@ const ONE_WORKER: &[(&str, &str)] = &[
     ("MaxLosses", "1"),
     ("MaxReturns", "1"),
     ("MaxEpoch", "4"),
+    ("MaxGrants", "1"),
     ("Deliveries", "{TRUE}"),
 ];
 
@@ -150,7 +154,16 @@ const STARVATION_MODEL: Model =
     liveness("scheduler, liveness", "GreyScheduler", ONE_WORKER, &["NoStarvation"]);
 /// No worker is lost and nothing is revoked: a tenant whose tasks return to the queue may be behind for a while.
 const SHARES_MODEL: Model = Model {
-    excluded: &["EndLease", "Lose", "Register", "Revoke", "ReportReturned"],
+    excluded: &[
+        "EndLease",
+        "Lose",
+        "Register",
+        "Revoke",
+        "ReportReturned",
+        "Grant",
+        "EndTolerance",
+        "GiveUp",
+    ],
     ..safety("shares", "GreyScheduler", SHARES, &["Fairness", "OneCompletion"])
 };
 
@@ -183,6 +196,8 @@ pub const MODELS: &[Model] = &[
     SCHEDULER_MODEL.with("no quota", "ignore_the_quota", "NoQuotaViolation"),
     SCHEDULER_MODEL.with("old epoch", "accept_an_old_epoch", "OneCompletion"),
     SCHEDULER_MODEL.with("early loss of a worker", "lose_a_worker_too_early", "OneRuns"),
+    SCHEDULER_MODEL.with("too brief a wait", "wait_too_briefly", "OneRuns"),
+    SCHEDULER_MODEL.with("tolerance without a grant", "rely_without_a_grant", "OneRuns"),
     SCHEDULER_MODEL.with("tasks on a lost worker", "leave_tasks_on_a_lost_worker", "NoTaskLost"),
     PREFETCH_MODEL,
     PREFETCH_MODEL.with("return of a running attempt", "return_a_running_attempt", "OneRuns"),

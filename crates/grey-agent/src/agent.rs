@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Devices, Finished, FromWorker, Heartbeat,
-    JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SandboxLevel,
-    Signer, Stage, StatementVersion, TaskSpec, ToWorker, Usage, WorkerId, WorkerMessage, limits,
+    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Devices, Finished, FromWorker, JobId,
+    Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG,
+    SandboxLevel, Signer, Stage, StatementVersion, TaskSpec, ToWorker, Tolerance, Usage, WorkerId,
+    WorkerMessage, limits,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -17,12 +18,16 @@ use crate::executor::{Adoptable, StopReason};
 use crate::lease::{Lease, WorkerLeaseOptions};
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
 use crate::prefetch::Prefetch;
+use contact::Age;
 use drain::Drain;
+use samples::Sampled;
 use starting::{OVERTAKEN, cancelled_before_start};
 
 mod adoption;
+mod contact;
 mod drain;
 mod labels;
+mod samples;
 mod signing;
 mod starting;
 
@@ -62,6 +67,8 @@ pub struct AgentOptions {
     pub parallel: u32,
     /// Options of its lease; `None` if the leader runs in the same process, and so ends with the worker.
     pub lease: Option<WorkerLeaseOptions>,
+    /// Whether it runs on the machine and in the directory of the last incarnation that has registered.
+    pub is_successor: bool,
     /// 32 random bytes, from which the salts of this incarnation's reports are derived.
     pub salt_seed: [u8; 32],
     /// A deliberate bug, for tests of the simulator.
@@ -106,6 +113,8 @@ pub enum Output {
     Stop(AttemptId, StopReason),
     /// Change the timeout of a running attempt, in milliseconds from its start.
     ChangeTimeout(AttemptId, u64),
+    /// Let a running attempt outlive the lease.
+    Tolerate(AttemptId, Tolerance),
     /// Make changes of the outbox durable, then call [`Agent::persisted`].
     Persist(Vec<(u64, Option<Vec<u8>>)>),
 }
@@ -118,6 +127,8 @@ pub(crate) struct Held {
     /// Its exclusive devices while it runs.
     pub(crate) devices: Vec<(String, Vec<u32>)>,
     pub(crate) phase: HeldPhase,
+    /// Set once its program runs, if the worker has a lease.
+    pub(crate) age: Option<Box<Age>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +171,9 @@ pub struct Agent {
     due_number: u64,
     /// The version of the statements that it signs in this session.
     statements: StatementVersion,
+    /// Whether it may ask for tolerances in this session.
+    may_extend: bool,
+    sampled: Sampled,
     lease: Option<Lease>,
     pub(crate) held: BTreeMap<AttemptId, Held>,
     pub(crate) contexts: Contexts,
@@ -206,6 +220,8 @@ impl Agent {
             session: 0,
             due_number: 0,
             statements: StatementVersion::V1,
+            may_extend: false,
+            sampled: Sampled::default(),
             lease: options.lease.clone().map(Lease::new).transpose()?,
             held: BTreeMap::new(),
             contexts: Contexts::default(),
@@ -366,46 +382,9 @@ impl Agent {
             }
             WorkerMessage::Unavailable { .. } => {}
             WorkerMessage::SignVersion2 => self.statements = StatementVersion::V2,
-        }
-    }
-
-    /// Whether this worker may run attempts now.
-    pub fn has_lease(&self) -> bool {
-        self.lease.as_ref().is_none_or(|lease| !lease.is_over())
-    }
-
-    /// Sends due heartbeats, detects late answers, and stops running attempts when the lease ends.
-    fn keep_lease(&mut self) {
-        let Some(lease) = &mut self.lease else { return };
-        #[cfg(feature = "mutants")]
-        let lives_on = self.options.mutant == Some(grey_core::Mutant::OutliveLease);
-        #[cfg(not(feature = "mutants"))]
-        let lives_on = false;
-        if !lives_on && lease.expire(self.now_us) {
-            self.link = Link::Down;
-            let running = self.held.iter().filter(|(_, held)| held.phase == HeldPhase::Running);
-            let stops = running.map(|(attempt, _)| Output::Stop(*attempt, StopReason::Infrastructure));
-            self.outputs.extend(stops);
-            return;
-        }
-        match self.link {
-            Link::Down => {}
-            Link::Announcing => {
-                if lease.announcement_is_late(self.now_us) {
-                    self.link = Link::Down;
-                }
-            }
-            Link::Up(worker) => {
-                let oldest = self.in_flight.front();
-                let report_is_late = oldest.is_some_and(|report| lease.is_late(report.sent_us, self.now_us));
-                if report_is_late || lease.heartbeat_is_late(self.now_us) {
-                    self.link = Link::Down;
-                } else if let Some(number) = lease.heartbeat(self.now_us) {
-                    let (incarnation, session) = (self.options.incarnation, self.session);
-                    let heartbeat = Heartbeat { worker, incarnation, session, number };
-                    self.outputs.push_back(Output::Send(FromWorker::Heartbeat(heartbeat)));
-                }
-            }
+            WorkerMessage::OfferTolerances => self.may_extend = true,
+            WorkerMessage::OfferSamples => self.sampled.is_offered = true,
+            WorkerMessage::Tolerate(tolerances) => self.tolerate(&tolerances),
         }
     }
 
@@ -448,6 +427,8 @@ impl Agent {
         }
         // The next leader may belong to a cluster that was restored with an earlier feature level.
         self.statements = StatementVersion::V1;
+        self.may_extend = false;
+        self.sampled.begin_session();
         if let Some(lease) = &mut self.lease {
             lease.announced(self.now_us);
         }
@@ -478,6 +459,7 @@ impl Agent {
                 .iter()
                 .copied()
                 .chain([SIGNS_V2_TAG])
+                .chain(self.options.is_successor.then_some(SUCCESSOR_TAG))
                 .chain(closure.map(Closure::tag))
                 .collect(),
         })));
@@ -507,7 +489,14 @@ impl Agent {
                 continue;
             }
             let (context, timeout_ms) = (context.clone(), assignment.timeout_ms);
-            let held = Held { context, assigned, timeout_ms, devices: Vec::new(), phase: HeldPhase::Waiting };
+            let held = Held {
+                context,
+                assigned,
+                timeout_ms,
+                devices: Vec::new(),
+                phase: HeldPhase::Waiting,
+                age: None,
+            };
             self.held.insert(attempt, held);
             self.waiting.push_back(attempt);
         }
@@ -590,8 +579,11 @@ impl Agent {
 
     /// Reports that the program of an attempt runs.
     pub fn started(&mut self, attempt: AttemptId) {
-        if self.held.get(&attempt).is_some_and(|held| held.phase == HeldPhase::Running) {
+        if let Some(held) = self.held.get_mut(&attempt).filter(|held| held.phase == HeldPhase::Running) {
             self.started.insert(attempt, self.now_us);
+            if self.lease.is_some() && held.age.is_none() {
+                held.age = Some(Age::of_started(self.now_us));
+            }
         }
     }
 
@@ -782,6 +774,7 @@ impl Agent {
         let finished: Vec<Finished> = runs.iter().map(|run| run.finished.clone()).collect();
         // A statement that cannot be encoded would never be accepted; its attempts are lost when the lease ends.
         let signed = self.sign(sequence, runs).ok().flatten();
+        self.send_series(worker, &finished);
         self.announced_slots = self.slots();
         self.in_flight.push_back(InFlight { sequence, sent_us: self.now_us, started: started.clone() });
         self.outputs.push_back(Output::Send(FromWorker::Report(Report {

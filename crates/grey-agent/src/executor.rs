@@ -5,7 +5,9 @@ use std::any::Any;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use grey_core::{AttemptId, Outcome, Resources, SandboxLevel, TaskOptions, TaskSpec, Usage, UsageSource};
+use grey_core::{
+    AttemptId, Outcome, Resources, Sample, SandboxLevel, TaskOptions, TaskSpec, Tolerance, Usage, UsageSource,
+};
 use grey_proof::Digest;
 
 use crate::surroundings::Surroundings;
@@ -59,6 +61,8 @@ pub struct Adoptable {
     pub record: Vec<u8>,
     /// Its timeout in milliseconds, which may have changed since its start.
     pub timeout_ms: u64,
+    /// The time since its start, in milliseconds.
+    pub age_ms: u64,
 }
 
 /// A stream or file that an attempt left behind.
@@ -113,6 +117,8 @@ pub enum ExecutorEvent {
     Finished(Box<Executed>),
     /// The executor supports other task options than before; with their tags, ascending.
     TaskOptions(Vec<u16>),
+    /// The present use of resources by running attempts.
+    Sampled(Vec<(AttemptId, Sample)>),
 }
 
 /// Receives the events of an executor. It must not block for long.
@@ -149,8 +155,10 @@ impl Capabilities {
 pub enum StopReason {
     /// A cancel was committed.
     Cancelled,
-    /// The worker lost its lease or shuts down: the attempt ends as [`Outcome::Infrastructure`].
+    /// The worker shuts down, or the cluster does not want the attempt: it ends as [`Outcome::Infrastructure`].
     Infrastructure,
+    /// The worker's lease has ended: the attempt ends as [`grey_core::AttemptResult::is_lease_expiry`] describes.
+    LeaseEnded,
     /// The time of a drain is over. The attempt gets its stop grace, and ends as [`Outcome::Infrastructure`].
     Drained,
 }
@@ -180,10 +188,13 @@ pub trait Executor: Send + Sync {
     /// Resumes an attempt that the executor found; answered as a start is.
     fn adopt(&self, execution: Execution);
 
-    /// Sets the end of the lease, in nanoseconds since the machine's start, including sleep. All attempts end at that
-    /// time, even if this process has ended, unless a later call extends the lease. Without any call, no attempt
-    /// outlives this process.
+    /// Sets the end of the lease, in nanoseconds since the machine's start, including sleep. Attempts end at that
+    /// time or after their tolerance, even if this process has ended, unless a later call extends the lease. Without any
+    /// call, no attempt outlives this process.
     fn hold_until(&self, lease_end_ns: u64);
+
+    /// Lets a running attempt outlive the lease. Unknown attempts are ignored.
+    fn tolerate(&self, attempt: AttemptId, tolerance: Tolerance);
 
     /// Stops every process of the attempt; unknown attempts are ignored.
     fn stop(&self, attempt: AttemptId, reason: StopReason);

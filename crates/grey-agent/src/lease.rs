@@ -49,7 +49,7 @@ impl Lease {
         })
     }
 
-    /// Whether no attempt may run.
+    /// Whether no attempt may start.
     pub(crate) fn is_over(&self) -> bool {
         self.over
     }

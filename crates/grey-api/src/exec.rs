@@ -47,6 +47,9 @@ pub struct ExecEnd {
 pub enum ExecFrame {
     /// The first frame of the client.
     Request(ExecRequest),
+    /// The first frame of a client that connects to this port of the task instead. An empty [`ExecFrame::Stdout`] says
+    /// that the task has accepted, and the connection's bytes are input and standard output.
+    Connect(u16),
     /// Standard input.
     Input(Bytes),
     /// The end of standard input.
@@ -75,6 +78,7 @@ impl ExecFrame {
         let document = |value: Result<Vec<u8>, serde_json::Error>| Bytes::from(value.unwrap_or_default());
         let (kind, content) = match self {
             ExecFrame::Request(request) => (b'r', document(serde_json::to_vec(request))),
+            ExecFrame::Connect(port) => (b'c', document(serde_json::to_vec(port))),
             ExecFrame::Input(data) => (b'i', data.clone()),
             ExecFrame::EndOfInput => (b'z', Bytes::new()),
             ExecFrame::Resize(size) => (b's', document(serde_json::to_vec(size))),
@@ -92,6 +96,7 @@ impl ExecFrame {
     fn decode(kind: u8, content: Bytes) -> Option<ExecFrame> {
         Some(match kind {
             b'r' => ExecFrame::Request(serde_json::from_slice(&content).ok()?),
+            b'c' => ExecFrame::Connect(serde_json::from_slice(&content).ok()?),
             b'i' => ExecFrame::Input(content),
             b'z' => ExecFrame::EndOfInput,
             b's' => ExecFrame::Resize(serde_json::from_slice(&content).ok()?),

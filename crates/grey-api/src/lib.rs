@@ -40,10 +40,13 @@ pub use types::access::{
     WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
-pub use types::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
-pub use types::backup::BackupStatus;
 pub use types::blobs::{BlobCreated, BlobQuery, BlobsMissing};
+pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
+pub use types::cluster::backup::BackupStatus;
+pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
+pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
@@ -56,11 +59,13 @@ pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResourc
 pub use types::proof::ExecutionKey;
 pub use types::quota::{PriorityWeight, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
 pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+pub use types::samples::{
+    ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
+    UsedAmount,
+};
 pub use types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 pub use types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-pub use types::servers::{ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::surroundings::{MountRequest, TreeRequest};
-pub use types::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };

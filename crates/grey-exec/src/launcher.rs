@@ -32,7 +32,7 @@ fn run() -> ! {
         system::exit_now(FAILED)
     });
     // Built here, the filter of most tasks exists in every guard.
-    let _ = seccomp::with_sockets(Sockets::Local);
+    let _ = seccomp::with_sockets(Sockets::Internet);
     shim::serve(&thread, socket)
 }
 

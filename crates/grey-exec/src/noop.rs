@@ -7,7 +7,7 @@ use grey_agent::{
     Capabilities, Captured, EventSink, Executed, Execution, Executor, ExecutorEvent, OutputStream,
     StopReason, Tail,
 };
-use grey_core::{AttemptId, Outcome, Resources, SandboxLevel, TaskOptions, Usage, UsageSource};
+use grey_core::{AttemptId, Outcome, Resources, SandboxLevel, TaskOptions, Tolerance, Usage, UsageSource};
 
 /// Ends every attempt at once with status 0, on the caller's thread and before `start` returns.
 pub struct NoopExecutor {
@@ -59,6 +59,8 @@ impl Executor for NoopExecutor {
     }
 
     fn hold_until(&self, _lease_end_ns: u64) {}
+
+    fn tolerate(&self, _: AttemptId, _: Tolerance) {}
 
     fn stop(&self, _attempt: AttemptId, _reason: StopReason) {}
 

@@ -104,7 +104,7 @@ pub(crate) fn probe_full<'a>(
     if !has_limits {
         return Err(refused(FullObstacle::NoLimits, "see above".to_owned()));
     }
-    if seccomp::with_sockets(Sockets::Local).is_none() {
+    if seccomp::with_sockets(Sockets::Internet).is_none() {
         return Err(refused(FullObstacle::UnknownProcessor, std::env::consts::ARCH.to_owned()));
     }
     if fence == Fence::UserNamespaces && rustix::process::geteuid().is_root() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use grey_agent::{
@@ -11,7 +11,10 @@ use grey_agent::{
     StopReason, Tail,
 };
 use grey_core::limits::WORKER_SLOTS;
-use grey_core::{AttemptId, LimitsObstacle, Outcome, Resources, SandboxLevel, TaskLimits, TaskOptions};
+use grey_core::{
+    AttemptId, LimitsObstacle, Outcome, Resources, SAMPLES_TAG, SandboxLevel, TOLERANCE_TAG, TaskLimits,
+    TaskOptions, Tolerance,
+};
 
 use crate::attempt::limits::Limits;
 use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
@@ -20,8 +23,10 @@ use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
 use crate::exec::{self, ExecStreams};
+use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
 use crate::output::capture::Brought;
+use crate::port::SocketReports;
 use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
 use crate::protocol::exec_order::ExecOrder;
 use crate::sandbox::image_root;
@@ -30,6 +35,7 @@ use crate::sandbox::prepare::{Confiner, Unconfinable};
 use crate::shim_client::connection::Found;
 use crate::shim_client::pending_control::PendingControl;
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
+use crate::usage::sampler::{MIN_PAUSE, Sampler};
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
 const ACCEPTED: usize = WORKER_SLOTS as usize;
@@ -37,6 +43,8 @@ const ACCEPTED: usize = WORKER_SLOTS as usize;
 const STACK_BYTES: usize = 512 * 1024;
 /// Announced beside the tags of task options by workers that start programs inside of attempts. No option has it.
 pub const EXEC_MARK: u16 = 0xf301;
+/// Announced likewise by workers that connect to ports of attempts.
+pub const PORT_MARK: u16 = 0xf302;
 /// How long a thread waits for another attempt before it ends.
 const IDLE: Duration = Duration::from_secs(1);
 /// How long the last thread waits before it frees what only later attempts would need.
@@ -83,6 +91,7 @@ struct Shared {
     capabilities: Capabilities,
     sink: EventSink,
     shortages: Shortages,
+    sampler: Sampler,
     limits: Result<Limits, Unenforceable>,
     /// Unset while the shim has an earlier version, which cannot enforce the level `full`.
     confiner: OnceLock<Result<Confiner, Unconfinable>>,
@@ -98,6 +107,7 @@ struct Handle {
     pending_control: Arc<PendingControl>,
     /// Its standard output and standard error.
     brought: [Arc<Brought>; 2],
+    output_limit_bytes: u64,
 }
 
 /// An attempt that waits for a thread.
@@ -221,6 +231,7 @@ impl ProcessExecutor {
             capabilities,
             sink,
             shortages: Shortages::default(),
+            sampler: Sampler::default(),
             limits,
             confiner,
             internet,
@@ -229,6 +240,9 @@ impl ProcessExecutor {
         };
         let shared = Arc::new(shared);
         shared.clone().spawn().map_err(|source| ExecError::Thread { source })?;
+        let sampled = Arc::downgrade(&shared);
+        let sampler = std::thread::Builder::new().name("grey-sampler".to_owned()).stack_size(STACK_BYTES);
+        sampler.spawn(move || sample(&sampled)).map_err(|source| ExecError::Thread { source })?;
         Ok(ProcessExecutor { shared })
     }
 
@@ -238,13 +252,34 @@ impl ProcessExecutor {
     /// # Errors
     /// When the attempt does not run here, began under an earlier version, or the machine lacks a resource.
     pub fn exec(&self, attempt: AttemptId, order: &ExecOrder) -> std::io::Result<ExecStreams> {
+        self.must_run(attempt, self.shared.shim_client.takes_programs())?;
+        exec::start(&self.shared.shim_client, attempt, order)
+    }
+
+    /// Asks for sockets in the network of a running attempt. The returned reports bring them.
+    ///
+    /// # Errors
+    /// As [`ProcessExecutor::exec`].
+    pub fn sockets(&self, attempt: AttemptId) -> std::io::Result<SocketReports> {
+        self.must_run(attempt, self.shared.shim_client.takes_sockets())?;
+        SocketReports::ask(&self.shared.shim_client, attempt)
+    }
+
+    /// Refuses a request about an attempt that does not run, or whose guard does not understand it.
+    fn must_run(&self, attempt: AttemptId, is_understood: bool) -> std::io::Result<()> {
         if !self.shared.state().running.contains_key(&attempt) {
             return Err(std::io::Error::other("the task has not started yet, or its program has ended"));
         }
-        if !self.shared.shim_client.takes_programs() {
+        if !is_understood {
             return Err(std::io::Error::other("the attempt began under an earlier version of Grey"));
         }
-        exec::start(&self.shared.shim_client, attempt, order)
+        Ok(())
+    }
+
+    /// Kills all attempts, so that none is left to the next executor.
+    pub fn stop_all(&self) {
+        let accepted = self.shared.state().accepted.clone();
+        accepted.into_iter().for_each(|attempt| self.stop(attempt, StopReason::Infrastructure));
     }
 
     /// Attempts of an earlier executor, running or ended. The caller adopts or releases each.
@@ -254,6 +289,7 @@ impl ProcessExecutor {
             attempt: found.attempt,
             record: found.kept.record.clone(),
             timeout_ms: found.clock.timeout_ms,
+            age_ms: monotonic_ns().saturating_sub(found.clock.started_ns) / 1_000_000,
         };
         state.found.values().map(adoptable).collect()
     }
@@ -299,6 +335,12 @@ impl Executor for ProcessExecutor {
 
     fn hold_until(&self, lease_end_ns: u64) {
         self.shared.shim_client.hold_until(lease_end_ns);
+    }
+
+    fn tolerate(&self, attempt: AttemptId, tolerance: Tolerance) {
+        if let Some(handle) = self.shared.state().running.get(&attempt) {
+            self.shared.shim_client.tolerate(attempt, tolerance, handle.output_limit_bytes);
+        }
     }
 
     fn stop(&self, attempt: AttemptId, reason: StopReason) {
@@ -381,6 +423,20 @@ impl Executor for ProcessExecutor {
     }
 }
 
+/// Reports samples of the running attempts, until the executor is gone.
+fn sample(shared: &Weak<Shared>) {
+    let mut pause = MIN_PAUSE;
+    loop {
+        std::thread::sleep(pause);
+        let Some(shared) = shared.upgrade() else { return };
+        let (samples, next) = shared.sampler.round(shared.limits.as_ref().ok().map(Limits::groups));
+        if !samples.is_empty() {
+            (shared.sink)(ExecutorEvent::Sampled(samples));
+        }
+        pause = next;
+    }
+}
+
 fn control_groups(work: &WorkDirectory, cpu_millicores: u64) -> Result<Groups, Unenforceable> {
     let mounted = Mounted::here().map_err(|error| Unenforceable {
         obstacle: LimitsObstacle::NoControlGroups,
@@ -430,7 +486,17 @@ fn task_options(
     let no_internet =
         internet.get().and_then(|internet| internet.as_ref().err()).map(|why| why.obstacle.tag());
     let programs = shim_client.takes_programs().then_some(EXEC_MARK);
-    known.chain(no_limits).chain(not_full).chain(no_internet).chain(programs).collect()
+    let ports = shim_client.takes_sockets().then_some(PORT_MARK);
+    let tolerances = (shim_client.outlives() && shim_client.takes_tolerances()).then_some(TOLERANCE_TAG);
+    known
+        .chain(no_limits)
+        .chain(not_full)
+        .chain(no_internet)
+        .chain(programs)
+        .chain(ports)
+        .chain(tolerances)
+        .chain([SAMPLES_TAG])
+        .collect()
 }
 
 impl State {
@@ -577,8 +643,11 @@ impl Shared {
             let queued = {
                 let Some(mut state) = self.wait_for_work() else { return };
                 let Some(queued) = state.queue.pop_front() else { continue };
-                let handle =
-                    Handle { pending_control: queued.pending_control.clone(), brought: brought.clone() };
+                let handle = Handle {
+                    pending_control: queued.pending_control.clone(),
+                    brought: brought.clone(),
+                    output_limit_bytes: queued.execution.spec.output_limit_bytes,
+                };
                 state.running.insert(queued.execution.attempt, handle);
                 queued
             };
@@ -610,6 +679,7 @@ impl Shared {
             limits: self.limits.as_ref().map_err(|_| "see `grey doctor`"),
             confiner: self.confiner(),
             network: &self.options.network,
+            sampler: &self.sampler,
         };
         let Queued { execution, pending_control, found } = queued;
         let attempt = execution.attempt;

@@ -2,12 +2,13 @@
 
 use grey_core::{
     AbandonVerification, Answer, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout, Command,
-    ComparedResult, Constraints, Content, Devices, Entry, Epoch, ExecutorKind, Finished, FlowSubmission,
-    GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker, Outcome, Placement, Plan, QuarantineWorker,
-    RegisterWorker, Rejection, Report, Resources, Retries, Revoked, SandboxLevel, SetQuarantine, SignedRoot,
-    Source, StageInput, StageSubmission, StartVerification, State, StatementVersion, Submit, SuspectWorker,
-    Target, TaskDefaults, TaskId, TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec,
-    TenantId, TenantRecord, Usage, VerifyTask, WorkerId, apply, check_report, plan, steal,
+    ComparedResult, Constraints, Content, CountWait, Devices, Entry, Epoch, ExecutorKind, ExtendLease,
+    Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker, Outcome, Placement,
+    Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report, Resources, Retries, Revoked,
+    Sample, SandboxLevel, Series, SetQuarantine, SignedRoot, Source, StageInput, StageSubmission,
+    StartVerification, State, StatementVersion, Submit, SuspectWorker, Target, TaskDefaults, TaskId,
+    TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord, Usage,
+    VerifyTask, WorkerId, WorkerSeries, apply, check_report, plan, steal,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -545,7 +546,25 @@ fn revoked(state: &State, bytes: &mut Bytes<'_>) -> Command {
 
 fn presence(state: &State, bytes: &mut Bytes<'_>) -> Command {
     let (worker, incarnation, session, _) = worker(state, bytes);
-    match bytes.below(5) {
+    match bytes.below(8) {
+        5 => {
+            let held = state.live().iter().filter(|(_, live)| live.phase.worker() == Some(worker));
+            let attempts =
+                held.map(|(task, live)| (AttemptId { task: *task, epoch: live.epoch }, bytes.near(9_000)));
+            Command::ExtendLease(ExtendLease { worker, incarnation, session, attempts: attempts.collect() })
+        }
+        6 => {
+            let counted_index = state.disconnections().get(&worker).map_or(0, |row| row.counted_index);
+            Command::CountWait(CountWait { worker, counted_index, waited_ms: bytes.near(9_000) })
+        }
+        7 => {
+            let mut series = Series::default();
+            series.push(Sample { age_ms: bytes.near(9), ..Sample::default() });
+            Command::RecordSeries(RecordSeries(WorkerSeries {
+                worker,
+                attempts: vec![(attempt(bytes), series)],
+            }))
+        }
         4 => {
             let node = state.workers().get(&worker).map_or(Digest::ZERO, |row| row.node);
             Command::SetQuarantine(SetQuarantine { node, quarantined: bytes.chance(2) })

@@ -5,15 +5,16 @@ use std::sync::LazyLock;
 
 use grey_core::{
     AdmitNode, AppraiseNode, AttemptId, Command, CordonNode, CreateJoinToken, CreateLoginToken, CreateTenant,
-    CreateToken, DeleteContent, EnrolFounder, Entry, Epoch, ExecEvent, FinishSecretsKey, ForgetNode, JobId,
-    JoinTokenRow, LockSecrets, LoginNonce, NewNode, NodeAppraisal, NodeRole, NodeStanding, NodeVersion,
-    QuotaResource, RaiseFeatureLevel, RateLimit, RecordExec, RecordRefusals, RecordWebhooks, Recover,
-    RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode,
-    ReplaceSecretsKey, Requester, Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret,
-    SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion,
-    SetResourceQuota, SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota,
-    SetTenantSuspended, SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId, TaskNetwork, TaskRange,
-    TenantId, Tier, TokenRole, TokenRow, WebhookOutcome, WebhookResult,
+    CreateToken, DeclareOff, DeleteContent, DisconnectSetting, EnrolFounder, Entry, Epoch, ExecEvent,
+    FinishSecretsKey, ForgetNode, JobId, JoinTokenRow, LockSecrets, LoginNonce, NewNode, NodeAppraisal,
+    NodeRole, NodeStanding, NodeVersion, QuotaResource, RaiseFeatureLevel, RateLimit, RecordExec,
+    RecordRefusals, RecordWebhooks, Recover, RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals,
+    ReleaseStorage, RemoveSecret, RenewNode, ReplaceSecretsKey, Requester, Retained, RevokeJoinToken,
+    RevokeToken, SandboxLevel, SealedSecret, SetDisconnect, SetIsolation, SetIssuingAuthority, SetNetwork,
+    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
+    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes,
+    TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome,
+    WebhookResult,
 };
 use grey_proof::{Digest, SigningKey};
 use grey_trust::join::{Challenge, Evidence, Hello, JoinMessage, Reject, RejectCode, software_evidence};
@@ -79,7 +80,7 @@ fn times(bytes: &mut Bytes<'_>) -> BTreeMap<Retained, u64> {
 
 /// A membership command that the bytes choose.
 pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
-    let (kind, seed) = (bytes.below(37), bytes.below(5));
+    let (kind, seed) = (bytes.below(39), bytes.below(5));
     let role = if seed.is_multiple_of(2) { NodeRole::Server } else { NodeRole::Worker };
     let (id, which) = (Digest([seed; 32]), node(seed, role).node);
     match kind {
@@ -292,6 +293,14 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
             }],
         }),
         36 => Command::FinishSecretsKey(FinishSecretsKey { key: Digest([bytes.below(3); 32]) }),
+        37 => Command::DeclareOff(DeclareOff { node: which }),
+        38 => Command::SetDisconnect(SetDisconnect {
+            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
+            setting: DisconnectSetting {
+                default_ms: bytes.chance(2).then(|| bytes.near(9_000)),
+                longest_ms: bytes.chance(2).then(|| bytes.near(9_000)),
+            },
+        }),
         13 => Command::CordonNode(CordonNode { node: which, cordoned: bytes.chance(2) }),
         _ => Command::SetTenantSuspended(SetTenantSuspended {
             tenant: TenantId(seed.into()),

@@ -21,6 +21,7 @@ fn agent(records: &[(u64, Vec<u8>)], adoptable: &[Adoptable]) -> Result<Agent, A
         },
         name: "host".to_owned(),
         incarnation: 2,
+        is_successor: true,
         capacity: Resources::default(),
         sandbox: SandboxLevel::PidNamespace,
         task_options: Vec::new(),
@@ -138,7 +139,7 @@ pub(crate) fn adopted(data: &[u8]) {
     let task = TaskId(bytes.near(9));
     let record = bytes.rest().to_vec();
     let attempt = AttemptId { task, epoch: Epoch(2) };
-    let adoptable = [Adoptable { attempt, record, timeout_ms: 5 }];
+    let adoptable = [Adoptable { attempt, record, timeout_ms: 5, age_ms: 0 }];
     let Ok(mut agent) = agent(&[], &adoptable) else { panic!("a record stops a worker") };
     let outputs: Vec<Output> = agent.outputs().collect();
     let released = outputs.iter().any(|output| matches!(output, Output::Release(_)));

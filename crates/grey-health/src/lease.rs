@@ -64,6 +64,11 @@ impl LeaseOptions {
         length_ms.saturating_mul(1_000 + self.drift_permille).div_ceil(1_000).saturating_add(1)
     }
 
+    /// The least that another node's clock counts while one clock counts `elapsed_ms`. The inverse of `stretched_ms`.
+    pub fn shrunk_ms(&self, elapsed_ms: u64) -> u64 {
+        elapsed_ms.saturating_sub(1).saturating_mul(1_000) / (1_000 + self.drift_permille)
+    }
+
     /// Time between a grant and the loss of the worker, in milliseconds.
     pub fn period_ms(&self) -> u64 {
         self.stretched_ms(self.length_ms)
@@ -353,6 +358,15 @@ mod tests {
         let mut leases = LeaderLeases::new(options(), [1], 0).unwrap();
         assert_eq!(leases.tick(9_000), [0u8; 0]);
         assert_eq!(ticked(&mut leases, 9_000, 12_000), Some(9_000 + 1_101));
+    }
+
+    #[test]
+    fn shrunk_time_reaches_a_length_exactly_when_its_stretched_time_has_passed() {
+        for length_ms in [1, 10, 999, 3_000, 600_000] {
+            let stretched_ms = options().stretched_ms(length_ms);
+            assert!(options().shrunk_ms(stretched_ms) >= length_ms);
+            assert!(options().shrunk_ms(stretched_ms - 1) < length_ms);
+        }
     }
 
     #[test]

@@ -36,6 +36,7 @@ mod proofs;
 mod random;
 mod remote_logs;
 mod retention;
+mod samples;
 mod schedules;
 mod secrets;
 mod server;

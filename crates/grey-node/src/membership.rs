@@ -45,6 +45,7 @@ pub(crate) struct RenewalCall {
 /// The nodes, tenants and tokens of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct MembershipView {
+    pub(crate) feature_level: u16,
     /// Tenants by name.
     pub(crate) tenants: BTreeMap<String, TenantEntry>,
     /// Tokens of the client API by the digests of their secrets; some may have expired.
@@ -88,6 +89,7 @@ impl MembershipView {
             tokens: state.tokens().map(|row| (row.id, row.clone())).collect(),
             issuers: state.issuers().map(<[u8]>::to_vec).collect(),
             authority: state.issuing_authority().cloned(),
+            feature_level: state.feature_level(),
             secrets_key: state.secrets_key().copied(),
             next_secrets_key: state.next_secrets_key().copied(),
             join_tokens: state.join_tokens().map(|row| (row.id, row.clone())).collect(),

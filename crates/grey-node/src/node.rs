@@ -30,6 +30,7 @@ use crate::oidc::Providers;
 use crate::proofs::{Cosigners, Prover};
 use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
+use crate::samples::{OverTime, RunningSeries};
 use crate::secrets::Keyring;
 use crate::server::refusal_recorder::record_refusals;
 use crate::server::successors::Successors;
@@ -93,6 +94,8 @@ pub(crate) struct Node {
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) rate: Arc<EndRate>,
+    pub(crate) samples: Arc<RunningSeries>,
+    pub(crate) over_time: OverTime,
     pub(crate) data_dir: PathBuf,
     pub(crate) shutdown: Notify,
     pub(crate) activity: Arc<Activity>,
@@ -251,6 +254,8 @@ impl Node {
             keyring: parts.keyring,
             events: threads.events.clone(),
             rate: threads.rate.clone(),
+            samples: threads.samples.clone(),
+            over_time: OverTime::default(),
             data_dir: parts.data_dir,
             shutdown: Notify::new(),
             activity: Arc::new(Activity::new()),

@@ -6,6 +6,7 @@
 
 mod admission;
 mod checkpoints;
+mod disconnections;
 mod error;
 mod followers;
 mod hashes;
@@ -16,6 +17,7 @@ mod members;
 mod message_validation;
 #[cfg(feature = "mutants")]
 mod mutants;
+mod offers;
 mod output;
 mod ports;
 mod proposals;

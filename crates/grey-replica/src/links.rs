@@ -150,10 +150,13 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
         }
         WorkerMessage::Registered { unknown, .. } => lists(unknown.len()),
         WorkerMessage::ChangeTimeout(attempts, _) | WorkerMessage::Revoke(attempts) => lists(attempts.len()),
+        WorkerMessage::Tolerate(tolerances) => lists(2 * tolerances.len()),
         WorkerMessage::Stop(_)
         | WorkerMessage::Reported(..)
         | WorkerMessage::Heard(_)
         | WorkerMessage::Unavailable { .. }
+        | WorkerMessage::OfferTolerances
+        | WorkerMessage::OfferSamples
         | WorkerMessage::SignVersion2 => SMALL,
     }
 }
@@ -164,6 +167,9 @@ fn class(message: &WorkerMessage) -> Class {
         WorkerMessage::Stop(_)
         | WorkerMessage::Reported(..)
         | WorkerMessage::Registered { .. }
+        | WorkerMessage::OfferTolerances
+        | WorkerMessage::OfferSamples
+        | WorkerMessage::Tolerate(_)
         | WorkerMessage::SignVersion2 => Class::Ending,
         WorkerMessage::Assign(_) | WorkerMessage::ChangeTimeout(..) | WorkerMessage::Revoke(_) => {
             Class::Other

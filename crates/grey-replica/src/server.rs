@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use grey_core::{
     Answer, Applied, AttemptId, Command, Effect, FETCH_LEVEL, FromWorker, Heartbeat, NodeVersion,
-    OPTIONS_LEVEL, RegisterWorker, Rejection, ReportAnswer, Requester, SIGNS_V2_TAG, STATEMENT_V2_LEVEL,
-    State, TenantId, ToWorker, WorkerId, WorkerMessage, limits,
+    OPTIONS_LEVEL, RecordSeries, RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId,
+    ToWorker, WorkerId, WorkerMessage, WorkerSeries, limits,
 };
 use grey_health::{Advice, BreakerState, CallOutcome, CallRefused, Level};
 use grey_proof::{Digest, VerifyingKey};
@@ -15,6 +15,7 @@ use crate::admission::{AdmissionControl, AdmissionOptions, RequestClass};
 use crate::error::ReplicaError;
 use crate::links::{LinkOptions, Links, OutgoingMessage, Peer, PeerMessage, Waiting};
 use crate::members::RECONCILE_INTERVAL_MS;
+use crate::offers::Offer;
 use crate::output::Output;
 use crate::replica::{Replica, Ticket};
 use crate::reports::{Reports, UncheckedReport};
@@ -37,6 +38,8 @@ pub enum ServerOutput {
     ToWorker { node: Digest, message: ToWorker },
     /// Verify a report, then call [`Server::report_checked`]; those of one worker in order.
     CheckReport(Box<UncheckedReport>),
+    /// A worker has sampled its running attempts.
+    Samples(WorkerSeries),
     /// A proposal or a read was refused. Nothing was proposed, and admission control charged nothing.
     Refused(Ticket, ReplicaError),
 }
@@ -50,8 +53,8 @@ pub(crate) struct Session {
     pub(crate) worker: Option<WorkerId>,
     /// Whether the cluster's feature level was too low to store its task options.
     lacks_options: bool,
-    /// Whether the worker can sign statements of version 2, and still signs version 1.
-    can_sign_v2: bool,
+    /// The offers that the worker understands and has not got yet.
+    pub(crate) offers: Vec<Offer>,
     next_number: u64,
     pub(crate) reports: Reports,
 }
@@ -69,7 +72,8 @@ pub(crate) enum Pending {
         worker: WorkerId,
         endings: Endings,
     },
-    Revoked,
+    /// A message of a worker that needs no answer.
+    Unanswered,
     /// A change of the cluster's nodes.
     Member,
     Watched(WorkerId),
@@ -383,23 +387,6 @@ impl Server {
         nodes.into_iter().for_each(|node| self.end_session(node));
     }
 
-    /// Switches a worker to version 2 of the statements, if it can sign them and the feature level allows it.
-    fn switch_statements(&mut self, node: Digest) {
-        let allowed = self.replica.state().feature_level() >= STATEMENT_V2_LEVEL;
-        if let Some(known) = self.sessions.get_mut(&node).filter(|known| allowed && known.can_sign_v2) {
-            known.can_sign_v2 = false;
-            let session = known.session;
-            self.send_in(node, session, WorkerMessage::SignVersion2);
-        }
-    }
-
-    /// Switches the workers that registered before the feature level allowed it.
-    fn switch_registered(&mut self) {
-        let waiting = self.sessions.iter().filter(|(_, known)| known.can_sign_v2 && known.worker.is_some());
-        let nodes: Vec<Digest> = waiting.map(|(node, _)| *node).collect();
-        nodes.into_iter().for_each(|node| self.switch_statements(node));
-    }
-
     /// Advances the time by the node's monotonic clock. Call it before handling messages that arrived meanwhile,
     /// because the server grants leases by the time since its leadership was confirmed.
     pub fn elapse(&mut self, elapsed_ms: u64) -> Result<(), ReplicaError> {
@@ -413,7 +400,7 @@ impl Server {
         if self.since_reconcile_ms >= RECONCILE_INTERVAL_MS {
             self.since_reconcile_ms = 0;
             self.renew_sessions();
-            self.switch_registered();
+            self.make_late_offers();
             self.reconcile_membership()?;
         }
         let Some(watch) = &mut self.watch else { return Ok(()) };
@@ -460,10 +447,29 @@ impl Server {
                     known.incarnation == body.incarnation && known.worker == Some(body.worker)
                 });
                 if known {
-                    self.propose_own(Pending::Revoked, Command::Revoked(body));
+                    self.propose_own(Pending::Unanswered, Command::Revoked(body));
                 }
             }
+            FromWorker::Extend(body) => self.propose_for(node, body.worker, Command::ExtendLease(body)),
+            FromWorker::Series(body) => {
+                self.propose_for(node, body.worker, Command::RecordSeries(RecordSeries(body)))
+            }
+            FromWorker::Samples(body) if self.speaks_for(node, body.worker) && body.is_valid() => {
+                self.outputs.push_back(ServerOutput::Samples(body));
+            }
+            FromWorker::Samples(_) => {}
             FromWorker::Heartbeat(heartbeat) => self.heartbeat(node, heartbeat),
+        }
+    }
+
+    fn speaks_for(&self, node: Digest, worker: WorkerId) -> bool {
+        self.sessions.get(&node).is_some_and(|known| known.worker == Some(worker))
+    }
+
+    /// Proposes a command of a node about its own worker.
+    fn propose_for(&mut self, node: Digest, worker: WorkerId, command: Command) {
+        if self.speaks_for(node, worker) && command.feature_level() <= self.replica.state().feature_level() {
+            self.propose_own(Pending::Unanswered, command);
         }
     }
 
@@ -476,7 +482,7 @@ impl Server {
         if !self.replica.leads() {
             return self.unavailable(node, body.incarnation, body.session);
         }
-        let can_sign_v2 = body.options.contains(&SIGNS_V2_TAG);
+        let offers = Offer::for_tags(&body.options);
         let lacks_options = !body.options.is_empty() && self.replica.state().feature_level() < OPTIONS_LEVEL;
         if lacks_options {
             body.options.clear();
@@ -488,7 +494,7 @@ impl Server {
             key: *key,
             worker: None,
             lacks_options,
-            can_sign_v2,
+            offers,
             next_number: 0,
             reports: Reports::default(),
         };
@@ -694,7 +700,13 @@ impl Server {
                 Effect::ChangeTimeout { worker, attempts, timeout_ms } if leads => {
                     self.send_to(worker, WorkerMessage::ChangeTimeout(attempts, timeout_ms));
                 }
-                Effect::Assign(_) | Effect::Stop { .. } | Effect::ChangeTimeout { .. } => {}
+                Effect::Tolerate { worker, tolerances } if leads => {
+                    self.send_to(worker, WorkerMessage::Tolerate(tolerances));
+                }
+                Effect::Assign(_)
+                | Effect::Stop { .. }
+                | Effect::ChangeTimeout { .. }
+                | Effect::Tolerate { .. } => {}
                 Effect::History(_) | Effect::LogGrew { .. } | Effect::Event(_) => kept.push(effect),
             }
         }
@@ -715,7 +727,7 @@ impl Server {
                     watch.registered(*worker, self.replica.state(), self.now_ms)?;
                 }
                 // Once registered, the worker sends its unanswered reports again.
-                self.switch_statements(*node);
+                self.make_offers(*node);
                 let message = WorkerMessage::Registered { worker: *worker, unknown: unknown.clone() };
                 self.send_in(*node, *session, message);
             }
@@ -736,7 +748,7 @@ impl Server {
                     watch.settled(*worker);
                 }
             }
-            (Pending::Revoked | Pending::Member | Pending::Confirmation { .. }, _) => {}
+            (Pending::Unanswered | Pending::Member | Pending::Confirmation { .. }, _) => {}
         }
         Ok(())
     }
@@ -756,7 +768,7 @@ impl Server {
                     watch.lost(*worker);
                 }
             }
-            Pending::Revoked | Pending::Member | Pending::Confirmation { .. } => {}
+            Pending::Unanswered | Pending::Member | Pending::Confirmation { .. } => {}
         }
     }
 }

@@ -12,6 +12,8 @@ use grey_health::{
     Grant, HealthError, LeaderLeases, LeaseOptions,
 };
 
+use crate::disconnections::Waits;
+
 /// The interval in milliseconds at which a leader confirms its leadership with a quorum. It grants no lease without
 /// that.
 const CONFIRM_INTERVAL_MS: u64 = 250;
@@ -50,6 +52,8 @@ impl Endings {
         for run in &report.finished {
             let attempts = run.tasks.count as usize;
             match run.result.outcome {
+                // The worker had no leader to talk to.
+                _ if run.result.is_lease_expiry() => {}
                 Outcome::Infrastructure => endings.failed += attempts,
                 // These may never have run.
                 Outcome::Cancelled | Outcome::InputRefused => {}
@@ -63,6 +67,8 @@ impl Endings {
 /// The leader's data about its workers. It starts anew with every leadership.
 pub(crate) struct WorkerMonitor {
     leases: LeaderLeases<WorkerId>,
+    lease: LeaseOptions,
+    waits: Waits,
     detector: FailureDetector<WorkerId>,
     /// The workers that `leases` and `detector` have.
     known: BTreeSet<WorkerId>,
@@ -99,6 +105,8 @@ impl WorkerMonitor {
         detector.failed_over(now_ms);
         Ok(WorkerMonitor {
             leases: LeaderLeases::new(options.lease.clone(), workers, now_ms)?,
+            lease: options.lease.clone(),
+            waits: Waits::default(),
             detector,
             known: sessions.keys().copied().collect(),
             sessions,
@@ -266,6 +274,11 @@ impl WorkerMonitor {
                 commands.push((worker, command));
             }
         }
+        for count in self.waits.due(state, &self.lease, now_ms) {
+            if self.proposed.insert(count.worker) {
+                commands.push((count.worker, Command::CountWait(count)));
+            }
+        }
         Ok(commands)
     }
 }
@@ -304,6 +317,7 @@ mod tests {
     #[test]
     fn core_waits_longer_for_a_former_incarnation_than_its_lease_lasts() {
         assert!(MonitorOptions::default().lease.failover_period_ms() < grey_core::limits::FORMER_LEASE_MS);
+        assert_eq!(MonitorOptions::default().lease.length_ms, grey_core::limits::LEASE_MS);
     }
 
     fn with_a_worker() -> State {

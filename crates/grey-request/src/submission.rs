@@ -257,6 +257,7 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         ExecutorKind::Noop => Resources::default(),
     };
     let limits = caps(&request);
+    let sized_pools = limits.cpu_millicores.filter(|_| executor == ExecutorKind::Process).map(drop);
     let mut constraints = constraints(request.constraints)?;
     // A task without processes sees nothing.
     let mounts =
@@ -313,6 +314,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         output_limit_bytes: request.output_limit_bytes.unwrap_or(defaults.output_limit_bytes),
         options: TaskOptions {
             stop_grace_ms: request.stop_grace_ms,
+            disconnect_ms: request.disconnect_ms,
+            sized_pools,
             limits,
             full_isolation: full.then_some(()),
             mounts,

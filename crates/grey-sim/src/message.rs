@@ -92,6 +92,10 @@ impl Packet {
             Packet::FromWorker(FromWorker::Heartbeat(beat)) => {
                 format!("heartbeat {}/{}: {}", beat.incarnation, beat.session, beat.number)
             }
+            Packet::FromWorker(FromWorker::Extend(body)) => format!("extend {:?}", body.attempts),
+            Packet::FromWorker(FromWorker::Samples(body) | FromWorker::Series(body)) => {
+                format!("{} series", body.attempts.len())
+            }
             Packet::ToWorker(to) => {
                 let (life, session, number) = (to.incarnation, to.session, to.number);
                 format!("{life}/{session}/{number} {}", describe(&to.message))
@@ -130,5 +134,8 @@ fn describe(message: &WorkerMessage) -> String {
         WorkerMessage::Heard(number) => format!("heard {number}"),
         WorkerMessage::Unavailable { leader } => format!("unavailable, {leader} leads"),
         WorkerMessage::SignVersion2 => "sign version 2".to_owned(),
+        WorkerMessage::OfferTolerances => "tolerances are offered".to_owned(),
+        WorkerMessage::OfferSamples => "samples are taken".to_owned(),
+        WorkerMessage::Tolerate(tolerances) => format!("tolerate {tolerances:?}"),
     }
 }

@@ -111,6 +111,12 @@ impl Scenario {
         })
     }
 
+    /// Makes the processes that start from now on make a deliberate mistake.
+    #[cfg(feature = "mutants")]
+    pub fn mutate(&mut self, mutant: grey_core::Mutant) {
+        self.world.mutant = Some(mutant);
+    }
+
     /// A cluster whose processes start with the next call that runs it.
     pub fn new(options: &ScenarioOptions) -> Scenario {
         let mut plan = Plan::new(options.seed, 0, Some(&BTreeSet::new()));

@@ -52,6 +52,15 @@ impl Scenario {
         self.world.load_submit(index, work);
     }
 
+    /// Ends the process of a worker, whose shim goes on. The worker stays down until [`Scenario::start_again`].
+    pub fn end_worker(&mut self, node: NodeIndex) {
+        self.world.kill_worker_alone(node);
+        if let Some(node) = self.world.nodes.get_mut(node) {
+            node.stays_down = true;
+        }
+        self.look_at_connections(node);
+    }
+
     /// Kills the process on a node, which stays down until [`Scenario::start_again`].
     pub fn kill(&mut self, node: NodeIndex) {
         self.world.kill(node);

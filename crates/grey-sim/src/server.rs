@@ -493,6 +493,8 @@ impl Server {
                     self.ordered
                         .push(Ordered::Check { report, took_us: self.cost.stated_us(self.check_bytes) });
                 }
+                // Simulated workers sample nothing.
+                ServerOutput::Samples(_) => {}
                 ServerOutput::Replica(output) => self.carry_out(output)?,
                 ServerOutput::ToWorker { node, message } => self.send_worker(node, message),
                 ServerOutput::Refused(ticket, error) => {

@@ -1,12 +1,12 @@
-//! The simulated shim. It holds a worker's attempts, which continue without the worker until the lease ends ([decision
+//! The simulated shim. It holds a worker's attempts, which continue without the worker for their tolerance ([decision
 //! 26](../../../docs/decisions/0026-what-runs-outlives-its-worker.md)).
 
 use std::collections::BTreeMap;
 
 use grey_agent::Adoptable;
-use grey_core::{AttemptId, Outcome};
+use grey_core::{AttemptId, Outcome, Tolerance};
 
-/// Time after the end of the worker at which a shim without running attempts ends, in microseconds. Results that no
+/// Time after the end of the worker and of all tolerances at which a shim without running attempts ends, in microseconds. Results that no
 /// worker has fetched are lost then.
 const IDLE_EXIT_US: u64 = 10_000_000;
 
@@ -22,18 +22,51 @@ pub struct Holding {
     record: Vec<u8>,
     /// Its actual end and outcome.
     pub ended: Option<(u64, Outcome)>,
+    tolerance: Tolerance,
+    /// The end of its grace, once its tolerance has ended.
+    killed_us: Option<u64>,
+    /// Whether it has ended for lack of contact.
+    pub is_expired: bool,
 }
 
 impl Holding {
     pub fn new(now_us: u64, runs_us: u64, outcome: Outcome, timeout_ms: u64, record: Vec<u8>) -> Holding {
         let ends_us = now_us.saturating_add(runs_us);
-        Holding { begun_us: now_us, ends_us, outcome, timeout_ms, record, ended: None }
+        Holding {
+            begun_us: now_us,
+            ends_us,
+            outcome,
+            timeout_ms,
+            record,
+            ended: None,
+            tolerance: Tolerance::LEASE,
+            killed_us: None,
+            is_expired: false,
+        }
     }
 
     /// Its end and outcome, unless it is stopped or the lease ends before.
-    fn end(&self) -> (u64, Outcome) {
+    fn own_end(&self) -> (u64, Outcome) {
         let late_us = self.begun_us.saturating_add(self.timeout_ms.saturating_mul(1_000));
         if self.ends_us <= late_us { (self.ends_us, self.outcome) } else { (late_us, Outcome::TimedOut) }
+    }
+
+    /// The times of `SIGTERM` and `SIGKILL` if the lease ends then.
+    fn deadline_us(&self, lease_us: u64) -> (u64, u64) {
+        let after = self.tolerance.after_lease(lease_us.saturating_sub(self.begun_us) / 1_000);
+        let at_us = |after_ms: u64| lease_us.saturating_add(after_ms.saturating_mul(1_000));
+        self.killed_us.map_or((at_us(after.terminate_ms), at_us(after.kill_ms)), |killed_us| (0, killed_us))
+    }
+
+    /// Its end and outcome unless it is stopped, and whether the lack of contact causes it. It ignores `SIGTERM`.
+    fn end(&self, lease_us: Option<u64>) -> (u64, Outcome, bool) {
+        let ((end_us, outcome), (terminate_us, kill_us)) =
+            (self.own_end(), self.deadline_us(lease_us.unwrap_or(u64::MAX)));
+        if end_us <= terminate_us {
+            (end_us, outcome, false)
+        } else {
+            (end_us.min(kill_us), Outcome::Infrastructure, true)
+        }
     }
 }
 
@@ -60,9 +93,23 @@ impl Shim {
         self.origin_us = self.clock_us(local_us);
     }
 
-    /// Sets the end of the worker's lease, by the clock of the worker's life.
-    pub fn hold_until(&mut self, local_us: u64) {
-        self.lease_end_us = Some(self.clock_us(local_us));
+    /// Sets the end of the worker's lease. Both times are by the clock of the worker's life.
+    pub fn hold_until(&mut self, end_us: u64, local_us: u64) {
+        let now_us = self.clock_us(local_us);
+        if let Some(lease_us) = self.lease_end_us.filter(|lease_us| *lease_us <= now_us) {
+            for one in self.held.values_mut() {
+                let (terminate_us, kill_us) = one.deadline_us(lease_us);
+                one.killed_us = (terminate_us <= now_us).then_some(kill_us);
+            }
+        }
+        self.lease_end_us = Some(self.clock_us(end_us));
+    }
+
+    /// Lets an attempt outlive the lease.
+    pub fn tolerate(&mut self, attempt: &AttemptId, tolerance: Tolerance) {
+        if let Some(one) = self.held.get_mut(attempt) {
+            one.tolerance = tolerance;
+        }
     }
 
     /// Starts an attempt.
@@ -94,10 +141,10 @@ impl Shim {
     }
 
     /// Stops an attempt now.
-    pub fn stop(&mut self, attempt: &AttemptId, local_us: u64, outcome: Outcome) {
+    pub fn stop(&mut self, attempt: &AttemptId, local_us: u64, outcome: Outcome, is_expired: bool) {
         let now_us = self.clock_us(local_us);
-        if let Some(one) = self.held.get_mut(attempt) {
-            one.ended.get_or_insert((now_us, outcome));
+        if let Some(one) = self.held.get_mut(attempt).filter(|one| one.ended.is_none()) {
+            (one.ended, one.is_expired) = (Some((now_us, outcome)), is_expired);
         }
     }
 
@@ -109,15 +156,12 @@ impl Shim {
     /// Ends all attempts that are due by then. Returns them.
     pub fn elapse_to(&mut self, local_us: u64) -> Vec<(AttemptId, Outcome)> {
         let now_us = self.clock_us(local_us);
-        let lease_us = self.lease_end_us.unwrap_or(u64::MAX);
         let mut ended = Vec::new();
         for (attempt, one) in self.held.iter_mut().filter(|(_, one)| one.ended.is_none()) {
-            let (end_us, outcome) = one.end();
-            let end =
-                if end_us <= lease_us { (end_us, outcome) } else { (lease_us, Outcome::Infrastructure) };
-            if end.0 <= now_us {
-                one.ended = Some(end);
-                ended.push((*attempt, end.1));
+            let (end_us, outcome, is_expired) = one.end(self.lease_end_us);
+            if end_us <= now_us {
+                (one.ended, one.is_expired) = (Some((end_us, outcome)), is_expired);
+                ended.push((*attempt, outcome));
             }
         }
         ended
@@ -126,8 +170,7 @@ impl Shim {
     /// The latest time at which the next attempt ends, by the clock of the node's present life.
     pub fn next_end_us(&self) -> Option<u64> {
         let running = self.held.values().filter(|one| one.ended.is_none());
-        let end_us = running.map(|one| one.end().0).min()?;
-        Some(end_us.min(self.lease_end_us.unwrap_or(u64::MAX)).saturating_sub(self.origin_us))
+        Some(running.map(|one| one.end(self.lease_end_us).0).min()?.saturating_sub(self.origin_us))
     }
 
     /// Handles the end of the worker's process. Returns whether the shim continues. Without a lease all attempts end
@@ -139,13 +182,19 @@ impl Shim {
 
     /// The attempts that the next process of the worker can adopt.
     pub fn adoptable(&mut self, local_us: u64) -> Vec<Adoptable> {
-        if self.running() == 0 && self.clock_us(local_us) >= self.left_us.saturating_add(IDLE_EXIT_US) {
+        let now_us = self.clock_us(local_us);
+        let tolerated = self.held.values().filter(|one| one.tolerance.wait_ms() > 0);
+        let kept_us = tolerated
+            .filter_map(|one| Some(one.deadline_us(self.lease_end_us?).1))
+            .fold(self.left_us, u64::max);
+        if self.running() == 0 && now_us >= kept_us.saturating_add(IDLE_EXIT_US) {
             self.held.clear();
         }
         let found = self.held.iter().map(|(attempt, one)| Adoptable {
             attempt: *attempt,
             record: one.record.clone(),
             timeout_ms: one.timeout_ms,
+            age_ms: now_us.saturating_sub(one.begun_us) / 1_000,
         });
         found.collect()
     }
@@ -172,7 +221,7 @@ mod tests {
             (5_000, 4, 3_000, (3_000, Outcome::Infrastructure)),
         ] {
             let mut shim = holding(runs_us, timeout_ms);
-            shim.hold_until(lease_us);
+            shim.hold_until(lease_us, 0);
             assert_eq!(shim.next_end_us(), Some(end.0));
             assert_eq!(shim.elapse_to(end.0 - 1), []);
             assert_eq!(shim.elapse_to(end.0), [(ATTEMPT, end.1)]);
@@ -192,14 +241,14 @@ mod tests {
     fn shim_outlives_worker_and_keeps_ended_attempts_for_next_one() {
         let mut shim = holding(5_000, 9_000);
         assert!(!shim.outlives(1_000), "without a lease all ends with the worker");
-        shim.hold_until(20_000);
+        shim.hold_until(20_000, 0);
         assert!(shim.outlives(1_000));
         shim.rebase(1_000);
         assert_eq!(shim.next_end_us(), Some(4_000));
         assert_eq!(shim.elapse_to(4_000), [(ATTEMPT, Outcome::Exited(0))]);
         assert_eq!(
             shim.adoptable(9_000),
-            [Adoptable { attempt: ATTEMPT, record: vec![7], timeout_ms: 9_000 }]
+            [Adoptable { attempt: ATTEMPT, record: vec![7], timeout_ms: 9_000, age_ms: 10 }]
         );
         assert_eq!(shim.adoptable(IDLE_EXIT_US), [], "nobody came for it");
     }

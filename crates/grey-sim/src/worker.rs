@@ -5,7 +5,7 @@ use std::sync::Arc;
 use grey_agent::{Agent, AgentOptions, Output, Start, StopReason, WorkerLeaseOptions};
 use grey_core::{
     AttemptId, AttemptResult, BlobReference, Content, FromWorker, Outcome, OutputFile, Resources,
-    SandboxLevel, Signer, TaskOptions, ToWorker, Usage, WorkerMessage,
+    SandboxLevel, Signer, TOLERANCE_TAG, TaskOptions, ToWorker, Usage, WorkerMessage,
 };
 use grey_proof::{Digest, SigningKey, VerifyingKey};
 use grey_store::Journal;
@@ -180,7 +180,9 @@ impl Worker {
             incarnation: identity.incarnation,
             capacity: identity.capacity,
             sandbox: SandboxLevel::PidNamespace,
-            task_options: TaskOptions::KNOWN_TAGS.to_vec(),
+            task_options: [TaskOptions::KNOWN_TAGS, &[TOLERANCE_TAG]].concat(),
+            // Every third life cannot tell that it is no copy, as after a move of its directory.
+            is_successor: !identity.incarnation.is_multiple_of(3),
             labels: vec![("parity".to_owned(), (identity.number % 2).to_string())],
             devices: Vec::new(),
             parallel: identity.parallel.saturating_mul(u32::try_from(limits.slots).unwrap_or(1)),
@@ -324,7 +326,11 @@ impl Worker {
     }
 
     fn finish(&mut self, attempt: AttemptId, outcome: Outcome) {
-        self.agent.finished(attempt, result(outcome, attempt, self.stores_content), self.usage(&attempt));
+        let mut result = result(outcome, attempt, self.stores_content);
+        if self.shim.get(&attempt).is_some_and(|one| one.is_expired) {
+            AttemptResult::LEASE_EXPIRED.clone_into(&mut result.message);
+        }
+        self.agent.finished(attempt, result, self.usage(&attempt));
     }
 
     /// Handles the end of a journal write.
@@ -375,7 +381,7 @@ impl Worker {
             return;
         }
         if let Some((end_us, _)) = self.agent.lease_end_and_now_us() {
-            self.shim.hold_until(end_us);
+            self.shim.hold_until(end_us, self.now_us);
         }
     }
 
@@ -403,11 +409,7 @@ impl Worker {
                 self.adopted += 1;
                 self.agent.started(attempt);
                 if let Some((_, outcome)) = self.shim.get(&attempt).and_then(|one| one.ended) {
-                    self.agent.finished(
-                        attempt,
-                        result(outcome, attempt, self.stores_content),
-                        self.usage(&attempt),
-                    );
+                    self.finish(attempt, outcome);
                 }
             }
             Output::Release(attempts) => {
@@ -423,14 +425,17 @@ impl Worker {
                 }
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
+                        Outcome::Infrastructure
+                    }
                 };
-                self.shim.stop(&attempt, self.now_us, outcome);
+                self.shim.stop(&attempt, self.now_us, outcome, reason == StopReason::LeaseEnded);
                 self.gone(attempt, outcome);
             }
             Output::ChangeTimeout(attempt, timeout_ms) => {
                 self.shim.change_timeout(&attempt, timeout_ms, self.now_us)
             }
+            Output::Tolerate(attempt, tolerance) => self.shim.tolerate(&attempt, tolerance),
             Output::Persist(changes) => {
                 self.to_write = Some(changes);
                 self.ordered.push(Ordered::JournalWork);

@@ -125,7 +125,12 @@ fn spec(chance: &mut Stream, plan: &Plan, counters: &mut Counters) -> (TaskSpec,
         priority: u8::try_from(chance.between(98, 102)).unwrap_or(100),
         retries: Retries { failure: u16::try_from(chance.between(0, 4)).unwrap_or(0), infrastructure: 5 },
         timeout_ms,
-        options: TaskOptions { stop_grace_ms: short.then_some(5_000), ..TaskOptions::default() }.into(),
+        options: TaskOptions {
+            stop_grace_ms: short.then_some(5_000),
+            disconnect_ms: duration_us.is_multiple_of(8).then_some(7_000),
+            ..TaskOptions::default()
+        }
+        .into(),
         ..grey_fixtures::task_spec()
     };
     (spec, !huge)

@@ -12,6 +12,7 @@ pub mod collector;
 pub mod falsify;
 pub mod figures;
 #[cfg(feature = "nodes")]
+pub mod forwarding;
 mod home;
 #[cfg(feature = "nodes")]
 pub mod machine;

@@ -86,6 +86,13 @@ fn of_workers(status: &ClusterStatus, nodes: &[NodeStatus], found: &mut Vec<Atte
     if lost > 0 {
         found.push(line("warn", format!("{} lost: {shown}.", count(lost, "worker")), &["node", "list"]));
     }
+    let is_waited_for = |node: &&NodeStatus| node.presence.as_deref() == Some("lost") && node.held > Some(0);
+    let attempts: u64 = nodes.iter().filter(is_waited_for).filter_map(|node| node.held).map(u64::from).sum();
+    if attempts > 0 {
+        let (_, shown) = names(nodes.iter().filter(is_waited_for));
+        let text = format!("The cluster waits for {} on {shown}.", count(attempts, "disconnected attempt"));
+        found.push(line("warn", text, &["task", "list", "--state", "running", "-o", "wide"]));
+    }
     for (health, words) in [("quarantined", "in quarantine"), ("suspect", "suspect")] {
         let is_so = |node: &&NodeStatus| {
             node.health.as_deref() == Some(health) && node.presence.as_deref() != Some("lost")

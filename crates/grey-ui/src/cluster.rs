@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use grey_api::{AuditEntry, AuditList, ClusterStatus, ErrorCode, NodeList, NodeStatus, Right, WorkerStatus};
+use grey_api::{
+    AuditEntry, AuditList, ClusterLoad, ClusterStatus, ErrorCode, NodeList, NodeStatus, Right, WorkerStatus,
+};
 
 use crate::attention::{self, Attention};
 use crate::audit::AuditRow;
 use crate::bar::Bar;
+use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::session::{Failure, Session};
 use crate::text::{cores, count, duration, now_ms, number, short, size};
@@ -57,6 +60,7 @@ struct ClusterPage {
     chrome: Chrome,
     attention: Vec<Attention>,
     figures: Vec<Figure>,
+    charts: Vec<Chart>,
     servers: Vec<ServerRow>,
     workers: Vec<WorkerRow>,
     more_workers: usize,
@@ -196,6 +200,8 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
         records(&session, sees_audit, "applied"),
     )?;
     let nodes = nodes.nodes;
+    // A leader of an earlier version does not know the load.
+    let load = session.get::<ClusterLoad>("/v1/cluster/load").await.unwrap_or_default();
     let by_worker: BTreeMap<&str, &NodeStatus> =
         nodes.iter().filter_map(|node| Some((node.worker.as_deref()?, node))).collect();
     let mut workers: Vec<WorkerRow> = status
@@ -211,6 +217,7 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
         chrome,
         attention: attention::of(&status, &nodes),
         figures: figures(&status),
+        charts: chart::of_cluster(&load),
         servers: nodes.iter().filter(|node| node.server.is_some()).map(server_row).collect(),
         workers,
         more_workers,

@@ -3,10 +3,11 @@
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::response::Response;
-use grey_api::{JobStages, JobStatus, TaskList, TaskStatus};
+use grey_api::{JobProgress, JobStages, JobStatus, TaskList, TaskStatus};
 use serde::Deserialize;
 
 use crate::bar::{Bar, progress};
+use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::failures::{self, Failures};
 use crate::graph::Graph;
@@ -76,6 +77,7 @@ struct JobPage {
     icon: &'static str,
     state: &'static str,
     bar: Bar,
+    chart: Option<Chart>,
     /// Numbers of tasks by state: class, number, name, and the address of these tasks.
     legend: Vec<(&'static str, String, &'static str, String)>,
     created: Moment,
@@ -227,6 +229,8 @@ pub(crate) async fn show(
         waits(&session, &job),
         shown(&session, &job),
     )?;
+    // A leader of an earlier version does not know the progress.
+    let over_time = session.get::<JobProgress>(&format!("{path}/progress")).await.unwrap_or_default();
     let (icon, state) = state_of(&job);
     let next = list.next.as_ref().map(|from| {
         let state =
@@ -248,6 +252,7 @@ pub(crate) async fn show(
         icon,
         state,
         bar: progress(&job.counts, job.tasks.into()),
+        chart: chart::of_job(&over_time, job.tasks.into()),
         legend: legend(&job),
         created: Moment::new(job.created_at_ms),
         took: duration(end_ms.saturating_sub(job.created_at_ms)),

@@ -10,6 +10,7 @@ mod assets;
 mod attention;
 mod audit;
 mod bar;
+mod chart;
 mod chrome;
 mod cluster;
 mod content;

@@ -5,9 +5,10 @@ use std::time::Duration;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
-use grey_api::{JobStatus, TaskExplanation, TaskStatus};
+use grey_api::{JobStatus, TaskExplanation, TaskStatus, TaskUsage};
 use grey_proof::{Evidence, Proof, RootFile};
 
+use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::job::{Shown, may_rerun_part};
 use crate::resources::{self, ResourceRow};
@@ -45,6 +46,9 @@ struct TaskPage {
     /// Why it waits, and how long.
     waits: Vec<String>,
     timeline: Timeline,
+    /// The rest of the wait for a disconnected attempt.
+    given_up_in: Option<String>,
+    charts: Vec<Chart>,
     resources: Vec<ResourceRow>,
     facts: Vec<(&'static str, String)>,
     shown: Option<Shown>,
@@ -107,6 +111,9 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let job_path = format!("/v1/jobs/{}", task.job);
     let (job, waits, proof) = tokio::try_join!(session.get::<JobStatus>(&job_path), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
+    // A leader of an earlier version has no samples.
+    let samples =
+        session.get::<TaskUsage>(&format!("{path}/usage")).await.map_or(Vec::new(), |usage| usage.samples);
     let may_rerun = job.ended
         || (task.ended() && may_rerun_part(&job, &session.get(&format!("{job_path}/stages")).await?));
     let (icon, state) = state_of(&task.state);
@@ -128,6 +135,10 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         command: command_line(&task.command),
         waits,
         timeline,
+        given_up_in: task.disconnected.map(|wait| duration(wait.given_up_at_ms.saturating_sub(now_ms()))),
+        charts: asked
+            .map(|asked| chart::of_attempt(&samples, asked, task.usage.is_some()))
+            .unwrap_or_default(),
         resources: asked.map(|asked| resources::rows(asked, result)).unwrap_or_default(),
         facts: item.into_iter().chain(asked.into_iter().flat_map(resources::facts)).collect(),
         shown: Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()),

@@ -30,7 +30,7 @@ pub fn has_ended(client: &Client) -> bool {
     }
 }
 
-/// Gets a document from a cluster that has answered before, and outlasts a restart of its servers.
+/// Gets a document from a cluster that has answered before, and outlasts any outage of its servers.
 pub async fn get_patiently<T: DeserializeOwned>(
     client: &Client,
     path: &str,
@@ -40,7 +40,7 @@ pub async fn get_patiently<T: DeserializeOwned>(
     loop {
         match client.get(path).await {
             Ok(document) => return Ok(document),
-            Err(error) => again(client, &mut tries, error, output).await?,
+            Err(error) => await_cluster(client, &mut tries, error, output).await?,
         }
     }
 }
@@ -50,6 +50,26 @@ pub async fn again(
     client: &Client,
     tries: &mut u32,
     error: ClientError,
+    output: &Output,
+) -> Result<(), CliError> {
+    pause(client, tries, error, Some(MAX_RETRIES), output).await
+}
+
+/// Like [`again`], for a command that waits for tasks. They go on during an outage, so it waits without a limit.
+pub async fn await_cluster(
+    client: &Client,
+    tries: &mut u32,
+    error: ClientError,
+    output: &Output,
+) -> Result<(), CliError> {
+    pause(client, tries, error, None, output).await
+}
+
+async fn pause(
+    client: &Client,
+    tries: &mut u32,
+    error: ClientError,
+    most: Option<u32>,
     output: &Output,
 ) -> Result<(), CliError> {
     let wait = match error.problem() {
@@ -71,14 +91,15 @@ pub async fn again(
             .then_some(u64::try_from(INTERVAL.as_millis()).unwrap_or(500)),
     };
     let full = error.problem().is_some_and(|problem| problem.code == ErrorCode::DiskFull);
-    *tries += 1;
-    let most = if has_ended(client) { RETRIES_WHEN_ENDED } else { MAX_RETRIES };
+    *tries = tries.saturating_add(1);
+    let most = if has_ended(client) { Some(RETRIES_WHEN_ENDED) } else { most };
     match wait {
-        Some(wait_ms) if *tries <= most && !full => {
+        Some(wait_ms) if most.is_none_or(|most| *tries <= most) && !full => {
             // The client itself announces its retries of requests that a server refused.
             if *tries == SILENT_RETRIES && error.problem().is_none() {
-                let limit_s = INTERVAL.saturating_mul(MAX_RETRIES).as_secs();
-                output.note(&format!("{}; trying again for {limit_s} s", harmless(&error.to_string())));
+                let limit = most.map(|most| format!("for {} s", INTERVAL.saturating_mul(most).as_secs()));
+                let limit = limit.as_deref().unwrap_or("until the cluster answers");
+                output.note(&format!("{}; trying again {limit}", harmless(&error.to_string())));
             }
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             Ok(())

@@ -212,6 +212,9 @@ mod tests {
                 resources: None,
                 running_ms: None,
                 item: None,
+                tolerance_ms: None,
+                disconnected: None,
+                usage: None,
             };
             let stderr = if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() };
             Case { task, stdout: String::new(), stderr }

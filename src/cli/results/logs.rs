@@ -126,8 +126,7 @@ pub async fn print_one_of_many(
     Ok(())
 }
 
-/// Maximum number of retries of a broken stream without new data, and the time before each.
-const STREAM_RETRIES: u32 = 120;
+/// The time before each retry of a broken stream. The task goes on during an outage, so retries have no limit.
 const TAKE_UP_AFTER: Duration = Duration::from_millis(500);
 /// Maximum retries after the local cluster has ended, which only another command starts again.
 const RETRIES_WHEN_ENDED: u32 = 20;
@@ -239,12 +238,13 @@ async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Outpu
         let is_unreachable = matches!(copied, Copied::Broken(ClientError::Unreachable { .. }));
         let was_held = asked.elapsed() >= ACCEPTED_AFTER && !is_unreachable;
         in_vain = if followed == before && !was_held { in_vain + 1 } else { 0 };
-        let most = if has_ended(client) { RETRIES_WHEN_ENDED } else { STREAM_RETRIES };
         match copied {
             Copied::All => return Ok(()),
             // No server has ever answered, so a retry is pointless.
             Copied::Broken(error) if is_unreachable && !in_touch => return Err(error.into()),
-            Copied::Broken(error) if in_vain >= most => return Err(error.into()),
+            Copied::Broken(error) if in_vain >= RETRIES_WHEN_ENDED && has_ended(client) => {
+                return Err(error.into());
+            }
             Copied::Broken(_) => tokio::time::sleep(TAKE_UP_AFTER).await,
             Copied::More => {}
         }

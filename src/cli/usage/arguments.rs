@@ -67,9 +67,9 @@ pub enum Command {
     Server(Box<hosting::ServerArguments>),
     /// Run a worker of a cluster
     ///
-    /// Running tasks outlive this process until its lease ends, a few seconds after its last contact with the
-    /// cluster. A worker that starts in the same directory by then continues them. Before you stop a worker
-    /// permanently, drain it with `grey node drain`.
+    /// Running tasks outlive this process for as long as they have run, up to 10 minutes, or for their `disconnect`.
+    /// A worker that starts in the same directory by then continues them. Before you stop a worker permanently, drain
+    /// it with `grey node drain`.
     #[command(hide = hosting::IS_ABSENT)]
     Worker(Box<hosting::WorkerArguments>),
     /// Create a cluster, add nodes, and manage it

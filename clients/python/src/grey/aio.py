@@ -19,8 +19,10 @@ if TYPE_CHECKING:
         AuditList,
         BlobCreated,
         CancelResponse,
+        ClusterLoad,
         ClusterStatus,
         ContentDeleted,
+        DisconnectSetting,
         EndedTasks,
         EventMessage,
         ExecutionKey,
@@ -32,8 +34,10 @@ if TYPE_CHECKING:
         IssuingKeyCertified,
         IssuingKeyStatus,
         JobCreated,
+        JobProgress,
         JobStages,
         JobStatus,
+        JobUsage,
         JoinTokenCreated,
         JoinTokenList,
         JoinTokenRequest,
@@ -58,9 +62,11 @@ if TYPE_CHECKING:
         SecretStatus,
         ServiceHalfLife,
         TaskExplanation,
+        TaskList,
         TaskRequest,
         TaskResult,
         TaskStatus,
+        TaskUsage,
         TaskVerification,
         TenantRequest,
         TenantStatus,
@@ -230,7 +236,7 @@ class AsyncClient:
         return await self._run(self.client.job, job, wait=wait)
 
     async def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
-        """Wait for the end of a job. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait for the end of a job, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
         return await self._run(self.client.wait_job, job, timeout)
 
     def jobs(
@@ -249,7 +255,7 @@ class AsyncClient:
         return await self._run(self.client.task, task, wait=wait)
 
     async def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
-        """Wait for the end of a task. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait for the end of a task, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
         return await self._run(self.client.wait_task, task, timeout)
 
     def tasks(self, job: str | None = None, *, state: str | None = None) -> AsyncIterator[TaskStatus]:
@@ -441,6 +447,10 @@ class AsyncClient:
         """
         return await self._run(self.client.request_issuing_key)
 
+    async def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
+        """Set the default and the cap of all tasks' tolerance for lost contact."""
+        return await self._run(self.client.set_disconnect, body)
+
     async def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
         """Set the half-life of tenants' past service in their fair shares."""
         return await self._run(self.client.set_service_half_life, body)
@@ -448,6 +458,10 @@ class AsyncClient:
     async def set_isolation(self, body: LeastIsolation) -> LeastIsolation:
         """Set the least sandbox level of all tasks."""
         return await self._run(self.client.set_isolation, body)
+
+    async def get_cluster_load(self) -> ClusterLoad:
+        """Get the load and the queue of the last hour."""
+        return await self._run(self.client.get_cluster_load)
 
     async def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
@@ -512,9 +526,17 @@ class AsyncClient:
         """Get the name, role and tenant of the request's token."""
         return await self._run(self.client.get_identity)
 
+    async def get_job_progress(self, job: str) -> JobProgress:
+        """Get the progress of a job over time, its rate and its remaining time."""
+        return await self._run(self.client.get_job_progress, job)
+
     async def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
         return await self._run(self.client.list_job_stages, job)
+
+    async def get_job_usage(self, job: str) -> JobUsage:
+        """Compare the resources that a job has requested with those that it has used."""
+        return await self._run(self.client.get_job_usage, job)
 
     async def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that no node has used."""
@@ -564,6 +586,13 @@ class AsyncClient:
     async def cordon_node(self, node: str) -> NodeStatus:
         """Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere."""
         return await self._run(self.client.cordon_node, node)
+
+    async def declare_node_off(self, node: str) -> NodeStatus:
+        """Declare a worker's machine off, so that its disconnected tasks run elsewhere.
+
+        If it is not, they run twice at once.
+        """
+        return await self._run(self.client.declare_node_off, node)
 
     async def promote_node(self, node: str) -> NodeStatus:
         """Make a spare server a voter, after it has caught up."""
@@ -620,9 +649,17 @@ class AsyncClient:
         """Submit the job of a schedule now."""
         return await self._run(self.client.run_schedule, schedule, tenant=tenant)
 
+    async def list_busiest_tasks(self) -> TaskList:
+        """List the 20 running tasks that use the most processor time now."""
+        return await self._run(self.client.list_busiest_tasks)
+
     async def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return await self._run(self.client.get_task_exec_key, task, attempt=attempt)
+
+    async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
+        """Get the use of resources by a running or ended attempt over time."""
+        return await self._run(self.client.get_task_usage, task, attempt=attempt)
 
     async def create_tenant(self, body: TenantRequest) -> TenantStatus:
         """Create a tenant."""
@@ -631,6 +668,10 @@ class AsyncClient:
     async def get_tenant(self, tenant: str) -> TenantStatus:
         """Get a tenant."""
         return await self._run(self.client.get_tenant, tenant)
+
+    async def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
+        """Set the default and the cap of a tenant's tolerance for lost contact."""
+        return await self._run(self.client.set_tenant_disconnect, tenant, body)
 
     async def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the least sandbox level of a tenant's tasks."""

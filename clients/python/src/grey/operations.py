@@ -8,6 +8,8 @@ from urllib.parse import quote
 if TYPE_CHECKING:
     from .types import (
         AuditList,
+        ClusterLoad,
+        DisconnectSetting,
         ExecutionKey,
         FeatureLevelRaised,
         Identity,
@@ -15,7 +17,9 @@ if TYPE_CHECKING:
         IssuingKeyCertified,
         IssuingKeyStatus,
         JobCreated,
+        JobProgress,
         JobStages,
+        JobUsage,
         JoinTokenCreated,
         JoinTokenList,
         JoinTokenRequest,
@@ -38,6 +42,8 @@ if TYPE_CHECKING:
         SecretsKeyStatus,
         SecretStatus,
         ServiceHalfLife,
+        TaskList,
+        TaskUsage,
         TenantRequest,
         TenantStatus,
         TokenCreated,
@@ -111,6 +117,10 @@ class Operations:
         """
         return cast("IssuingKeyAsked", self.request("POST", "/v1/cluster/authority/request"))
 
+    def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
+        """Set the default and the cap of all tasks' tolerance for lost contact."""
+        return cast("DisconnectSetting", self.request("POST", "/v1/cluster/disconnect", json=body, repeatable=True))
+
     def set_service_half_life(self, body: ServiceHalfLife) -> ServiceHalfLife:
         """Set the half-life of tenants' past service in their fair shares."""
         return cast("ServiceHalfLife", self.request("POST", "/v1/cluster/half-life", json=body, repeatable=True))
@@ -118,6 +128,10 @@ class Operations:
     def set_isolation(self, body: LeastIsolation) -> LeastIsolation:
         """Set the least sandbox level of all tasks."""
         return cast("LeastIsolation", self.request("POST", "/v1/cluster/isolation", json=body, repeatable=True))
+
+    def get_cluster_load(self) -> ClusterLoad:
+        """Get the load and the queue of the last hour."""
+        return cast("ClusterLoad", self.request("GET", "/v1/cluster/load"))
 
     def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
@@ -182,9 +196,17 @@ class Operations:
         """Get the name, role and tenant of the request's token."""
         return cast("Identity", self.request("GET", "/v1/identity"))
 
+    def get_job_progress(self, job: str) -> JobProgress:
+        """Get the progress of a job over time, its rate and its remaining time."""
+        return cast("JobProgress", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/progress"))
+
     def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
         return cast("JobStages", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/stages"))
+
+    def get_job_usage(self, job: str) -> JobUsage:
+        """Compare the resources that a job has requested with those that it has used."""
+        return cast("JobUsage", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/usage"))
 
     def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that no node has used."""
@@ -234,6 +256,13 @@ class Operations:
     def cordon_node(self, node: str) -> NodeStatus:
         """Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/cordon", repeatable=True))
+
+    def declare_node_off(self, node: str) -> NodeStatus:
+        """Declare a worker's machine off, so that its disconnected tasks run elsewhere.
+
+        If it is not, they run twice at once.
+        """
+        return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/declare-off"))
 
     def promote_node(self, node: str) -> NodeStatus:
         """Make a spare server a voter, after it has caught up."""
@@ -321,11 +350,21 @@ class Operations:
             ),
         )
 
+    def list_busiest_tasks(self) -> TaskList:
+        """List the 20 running tasks that use the most processor time now."""
+        return cast("TaskList", self.request("GET", "/v1/tasks/busiest"))
+
     def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return cast(
             "ExecutionKey",
             self.request("GET", f"/v1/tasks/{quote(task, safe='')}/exec-key", query={"attempt": attempt}),
+        )
+
+    def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
+        """Get the use of resources by a running or ended attempt over time."""
+        return cast(
+            "TaskUsage", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/usage", query={"attempt": attempt})
         )
 
     def create_tenant(self, body: TenantRequest) -> TenantStatus:
@@ -335,6 +374,13 @@ class Operations:
     def get_tenant(self, tenant: str) -> TenantStatus:
         """Get a tenant."""
         return cast("TenantStatus", self.request("GET", f"/v1/tenants/{quote(tenant, safe='')}"))
+
+    def set_tenant_disconnect(self, tenant: str, body: DisconnectSetting) -> TenantStatus:
+        """Set the default and the cap of a tenant's tolerance for lost contact."""
+        return cast(
+            "TenantStatus",
+            self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/disconnect", json=body, repeatable=True),
+        )
 
     def set_tenant_isolation(self, tenant: str, body: LeastIsolation) -> TenantStatus:
         """Set the least sandbox level of a tenant's tasks."""

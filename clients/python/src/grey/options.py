@@ -83,6 +83,8 @@ class Options:
     open_files: int | None = None
     stop_grace: float | str | timedelta | None = None
     """The time between `SIGTERM` and `SIGKILL` when the call is stopped."""
+    disconnect: float | str | timedelta | None = None
+    """The time for which the call goes on after its worker has lost contact with the cluster."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

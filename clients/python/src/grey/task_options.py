@@ -12,6 +12,7 @@ TASK_MEMBERS: dict[str, type] = {
     "count": int,
     "cpu_millicores": int,
     "devices": dict,
+    "disconnect_ms": int,
     "disk_bytes": int,
     "env": dict,
     "executor": str,
@@ -72,3 +73,4 @@ if TYPE_CHECKING:
         processes: int | None
         open_files: int | None
         stop_grace: float | str | timedelta | None
+        disconnect: float | str | timedelta | None

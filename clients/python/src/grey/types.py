@@ -213,6 +213,13 @@ class CancelResponse(TypedDict):
     cancelled: int
 
 
+class ClusterLoad(TypedDict):
+    """The load of the cluster over the last hour, or since the start of the server that answers."""
+
+    # One point every 10 s, oldest first.
+    points: list[LoadPoint]
+
+
 class _ClusterStatus(TypedDict):
     # Index of the last applied entry.
     applied_index: int
@@ -255,6 +262,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     attempts_ended_in_last_minute: int
     backup: BackupStatus | None
     commit_times: CommitTimes | None
+    disconnect: DisconnectSetting | None
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
     issuing_key: IssuingKeyStatus | None
@@ -329,6 +337,26 @@ class DeviceStatus(TypedDict):
     asked_for: int
     # Number of devices.
     count: int
+
+
+class DisconnectSetting(TypedDict):
+    """The tolerance of attempts for lost contact, as an operator sets it for a tenant or for the cluster."""
+
+    # The fixed tolerance of tasks that name none, in milliseconds. With null, a tenant has the cluster's default, and
+    # in a cluster the tolerance is the time that an attempt has run, up to 10 minutes.
+    default_ms: int | None
+    # The cap of every tolerance, in milliseconds; null for none. The lower one of tenant and cluster counts.
+    longest_ms: int | None
+
+
+class DisconnectedAttempt(TypedDict):
+    """An attempt that may still run on a worker without contact. It continues if the worker returns in time."""
+
+    # When the cluster gives it up, so that its task can run elsewhere, in milliseconds since 1970. An outage of the
+    # servers can delay that.
+    given_up_at_ms: int
+    # When the cluster began to wait for it, in milliseconds since 1970.
+    since_ms: int
 
 
 class DueTime(TypedDict):
@@ -480,6 +508,39 @@ class FileStatus(_FileStatus, total=False):
     path_hex: str | None
 
 
+class _GroupUsage(TypedDict):
+    # Their ended attempts that the figures cover. Cancelled and lost ones do not count.
+    attempts: int
+    # The mean number of processors of an attempt, in thousandths.
+    cpu_millicores: UsedAmount
+    # The run time of an attempt, in milliseconds.
+    duration_ms: UsedAmount
+    # The peak memory of an attempt.
+    memory_bytes: UsedAmount
+    # The name of the tasks; empty if they have none, or if the job has more than 50 names.
+    name: str
+    # Those of them that were killed for their memory use.
+    out_of_memory: int
+    # The processors that each task has reserved, in thousandths.
+    requested_cpu_millicores: int
+    # The disk space that each task has reserved.
+    requested_disk_bytes: int
+    # The memory that each task has reserved.
+    requested_memory_bytes: int
+    # The number of these tasks.
+    tasks: int
+
+
+class GroupUsage(_GroupUsage, total=False):
+    """Request and use of the tasks of a job that have the same name and ask for the same."""
+
+    # The processors to request next time, in thousandths; absent without attempts.
+    advised_cpu_millicores: int | None
+    # The memory to request next time; absent without attempts.
+    advised_memory_bytes: int | None
+    disk_bytes: UsedAmount | None
+
+
 class _Identity(TypedDict):
     # Name of the token, or `owner` for requests over the node's own socket.
     name: str
@@ -602,6 +663,20 @@ class JobList(_JobList, total=False):
     next: str | None
 
 
+class _JobProgress(TypedDict):
+    # The points since the job began to run, oldest first. Empty if this server has not watched the job.
+    points: list[ProgressPoint]
+
+
+class JobProgress(_JobProgress, total=False):
+    """The progress of a job over time. A server keeps it in memory, for the newest 1,000 jobs of several tasks."""
+
+    # The time until the end of the job at that rate, in milliseconds; absent for an ended job.
+    remaining_ms: int | None
+    # Tasks that have ended per hour over these points; absent before the first one has ended.
+    tasks_per_hour: int | None
+
+
 class _JobRequest(TypedDict):
     # The tasks, in the order of their ids.
     tasks: list[TaskRequest]
@@ -675,6 +750,17 @@ class JobStatus(_JobStatus, total=False):
     webhook: WebhookStatus | None
 
 
+class JobUsage(TypedDict):
+    """The part of its request that a job has used."""
+
+    # At most 50 groups of tasks, in the order of the job.
+    groups: list[GroupUsage]
+    # Whether groups or attempts are left out, because the job has too many.
+    is_partial: bool
+    # The job.
+    job: str
+
+
 class JoinTokenCreated(TypedDict):
     """A new join token."""
 
@@ -734,6 +820,21 @@ class LeastIsolation(TypedDict):
     """Least sandbox level of tasks. It applies to jobs that are submitted afterwards."""
 
     least: SandboxName | None
+
+
+class LoadPoint(TypedDict):
+    """The load of the cluster at one moment."""
+
+    # The moment, in milliseconds since 1970.
+    at_ms: int
+    # The processors of the reachable workers, in thousandths.
+    capacity_cpu_millicores: int
+    # The processors that running tasks had reserved, in thousandths.
+    reserved_cpu_millicores: int
+    # Tasks that ran.
+    running_tasks: int
+    # Tasks that had not started.
+    waiting_tasks: int
 
 
 class _LoginProvider(TypedDict):
@@ -925,6 +1026,15 @@ class Problem(_Problem, total=False):
     retry_after_ms: int | None
     # Usage of the limit without this request, in the same unit, if known.
     usage: int | None
+
+
+class ProgressPoint(TypedDict):
+    """The ended tasks of a job at one moment."""
+
+    # The moment, in milliseconds since 1970.
+    at_ms: int
+    # Tasks that had completed, failed or been cancelled.
+    ended: int
 
 
 class QuotaLimits(TypedDict, total=False):
@@ -1352,6 +1462,9 @@ class TaskRequest(TypedDict, total=False):
     cpu_millicores: int | None
     # Number of devices of each kind for exclusive use by an attempt. The workers' operators name the kinds.
     devices: dict[str, int]
+    # Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
+    # out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
+    disconnect_ms: int | None
     # Scratch disk in bytes.
     disk_bytes: int | None
     # Environment variables.
@@ -1486,6 +1599,7 @@ class _TaskStatus(TypedDict):
 class TaskStatus(_TaskStatus, total=False):
     """A task."""
 
+    disconnected: DisconnectedAttempt | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
     # Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
@@ -1498,9 +1612,24 @@ class TaskStatus(_TaskStatus, total=False):
     result: TaskResult | None
     # The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
     running_ms: int | None
+    # The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
+    # the lease of 3 s. Lists of tasks do not have it.
+    tolerance_ms: int | None
+    usage: UsageSample | None
     verification: TaskVerification | None
     # The number of the worker that holds the attempt, such as `w3`. It is not the name of its node.
     worker: str | None
+
+
+class TaskUsage(TypedDict):
+    """The use of resources by an attempt over time."""
+
+    # The number of the attempt; 0 before the first one.
+    attempt: int
+    # At most 64 samples over its whole run, oldest first. An attempt of less than about 2 s has none.
+    samples: list[UsageSample]
+    # The task.
+    task: str
 
 
 class _TaskVerification(TypedDict):
@@ -1636,6 +1765,7 @@ class _TenantStatus(TypedDict):
 class TenantStatus(_TenantStatus, total=False):
     """A tenant."""
 
+    disconnect: DisconnectSetting | None
     least_isolation: SandboxName | None
     # The tenant's quota.
     quota: TenantQuota
@@ -1823,6 +1953,30 @@ class UsageRow(_UsageRow, total=False):
     cost_micros: int | None
     # The day in UTC, the value of the label, or the submitter. Absent without `by`.
     group: str | None
+
+
+class UsageSample(TypedDict):
+    """The use of resources at one moment of an attempt. Workers do not sign it."""
+
+    # The time since the start of the attempt, in milliseconds.
+    age_ms: int
+    # The mean number of processors since the sample before, in thousandths.
+    cpu_millicores: int
+    # Processor time since the start, in microseconds.
+    cpu_time_us: int
+    # The size of its files on the worker's disk, likewise.
+    disk_bytes: int
+    # Memory without cached files; in a series, the most since the sample before.
+    memory_bytes: int
+
+
+class UsedAmount(TypedDict):
+    """The middle and the highest of some amounts."""
+
+    # The highest amount.
+    highest: int
+    # Half of the amounts are at most this one.
+    median: int
 
 
 class VerdictCounts(TypedDict):

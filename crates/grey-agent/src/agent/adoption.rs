@@ -9,6 +9,7 @@ use grey_core::{AttemptId, JobId, Stage, TaskId, TaskSpec};
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::contact::Age;
 use super::{Agent, Held, HeldPhase, Output, Start};
 use crate::contexts::GroupContext;
 use crate::executor::Adoptable;
@@ -100,7 +101,7 @@ impl Agent {
     }
 
     fn adopt_one(&mut self, one: &Adoptable, recovered: Recovered) {
-        let Adoptable { attempt, timeout_ms, .. } = *one;
+        let Adoptable { attempt, timeout_ms, age_ms, .. } = *one;
         let known = self.contexts.get(recovered.group);
         let context = match known.filter(|context| context.exec_key == recovered.exec_key) {
             Some(context) => context,
@@ -136,6 +137,7 @@ impl Agent {
             timeout_ms,
             devices: recovered.devices,
             phase: HeldPhase::Running,
+            age: Some(Age::of_adopted(self.now_us, age_ms)),
         };
         self.held.insert(attempt, held);
     }

@@ -40,6 +40,7 @@ fn options(incarnation: u64) -> AgentOptions {
         },
         name: "host".to_owned(),
         incarnation,
+        is_successor: true,
         capacity: Resources { cpu_millicores: 2_000, memory_bytes: 1 << 30, disk_bytes: 0 },
         sandbox: SandboxLevel::PidNamespace,
         task_options: Vec::new(),
@@ -231,11 +232,14 @@ impl TestCluster {
                     self.running.retain(|running| *running != attempt);
                     let outcome = match reason {
                         StopReason::Cancelled => Outcome::Cancelled,
-                        StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
+                        StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
+                            Outcome::Infrastructure
+                        }
                     };
                     self.agent.finished(attempt, result(outcome), USAGE);
                 }
                 Output::ChangeTimeout(attempt, timeout_ms) => self.timeouts.push((attempt, timeout_ms)),
+                Output::Tolerate(..) => {}
                 Output::Persist(changes) => {
                     for (key, value) in changes {
                         match value {
@@ -363,6 +367,7 @@ fn restarted_worker_adopts_running_attempts_and_results_count_once() {
         attempt: *attempt,
         record: cluster.starts[attempt].record.clone(),
         timeout_ms: 77,
+        age_ms: 0,
     };
     let mut found: Vec<Adoptable> = running.iter().map(found).collect();
     assert!(found.iter().all(|one| !one.record.is_empty()));
@@ -400,8 +405,8 @@ fn adopted_attempt_keeps_its_devices_and_unknown_one_is_released() {
     let first = cluster.running[0];
     let record = cluster.starts[&first].record.clone();
     let found = [
-        Adoptable { attempt: first, record: record.clone(), timeout_ms: 9 },
-        Adoptable { attempt: AttemptId { epoch: Epoch(9), ..first }, record, timeout_ms: 9 },
+        Adoptable { attempt: first, record: record.clone(), timeout_ms: 9, age_ms: 0 },
+        Adoptable { attempt: AttemptId { epoch: Epoch(9), ..first }, record, timeout_ms: 9, age_ms: 0 },
     ];
     cluster.agent = Agent::new(leased(2), key(), [], &found).unwrap();
     cluster.running.clear();
@@ -496,7 +501,7 @@ fn worker_registers_again_when_supported_options_change() {
     agent.understands(vec![1, 2]);
     assert!(agent.is_down());
     agent.announce();
-    let announces = |output| matches!(output, Output::Send(FromWorker::Register(body)) if body.options == [1, 2, SIGNS_V2_TAG]);
+    let announces = |output| matches!(output, Output::Send(FromWorker::Register(body)) if body.options == [1, 2, SIGNS_V2_TAG, grey_core::SUCCESSOR_TAG]);
     assert!(agent.outputs().any(announces));
 }
 

@@ -13,10 +13,13 @@ use crate::types::access::{
     WidestNetwork,
 };
 use crate::types::audit::{AuditEntry, AuditList};
-use crate::types::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
-use crate::types::backup::BackupStatus;
 use crate::types::blobs::{BlobCreated, BlobQuery, BlobsMissing};
+use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
+use crate::types::cluster::backup::BackupStatus;
+use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
+use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
@@ -29,11 +32,13 @@ use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskReso
 use crate::types::proof::ExecutionKey;
 use crate::types::quota::{QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
 use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+use crate::types::samples::{
+    ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
+    UsedAmount,
+};
 use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-use crate::types::servers::{ReplicationStatus, ServerStatus};
 use crate::types::surroundings::{MountRequest, TreeRequest};
-use crate::types::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
 };
@@ -134,6 +139,10 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get("/v1/jobs/{id}", Right::ReadWork, "Get a job").query(&[WAIT]).gives("JobStatus").named("get_job"),
     get("/v1/jobs/{id}/stages", Right::ReadWork, "List the stages of a job, and which of them wait for others")
         .gives("JobStages").named("list_job_stages"),
+    get("/v1/jobs/{id}/usage", Right::ReadWork, "Compare the resources that a job has requested with those that it has used")
+        .gives("JobUsage").named("get_job_usage"),
+    get("/v1/jobs/{id}/progress", Right::ReadWork, "Get the progress of a job over time, its rate and its remaining time")
+        .gives("JobProgress").named("get_job_progress"),
     get("/v1/jobs/{id}/tasks", Right::ReadWork, "List the tasks of a job")
         .query(&[
             ("from", "only tasks from this one on"),
@@ -190,6 +199,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get("/v1/tasks/{id}/outputs/{number}", Right::ReadWork, "Download an output file, by its number in the result")
         .query(&[("offset", "first byte"), ATTEMPT])
         .gives("application/octet-stream").named("get_task_output"),
+    get("/v1/tasks/{id}/usage", Right::ReadWork, "Get the use of resources by a running or ended attempt over time")
+        .query(&[ATTEMPT])
+        .gives("TaskUsage").named("get_task_usage"),
+    get("/v1/tasks/busiest", Right::ReadWork, "List the 20 running tasks that use the most processor time now")
+        .gives("TaskList").named("list_busiest_tasks"),
     get("/v1/tasks/{id}/proof", Right::ReadWork, "Get the proof of an attempt, for `grey verify`")
         .query(&[ATTEMPT])
         .gives("application/vnd.grey.proof.v1+json").named("get_task_proof"),
@@ -223,7 +237,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post(
         "/v1/tasks/{id}/exec",
         Right::ChangeWork,
-        "Run a program inside of a running task. Request and response are streams of frames",
+        "Run a program inside of a running task, or connect to one of its ports. Request and response are streams of frames",
     )
     .takes("application/octet-stream")
     .gives("application/octet-stream").named("exec_in_task"),
@@ -266,6 +280,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .takes("WidestNetwork")
     .gives("TenantStatus").named("set_tenant_network"),
+    post("/v1/tenants/{name}/disconnect", Right::ChangeTenants, "Set the default and the cap of a tenant's tolerance for lost contact")
+        .takes("DisconnectSetting")
+        .gives("TenantStatus").named("set_tenant_disconnect"),
     post("/v1/tenants/{name}/resume", Right::ChangeTenants, "Resume a suspended tenant")
         .gives("TenantStatus").named("resume_tenant"),
     get("/v1/tenants/{name}/secrets", Right::ChangeWork, "List the secrets of a tenant, without their values")
@@ -396,6 +413,12 @@ pub const ENDPOINTS: &[Endpoint] = &[
         "End a worker's quarantine or probation, and forget earlier ones",
     )
     .gives("NodeStatus").named("release_node"),
+    post(
+        "/v1/nodes/{id}/declare-off",
+        Right::ChangeNodes,
+        "Declare a worker's machine off, so that its disconnected tasks run elsewhere. If it is not, they run twice at once",
+    )
+    .gives("NodeStatus").named("declare_node_off"),
     post("/v1/nodes/{id}/remove", Right::ChangeNodes, "Remove a node from the cluster").gives("NodeStatus").named("remove_node"),
     post("/v1/nodes/{id}/promote", Right::ChangeNodes, "Make a spare server a voter, after it has caught up")
         .gives("NodeStatus").named("promote_node"),
@@ -435,6 +458,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/cluster/network", Right::ChangeNodes, "Set the widest network of tenants without a setting of their own")
         .takes("WidestNetwork")
         .gives("WidestNetwork").named("set_network"),
+    post("/v1/cluster/disconnect", Right::ChangeNodes, "Set the default and the cap of all tasks' tolerance for lost contact")
+        .takes("DisconnectSetting")
+        .gives("DisconnectSetting").named("set_disconnect"),
+    get("/v1/cluster/load", Right::ReadCluster, "Get the load and the queue of the last hour")
+        .gives("ClusterLoad").named("get_cluster_load"),
     get("/v1/cluster/retention", Right::ReadCluster, "Get the retention times")
         .gives("RetentionTimes").named("get_retention"),
     post("/v1/cluster/retention", Right::ChangeNodes, "Change retention times. Omitted ones stay")
@@ -606,6 +634,17 @@ impl Endpoint {
     LeastIsolation,
     WidestNetwork,
     QuotaLimits,
+    DisconnectSetting,
+    DisconnectedAttempt,
+    ClusterLoad,
+    GroupUsage,
+    JobProgress,
+    JobUsage,
+    LoadPoint,
+    ProgressPoint,
+    TaskUsage,
+    UsageSample,
+    UsedAmount,
     QuotaRequest,
     ServiceHalfLife,
     SubmissionRate,

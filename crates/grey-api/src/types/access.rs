@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::cluster::servers::ReplicationStatus;
+use super::cluster::trust::NodeAppraisalStatus;
+use super::disconnect::DisconnectSetting;
 use super::quota::{QuotaRequest, TenantQuota};
 use super::retention::StoredContent;
-use super::servers::ReplicationStatus;
-use super::trust::NodeAppraisalStatus;
 use super::words::{
     ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
 };
@@ -137,6 +138,9 @@ pub struct TenantStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<NetworkName>)]
     pub widest_network: Option<String>,
+    /// The default and the cap of the tolerance for lost contact, if one of them is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disconnect: Option<DisconnectSetting>,
 }
 
 impl TenantStatus {
@@ -269,7 +273,7 @@ pub struct JoinTokenList {
 }
 
 /// A node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
     /// Its identity: the digest of its key.
     pub id: String,

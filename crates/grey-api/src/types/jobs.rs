@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::disconnect::DisconnectedAttempt;
 use super::page::TaskResources;
+use super::samples::UsageSample;
 use super::surroundings::{MountRequest, TreeRequest};
 use super::verification::{TaskVerification, VerdictCounts};
 use super::webhooks::WebhookStatus;
@@ -182,6 +184,11 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 600_000)]
     pub stop_grace_ms: Option<u64>,
+    /// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
+    /// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 2_592_000_000_i64)]
+    pub disconnect_ms: Option<u64>,
     /// The most that an attempt may write, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 1_099_511_627_776_i64)]
@@ -450,6 +457,16 @@ pub struct TaskStatus {
     /// The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_ms: Option<u64>,
+    /// The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is the
+    /// lease of 3 s. Lists of tasks do not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerance_ms: Option<u64>,
+    /// Present while the cluster waits for an attempt whose worker has lost contact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disconnected: Option<DisconnectedAttempt>,
+    /// The latest sample of its running attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<UsageSample>,
 }
 
 impl TaskStatus {

@@ -3,10 +3,9 @@
 
 pub(crate) mod access;
 pub(crate) mod audit;
-pub(crate) mod authority;
-pub(crate) mod backup;
 pub(crate) mod blobs;
 pub(crate) mod cluster;
+pub(crate) mod disconnect;
 pub(crate) mod ended;
 pub(crate) mod jobs;
 pub(crate) mod login;
@@ -14,11 +13,10 @@ pub(crate) mod page;
 pub(crate) mod proof;
 pub(crate) mod quota;
 pub(crate) mod retention;
+pub(crate) mod samples;
 pub(crate) mod schedules;
 pub(crate) mod secrets;
-pub(crate) mod servers;
 pub(crate) mod surroundings;
-pub(crate) mod trust;
 pub(crate) mod usage;
 pub(crate) mod verification;
 pub(crate) mod webhooks;

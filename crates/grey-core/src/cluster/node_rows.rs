@@ -96,7 +96,8 @@ impl State {
 
     /// The identity of a lost worker whose node a recovery has removed.
     pub(crate) fn worker_without_node(&self) -> Option<Digest> {
-        let lost = self.workers.values().filter(|worker| worker.presence == Presence::Lost);
+        let lost =
+            self.workers.values().filter(|worker| worker.presence == Presence::Lost && worker.held == 0);
         lost.map(|worker| worker.node).find(|node| self.node(node).is_none())
     }
 
@@ -109,7 +110,8 @@ impl State {
         {
             return None;
         }
-        let lost = self.workers.values().filter(|worker| worker.presence == Presence::Lost);
+        let lost =
+            self.workers.values().filter(|worker| worker.presence == Presence::Lost && worker.held == 0);
         let mut nodes = lost.filter_map(|worker| self.node(&worker.node));
         nodes.find(|row| row.standing == NodeStanding::Admitted).map(|row| row.node)
     }

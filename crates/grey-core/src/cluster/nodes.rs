@@ -343,8 +343,8 @@ impl Transaction<'_> {
             && body.standing != NodeStanding::Admitted;
         row.standing = body.standing;
         let tier = if body.standing == NodeStanding::Admitted { row.tier } else { Tier::Blocked };
-        // A worker that leaves or is blocked gets no new tasks. Its running attempts end by themselves or with its
-        // lease.
+        // A worker that leaves or is blocked gets no new tasks. Its running attempts end by themselves or with their
+        // tolerance.
         if let Some(worker) = self.worker_of(&body.node) {
             worker.tier = tier;
         }

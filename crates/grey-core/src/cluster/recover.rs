@@ -1,7 +1,5 @@
 //! Recovery of a cluster with a single server.
 
-use std::collections::BTreeSet;
-
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -111,23 +109,16 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Returns the tasks of all workers to the queue.
+    /// Returns the tasks of all workers to the queue, or begins to wait for them.
     fn lose_all_workers(&mut self) -> Result<(), Stop> {
         let live = self.rows.base.live.iter().filter(|(_, live)| live.phase.worker().is_some());
         let held: Vec<AttemptId> =
             live.map(|(task, live)| AttemptId { task: *task, epoch: live.epoch }).collect();
-        let mut jobs = BTreeSet::new();
-        for attempt in held {
-            jobs.insert(self.lose_held(attempt)?);
-        }
+        let jobs = self.lose_or_disconnect(held, limits::FORMER_LEASE_MS)?;
         for worker in self.rows.base.workers.keys().copied().collect::<Vec<WorkerId>>() {
             let row = self.worker_mut(worker)?;
             (row.presence, row.tier, row.cordoned) = (Presence::Lost, Tier::Blocked, false);
         }
-        for job in jobs {
-            let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
-            self.end_job_if_done(job, wall_ms)?;
-        }
-        Ok(())
+        self.end_jobs_after_loss(jobs)
     }
 }

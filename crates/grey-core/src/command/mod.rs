@@ -48,6 +48,8 @@ declare_commands! {
         CreateLoginToken(Box) = 71, since AUTOMATION_LEVEL => create_login_token;
         ReplaceSecretsKey = 82, since AUTOMATION_LEVEL => replace_secrets_key;
         FinishSecretsKey = 84, since AUTOMATION_LEVEL => finish_secrets_key;
+        SetDisconnect = 85, since TOLERANCE_LEVEL => set_disconnect;
+        DeclareOff = 86, since TOLERANCE_LEVEL => declare_off;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -72,5 +74,8 @@ declare_commands! {
         SkipRuns = 65, since AUTOMATION_LEVEL => skip_runs;
         RecordWebhooks = 70, since AUTOMATION_LEVEL => record_webhooks;
         ReencryptSecrets = 83, since AUTOMATION_LEVEL => reencrypt_secrets;
+        ExtendLease = 87, since TOLERANCE_LEVEL => extend_lease;
+        CountWait = 88, since TOLERANCE_LEVEL => count_wait;
+        RecordSeries = 89, since USAGE_LEVEL => record_series;
     }
 }

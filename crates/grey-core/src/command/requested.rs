@@ -22,7 +22,8 @@ impl Requested {
 impl Command {
     /// Whether the entry has the requester: for the audit record, or for the end of a job that loses its last attempt.
     pub fn needs_requester(&self) -> bool {
-        self.is_audited() || matches!(self, Command::LoseWorker(_) | Command::RegisterWorker(_))
+        self.is_audited()
+            || matches!(self, Command::LoseWorker(_) | Command::RegisterWorker(_) | Command::CountWait(_))
     }
 
     /// The command with its requester, if it needs one.

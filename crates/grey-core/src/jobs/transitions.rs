@@ -90,6 +90,10 @@ impl Transaction<'_> {
         let row = self.worker_mut(worker)?;
         row.release(&spec).ok_or(Stop::Bug("a worker's charge fell below zero"))?;
         self.executor_released(worker, spec.executor, task);
+        if self.rows.tolerances.contains(&task) {
+            self.rows.tolerances.remove(&task);
+            self.end_wait(worker, task);
+        }
         let row = self.tenant_mut(tenant)?;
         take(&mut row.held_tasks, 1, "a tenant's held tasks fell below zero")?;
         row.usage = row.usage.checked_sub(&resources).ok_or(Stop::Bug("a tenant's usage fell below zero"))?;

@@ -128,6 +128,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.stop_grace_ms.is_some_and(|grace_ms| grace_ms > limits::STOP_GRACE_MS) {
         return refuse("stop_grace_ms", "is too long", limits::STOP_GRACE_MS);
     }
+    if spec.options.disconnect_ms > Some(limits::DISCONNECT_MS) {
+        return refuse("disconnect_ms", "is too long", limits::DISCONNECT_MS);
+    }
     if spec.options.reexecutions.is_some_and(|count| count == 0 || usize::from(count) > limits::REEXECUTIONS)
     {
         return refuse("verify", "demands no re-execution or too many", limits::REEXECUTIONS as u64);

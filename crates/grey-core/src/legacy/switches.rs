@@ -110,4 +110,6 @@ old_rules! {
     keeps_expired_charge: below 33;
     /// Service that a tenant got while nobody waited is a debt to a tenant that comes later.
     owes_for_idle_use: below 34;
+    /// An attempt that its worker has ended for lack of contact uses a retry, and counts against the worker.
+    blames_expired_leases: below 35;
 }

@@ -174,6 +174,16 @@ pub struct AttemptResult {
 }
 
 impl AttemptResult {
+    /// The start of the message of an attempt that its worker has ended for lack of contact. Workers of all releases
+    /// write it.
+    pub const LEASE_EXPIRED: &str = "the worker's lease expired";
+
+    /// Whether the worker has ended the attempt because no leader answered. If the cluster still holds the attempt, no
+    /// leader has missed the worker either: the servers were away, and neither task nor worker is at fault.
+    pub fn is_lease_expiry(&self) -> bool {
+        self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::LEASE_EXPIRED)
+    }
+
     /// The blobs among its streams and its files, streams first; `true` for a stream.
     pub fn blobs(&self) -> impl Iterator<Item = (bool, BlobReference)> + '_ {
         let streams = [&self.stdout, &self.stderr].into_iter().map(|content| (true, content));

@@ -10,6 +10,7 @@ use super::history::{Counts, HistoryRecord};
 use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId};
 use super::rejection::Rejection;
 use super::task::{Stage, TaskSpec};
+use super::tolerance::Tolerance;
 
 /// Attempts that are assigned to a worker, with the data that it needs to run them and to sign their statements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +83,12 @@ pub enum Effect {
         attempts: Vec<AttemptId>,
         /// The new timeout, in milliseconds.
         timeout_ms: u64,
+    },
+    /// Send the tolerances of attempts to the worker. Leader only.
+    Tolerate {
+        /// The worker that holds the attempts.
+        worker: WorkerId,
+        tolerances: Vec<(AttemptId, Tolerance)>,
     },
     /// Store a record. Every replica.
     History(HistoryRecord),

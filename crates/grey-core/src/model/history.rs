@@ -6,8 +6,10 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
+use super::attempt::AttemptId;
 use super::attempt::Finished;
 use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
+use super::series::Series;
 use super::statement::StatementVersion;
 use super::task::{Broken, ExecutorKind, Flow, Stage, TaskSpec};
 
@@ -171,6 +173,14 @@ pub enum HistoryRecord {
     Flow(JobId, Box<FlowRecord>),
     Audit(Box<AuditLeaf>),
     Lost(TaskId, LostAttempt),
+    Series(AttemptId, SeriesRecord),
+}
+
+/// The use of resources by an attempt that has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesRecord {
+    pub job: JobId,
+    pub series: Series,
 }
 
 /// The last attempt of a task, if it was lost. Such an attempt usually has no report.

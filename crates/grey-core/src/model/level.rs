@@ -110,3 +110,9 @@ pub(crate) const POOL_LEVEL: u16 = 31;
 
 /// Introduces parts of arrays, with which a rerun selects more tasks than a submission can list.
 pub const ARRAY_PART_LEVEL: u16 = 34;
+
+/// Introduces attempts that outlive the lease of their worker.
+pub const TOLERANCE_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces series of the resources that attempts use, and thread pools of the size of their task.
+pub const USAGE_LEVEL: u16 = OPEN_LEVEL;

@@ -282,7 +282,25 @@ pub const NONCE_KEPT_MS: u64 = 10 * 60 * 1_000;
 /// Expired tokens and nonces that an entry removes at most.
 pub const IDENTITIES_SWEPT: usize = 256;
 
-/// The longest time for which a worker's incarnation runs attempts after the next one has registered, in milliseconds.
+/// Samples in the series of an attempt.
+pub const SERIES_SAMPLES: usize = 64;
+
+/// Series in one message of a worker.
+pub const SERIES_PER_MESSAGE: usize = 256;
+
+/// The lease of a worker, and so the shortest tolerance of an attempt for lost contact, in milliseconds.
+pub const LEASE_MS: u64 = 3_000;
+
+/// The longest tolerance for lost contact that grows with the age of an attempt: 10 minutes, in milliseconds.
+pub const GROWN_TOLERANCE_MS: u64 = 10 * 60 * 1_000;
+
+/// The longest fixed tolerance for lost contact: 30 days, in milliseconds.
+pub const DISCONNECT_MS: u64 = TIMEOUT_MS;
+
+/// The longest time between `SIGTERM` and `SIGKILL` at the end of a tolerance, in milliseconds.
+pub const DISCONNECT_GRACE_MS: u64 = 30_000;
+
+/// The longest lease of a worker's incarnation after the next one has registered, in milliseconds.
 pub const FORMER_LEASE_MS: u64 = 5_000;
 
 /// Job and task numbers that are skipped when a cluster continues without a part of its log.
@@ -314,6 +332,9 @@ pub const WORKER_SLOTS: u32 = 16_384;
 
 /// Task options that a worker may announce.
 pub const WORKER_OPTIONS: usize = 1_024;
+
+/// The time between `SIGTERM` and `SIGKILL` for a task that names none, in milliseconds.
+pub const DEFAULT_STOP_GRACE_MS: u64 = 2_000;
 
 /// The longest time between `SIGTERM` and `SIGKILL` for an attempt: 10 minutes, in milliseconds.
 pub const STOP_GRACE_MS: u64 = 10 * 60 * 1_000;

@@ -13,6 +13,7 @@ impl State {
         self.check_groups(&mut sums)?;
         self.check_jobs(&sums)?;
         self.check_workers(&sums)?;
+        self.check_disconnections()?;
         self.check_flows()?;
         self.check_cluster_rows()?;
         self.check_services()?;

@@ -27,15 +27,15 @@ use crate::cluster::{Drafts, Meta};
 use crate::content::{DeletedContent, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{Dependents, EndedJob, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress};
-use crate::model::{Flow, JobId, KeyId, TaskId, TaskSpec, TenantId, WorkerId, decode_whole};
+use crate::model::{Flow, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole};
 use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
 use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
 use crate::secrets::SecretRow;
 use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Stored, Table, encode_row};
-use crate::tenants::Tenant;
+use crate::tenants::{DisconnectSetting, Tenant};
 use crate::verification::{RequestedVerification, Verification, VerifiedJob};
 use crate::webhooks::{WebhookIndex, WebhookRow};
-use crate::workers::{CapacityIndex, Totals, Worker, WorkerBreakers};
+use crate::workers::{CapacityIndex, Disconnection, Totals, Worker, WorkerBreakers};
 
 /// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
 /// read the feature level.
@@ -85,6 +85,11 @@ declare::declare_state! {
         schedules: KeyedTable<KeyId, Arc<Schedule>, ScheduleBytes> = 54;
         schedule_progress: KeyedTable<KeyId, ScheduleProgress, DueSchedules> = 55;
         webhooks: KeyedTable<JobId, WebhookRow, WebhookIndex> = 56;
+        /// The tolerances of attempts that may outlive the lease of their worker.
+        tolerances: Table<TaskId, Tolerance> = 57;
+        disconnections: Table<WorkerId, Disconnection> = 58;
+        /// Number 0 is the cluster's.
+        disconnect_settings: Table<TenantId, DisconnectSetting> = 59;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

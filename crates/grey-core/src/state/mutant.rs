@@ -29,6 +29,8 @@ pub enum Mutant {
     RunRevoked,
     /// A worker continues after its lease has expired.
     OutliveLease,
+    /// The leader waits half as long as the tolerance of a disconnected attempt.
+    WaitTooBriefly,
     /// A server answers reads at once, without confirming that it is the leader.
     ReadWithoutQuorum,
     /// A suspended tenant can submit.

@@ -1,11 +1,13 @@
 //! Tenants and their settings.
 
 mod apply;
+mod disconnect;
 mod isolation;
 mod network;
 mod rows;
 
 pub use apply::*;
+pub use disconnect::*;
 pub use isolation::*;
 pub use network::*;
 pub use rows::*;

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::register::RegisterWorker;
 use super::report::Report;
 use super::revoke::Revoked;
-use crate::model::{Assignment, AttemptId, WorkerId};
+use super::series::WorkerSeries;
+use super::tolerance::ExtendLease;
+use crate::model::{Assignment, AttemptId, Tolerance, WorkerId};
 
 /// The reason why a worker offers no slots. It stands among the tags of the worker's task options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +62,12 @@ pub enum FromWorker {
     /// incarnation.
     Revoked(Revoked),
     Heartbeat(Heartbeat),
+    /// Only after [`WorkerMessage::OfferTolerances`]. The worker repeats it until it gets an answer.
+    Extend(ExtendLease),
+    /// Further samples of running attempts. Only after [`WorkerMessage::OfferSamples`], as the next one.
+    Samples(WorkerSeries),
+    /// The series of attempts whose report follows.
+    Series(WorkerSeries),
 }
 
 /// A message of the leader to a worker.
@@ -103,6 +111,14 @@ pub enum WorkerMessage {
     /// Sign statements of version 2 until the session ends. Only for workers that announced
     /// [`crate::SIGNS_V2_TAG`].
     SignVersion2,
+    /// The worker may ask for tolerances until the session ends. Only for workers that announced
+    /// [`crate::TOLERANCE_TAG`].
+    OfferTolerances,
+    /// Attempts may outlive the lease.
+    Tolerate(Vec<(AttemptId, Tolerance)>),
+    /// The worker may send samples and series until the session ends. Only for workers that announced
+    /// [`crate::SAMPLES_TAG`].
+    OfferSamples,
 }
 
 /// The cluster's answer to a report.

@@ -2,6 +2,7 @@
 
 mod breaker;
 mod capacity_index;
+mod disconnection;
 mod messages;
 mod place;
 mod presence;
@@ -11,9 +12,12 @@ mod report;
 mod report_check;
 mod revoke;
 mod rows;
+mod series;
+mod tolerance;
 
 pub use breaker::*;
 pub(crate) use capacity_index::*;
+pub use disconnection::*;
 pub use messages::*;
 pub use place::*;
 pub use presence::*;
@@ -23,3 +27,5 @@ pub use report::*;
 pub use report_check::*;
 pub use revoke::*;
 pub use rows::*;
+pub use series::*;
+pub use tolerance::*;

@@ -91,7 +91,7 @@ impl Transaction<'_> {
             group: group_id,
             tenant: tenant_name,
             timeout_ms: timeout_ms.unwrap_or(spec.timeout_ms),
-            spec: spec.for_worker(),
+            spec: spec.for_worker(self.announced_by(placement.worker)),
             stage,
             term: self.term,
             index: self.index,

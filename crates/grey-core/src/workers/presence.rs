@@ -1,7 +1,5 @@
 //! Workers without heartbeats. They are suspected first, and lost once their lease has expired.
 
-use std::collections::BTreeSet;
-
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +20,8 @@ pub struct SuspectWorker {
     pub suspected: bool,
 }
 
-/// Declares a worker lost. Its lease has expired, so it runs nothing any more. Its tasks return to the queue and get a
-/// new epoch.
+/// Declares a worker lost. Its lease has expired, so it runs only attempts with a tolerance. Its other tasks return to
+/// the queue and get a new epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoseWorker {
     pub worker: WorkerId,
@@ -67,7 +65,12 @@ impl Transaction<'_> {
         if row.presence == Presence::Lost { Err(Rejection::WorkerLost(worker)) } else { Ok(()) }
     }
 
-    fn check_life(&self, worker: WorkerId, incarnation: u64, session: u64) -> Result<(), Rejection> {
+    pub(crate) fn check_life(
+        &self,
+        worker: WorkerId,
+        incarnation: u64,
+        session: u64,
+    ) -> Result<(), Rejection> {
         let row = self.rows.workers.get(&worker).ok_or(Rejection::UnknownWorker(worker))?;
         if row.incarnation != incarnation {
             let present = row.incarnation;
@@ -144,7 +147,7 @@ impl Transaction<'_> {
         others.any(|(_, row)| row.presence == Presence::Present && !row.is_suspect())
     }
 
-    /// Returns all tasks of a lost worker to the queue.
+    /// Returns the tasks of a lost worker to the queue, or begins to wait for them.
     pub(crate) fn lose_worker(&mut self, body: LoseWorker) -> Result<Answer, Stop> {
         self.check_life(body.worker, body.incarnation, body.session)?;
         let worker = body.worker;
@@ -159,19 +162,13 @@ impl Transaction<'_> {
         let was_drained = !self.old_rules().penalises_drained_workers()
             && held.is_empty()
             && self.rows.workers.get(&worker).is_some_and(|row| row.slots == 0);
-        let mut jobs = BTreeSet::new();
-        for attempt in held {
-            jobs.insert(self.lose_held(attempt)?);
-        }
+        let jobs = self.lose_or_disconnect(held, 0)?;
         self.worker_mut(worker)?.presence = Presence::Lost;
         self.judge(worker, HealthEvent::Suspected)?;
         if self.old_rules().penalises_every_loss() || !was_drained && self.is_another_heard(worker) {
             self.judge(worker, HealthEvent::Failed)?;
         }
-        for job in jobs {
-            let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
-            self.end_job_if_done(job, wall_ms)?;
-        }
+        self.end_jobs_after_loss(jobs)?;
         Ok(Answer::Done)
     }
 
@@ -208,7 +205,8 @@ impl Transaction<'_> {
         let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;
         let timeout_ms = changed_ms.unwrap_or(spec.timeout_ms);
         self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
-        if self.old_rules().penalises_only_worker() || self.is_another_heard(worker) {
+        let is_heard = !self.is_disconnected(worker, task);
+        if is_heard && (self.old_rules().penalises_only_worker() || self.is_another_heard(worker)) {
             self.judge(worker, HealthEvent::Failed)?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
     Answer, Assignment, AttemptId, Devices, Effect, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, Rejection,
-    Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
+    Resources, SUCCESSOR_TAG, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -112,8 +112,10 @@ impl Transaction<'_> {
     /// again those that may not have reached it, and returns those that the worker must stop.
     fn reconcile(&mut self, worker: WorkerId, body: &RegisterWorker) -> Result<Vec<AttemptId>, Stop> {
         let holding: BTreeSet<AttemptId> = body.holding.iter().copied().collect();
-        let same_life =
-            self.rows.base.workers.get(&worker).is_some_and(|row| row.incarnation == body.incarnation);
+        let before = self.rows.base.workers.get(&worker);
+        let former = before.map_or(body.incarnation, |row| row.incarnation);
+        let same_life = former == body.incarnation;
+        let is_successor = body.options.contains(&SUCCESSOR_TAG);
         let held: Vec<(TaskId, LiveTask)> = self
             .rows
             .base
@@ -135,12 +137,18 @@ impl Transaction<'_> {
         for (task, live) in held {
             let attempt = AttemptId { task, epoch: live.epoch };
             known.insert(attempt);
+            let disconnected = self.disconnected(worker, task);
+            let holder = disconnected.map_or(former, |disconnected| disconnected.incarnation);
+            let is_gone = holder == body.incarnation || (is_successor && holder == former);
             if holding.contains(&attempt) {
+                self.end_wait(worker, task);
                 if matches!(live.phase, Phase::Stopping { .. }) {
                     self.effects.push(Effect::Stop { worker, attempt });
                 } else if let Some(timeout_ms) = live.timeout_ms {
                     self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
                 }
+            } else if !is_gone && self.disconnect(worker, task, holder, limits::FORMER_LEASE_MS) {
+                // A copy of the worker's disk has started, and the original may run the attempt.
             } else if same_life && matches!(live.phase, Phase::Assigned { .. }) {
                 self.assign_again(worker, attempt, &live)?;
             } else {
@@ -148,6 +156,8 @@ impl Transaction<'_> {
                 if self.rows.base.mutant == Some(crate::Mutant::ForgetRetirement) {
                     continue;
                 }
+                // The lease of a disconnected attempt has ended.
+                let waiting = if disconnected.is_some() { Phase::Ready } else { waiting };
                 let job = self.lose_held_until(attempt, waiting)?;
                 let wall_ms = self.rows.jobs.get(&job).map_or(0, |job| job.info.created_at_ms);
                 self.end_job_if_done(job, wall_ms)?;
@@ -174,7 +184,7 @@ impl Transaction<'_> {
             job,
             group: live.group,
             tenant,
-            spec: spec.for_worker(),
+            spec: spec.for_worker(self.announced_by(worker)),
             stage,
             timeout_ms,
             term: live.assigned_term,

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, Effect, Event, EventKind, ExecutorKind, FULL_ISOLATION_LEVEL,
-    Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome, Rejection, ReportRecord, ReportedRun,
-    RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId,
-    TaskRange, WorkerId, limits, report_digest,
+    Answer, AttemptId, AttemptPointer, AttemptResult, Effect, Event, EventKind, ExecutorKind,
+    FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome, Rejection,
+    ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion,
+    TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -128,7 +128,7 @@ impl Transaction<'_> {
             return Ok(());
         }
         let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
-        let executor = spec.executor;
+        let (executor, group) = (spec.executor, live.group);
         let clock = self.run_clock(live.timeout_ms, spec);
         let (job, _) = self.job_and_tenant(live.group)?;
         self.move_count(job, ASSIGNED, RUNNING, 1)?;
@@ -138,7 +138,7 @@ impl Transaction<'_> {
         }
         self.executor_started(worker, executor, attempt.task);
         self.note_started(job, attempt);
-        Ok(())
+        self.grant_at_start(worker, attempt, group)
     }
 
     fn note_started(&mut self, job: JobId, attempt: AttemptId) {
@@ -215,7 +215,7 @@ impl Transaction<'_> {
                 Some((tasks, _)) => tasks.count += 1,
                 None => accepted = Some((TaskRange::single(task), leaf.saturating_add(offset))),
             }
-            let job = self.finish_one(worker, attempt, &live, (run.result.outcome, duration_us))?;
+            let job = self.finish_one(worker, attempt, &live, (&run.result, duration_us))?;
             self.compare_result(worker, attempt, (job, live.group), &run.result)?;
             tally.jobs.insert(job);
         }
@@ -232,7 +232,7 @@ impl Transaction<'_> {
     }
 
     /// The live task of an attempt that this worker holds, even if it is cancelled.
-    fn held_attempt(&self, worker: WorkerId, attempt: AttemptId) -> Option<LiveTask> {
+    pub(crate) fn held_attempt(&self, worker: WorkerId, attempt: AttemptId) -> Option<LiveTask> {
         let live = self.rows.live.get(&attempt.task)?;
         #[cfg(feature = "mutants")]
         if self.rows.base.mutant == Some(crate::Mutant::AcceptStaleEpoch) && live.phase.worker().is_some() {
@@ -278,8 +278,9 @@ impl Transaction<'_> {
         worker: WorkerId,
         attempt: AttemptId,
         live: &LiveTask,
-        (outcome, duration_us): (Outcome, u64),
+        (result, duration_us): (&AttemptResult, u64),
     ) -> Result<JobId, Stop> {
+        let outcome = result.outcome;
         let (job, _) = self.job_and_tenant(live.group)?;
         let from = held_count(live.phase);
         let spec =
@@ -289,9 +290,15 @@ impl Transaction<'_> {
         if has_run && matches!(live.phase, Phase::Assigned { .. }) {
             self.note_started(job, attempt);
         }
-        let mut retry = false;
-        self.executor_ended(worker, spec.executor, live, outcome)?;
-        if outcome == Outcome::Infrastructure {
+        let is_excused = result.is_lease_expiry() && !self.old_rules().blames_expired_leases();
+        let mut retry = is_excused;
+        if !is_excused {
+            self.executor_ended(worker, spec.executor, live, outcome)?;
+        }
+        if is_excused {
+            self.release(worker, attempt.task, live.group, Ran::Not)?;
+            self.wait_again(attempt.task, live.group, from, |live| live.phase = Phase::Ready)?;
+        } else if outcome == Outcome::Infrastructure {
             retry = live.losses < spec.retries.infrastructure;
             let waiting = self.phase_after_loss(attempt, live.losses);
             self.lose_until(attempt, waiting, Ran::Stopped(duration_us))?;

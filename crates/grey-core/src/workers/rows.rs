@@ -19,7 +19,7 @@ use crate::table::Table;
 pub enum Presence {
     /// The worker has registered.
     Present,
-    /// The worker's lease has expired. It holds nothing until it registers again.
+    /// The worker's lease has expired. It holds only disconnected attempts until it registers again.
     Lost,
 }
 
@@ -102,7 +102,12 @@ impl Worker {
 
     /// Whether the worker has announced each of these options.
     pub fn understands(&self, options: &TaskOptions) -> bool {
-        options.tags().all(|tag| self.options.binary_search(&tag).is_ok())
+        options.tags().all(|tag| self.announces(tag))
+    }
+
+    /// Whether the worker has announced a tag.
+    pub fn announces(&self, tag: u16) -> bool {
+        self.options.binary_search(&tag).is_ok()
     }
 
     pub fn meets(&self, constraints: &Constraints) -> bool {
@@ -190,6 +195,11 @@ impl State {
 }
 
 impl Transaction<'_> {
+    /// The tags that a worker has announced, ascending.
+    pub(crate) fn announced_by(&self, worker: WorkerId) -> &[u16] {
+        self.rows.workers.get(&worker).map_or(&[], |row| &row.options)
+    }
+
     pub(crate) fn worker_mut(&mut self, worker: WorkerId) -> Result<&mut Worker, Stop> {
         self.rows.workers.get_mut(&worker).ok_or(Stop::Bug("an attempt without its worker"))
     }
@@ -207,9 +217,6 @@ impl State {
             }
             if worker.cordoned != self.node(&worker.node).is_some_and(|row| row.cordoned) {
                 return Err(format!("{id} is cordoned and its node is not, or the other way round"));
-            }
-            if worker.presence == Presence::Lost && held > 0 {
-                return Err(format!("{id} is lost and holds {held} attempts"));
             }
             for kind in &worker.devices {
                 let charged = sums.devices.get(&(*id, kind.name.clone())).copied().unwrap_or(0);

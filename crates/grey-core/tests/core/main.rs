@@ -7,6 +7,7 @@ mod audit;
 mod authority;
 mod breaker;
 mod choice;
+mod disconnection;
 mod exec;
 mod fair_share;
 mod flow;

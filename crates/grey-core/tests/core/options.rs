@@ -27,6 +27,8 @@ const OPTIONS: TaskOptions = TaskOptions {
     unmet_job: None,
     listed_bytes: None,
     webhook: None,
+    disconnect_ms: None,
+    sized_pools: None,
 };
 
 fn patient(name: &str) -> TaskSpec {
@@ -220,7 +222,7 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
 /// A published option keeps its tag, its type and its level.
 #[test]
 fn published_options_keep_their_form() {
-    assert_eq!(TaskOptions::KNOWN_TAGS, [1, 2, 5, 6, 8, 9, 13, 14, 20]);
+    assert_eq!(TaskOptions::KNOWN_TAGS, [1, 2, 5, 6, 8, 9, 13, 14, 20, 256]);
     assert_eq!(OPTIONS.named().collect::<Vec<_>>(), [("stop_grace_ms", 1)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
     assert!(OPTIONS.feature_level() == OPTIONS_LEVEL && OPTIONS_LEVEL <= NEWEST_FEATURE_LEVEL);

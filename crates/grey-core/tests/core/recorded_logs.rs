@@ -34,6 +34,7 @@ fn encoded_record(record: &HistoryRecord) -> Vec<u8> {
         }
         HistoryRecord::Flow(job, record) => encoded(&(job, record)),
         HistoryRecord::Audit(leaf) => encoded(&(leaf.number, leaf.position, &leaf.bytes)),
+        HistoryRecord::Series(attempt, record) => encoded(&(attempt, record)),
         HistoryRecord::Lost(task, attempt) => encoded(&(task, attempt)),
     }
 }

@@ -125,6 +125,15 @@ impl<'a> Capped<'a> {
         self.resource_caps.group.caps.memory_bytes
     }
 
+    pub(crate) fn group(&self) -> Group {
+        self.resource_caps.group
+    }
+
+    /// The cached files that an attempt without processes has left in its group, in bytes.
+    pub(crate) fn left_bytes(&self) -> u64 {
+        self.limits.groups.memory_bytes(&self.resource_caps.group).unwrap_or(0)
+    }
+
     /// Leaves the attempt in its group.
     pub(crate) fn leave(mut self) {
         self.is_left = true;

@@ -4,28 +4,24 @@
 //! collects its files. Another worker can take over at any moment.
 
 pub(crate) mod limits;
+mod outcome;
 mod prepare;
 pub(crate) mod shortage;
 mod start_fault;
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
-use grey_core::{AttemptId, Outcome, SandboxLevel, Usage, UsageSource, amount};
+use grey_core::{AttemptId, AttemptResult, Outcome, SandboxLevel, Usage, UsageSource, amount};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
-use rustix::process::Signal;
 
-use crate::directory::{AttemptDirectory, STDERR, STDOUT, WORK, WorkDirectory};
-use crate::guard::enter_sandbox::NETWORK_REFUSED;
-use crate::guard::secret_files::SECRETS_REFUSED;
+use crate::directory::{AttemptDirectory, STDERR, STDOUT, WorkDirectory};
 use crate::noop::wall_clock_ms;
 use crate::os::clock::{in_ns, monotonic_ns, timespec};
 use crate::os::fence::Fence;
@@ -33,7 +29,7 @@ use crate::output::capture::{Brought, Capture, Taken};
 use crate::output::collect::{Collected, Refusal, collect};
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
-use crate::protocol::plan::{NotStarted, Report, Stage};
+use crate::protocol::plan::Report;
 use crate::protocol::record::{self, Kept};
 use crate::sandbox::network::spec::{Network, NetworkOptions};
 use crate::sandbox::prepare::{Confined, Confiner, Sees};
@@ -42,9 +38,9 @@ use crate::shim_client::connection::{Found, Outgoing};
 use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::pending_control::{NotAsked, PendingControl};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
+use crate::usage::sampler::{Peaks, Sampler, Sampling, Source};
 use limits::{Capped, Limits};
 use shortage::{Shortages, is_shortage};
-use start_fault::is_fault_of_task;
 
 /// Bytes moved from a stream at once: a pipe's usual capacity.
 const READ_BYTES: usize = 64 * 1024;
@@ -55,6 +51,7 @@ const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) fn stopped(reason: StopReason) -> (Outcome, &'static str) {
     match reason {
         StopReason::Cancelled => (Outcome::Cancelled, "the task was cancelled"),
+        StopReason::LeaseEnded => (Outcome::Infrastructure, AttemptResult::LEASE_EXPIRED),
         StopReason::Infrastructure | StopReason::Drained => {
             (Outcome::Infrastructure, "the worker stopped the attempt")
         }
@@ -97,6 +94,7 @@ pub(crate) struct Ground<'a> {
     /// The surroundings of the level `full`; `None` if they cannot be made.
     pub(crate) confiner: Option<&'a Confiner>,
     pub(crate) network: &'a NetworkOptions,
+    pub(crate) sampler: &'a Sampler,
 }
 
 /// The result of [`run`] and [`resume`].
@@ -344,7 +342,7 @@ impl<'a> Running<'a> {
     }
 
     fn run(mut self, (started_ns, started_at_ms): (u64, u64), started: &dyn Fn()) -> Ran {
-        let ending = self.watch(started);
+        let (ending, peaks) = self.watch(started_ns, started);
         self.is_over = true;
         match ending {
             Ending::Left => {
@@ -387,6 +385,7 @@ impl<'a> Running<'a> {
                 None
             }
         });
+        let left_bytes = self.capped.as_ref().map_or(0, Capped::left_bytes);
         let (mut outcome, mut files) = (self.outcome(end), Vec::new());
         let killed =
             self.capped.as_ref().zip(measured).and_then(|(capped, used)| capped.out_of_memory(&used));
@@ -397,16 +396,20 @@ impl<'a> Running<'a> {
             let (collected, instead) = self.collect(status);
             files = collected;
             outcome = instead.unwrap_or(outcome);
-        } else if was_stopped(outcome.0) {
+        } else if was_stopped(outcome.0) || (end.halted == Some(Halted::LeaseEnded) && self.is_started) {
             files = self.collect_rest(&mut outcome.1);
         }
+        let peak_memory_bytes = match measured.and_then(|used| used.peak_memory_bytes) {
+            // The kernel has reclaimed all cached files before it killed a process.
+            Some(peak_bytes) if outcome.0 == Outcome::OutOfMemory => peak_bytes,
+            peak_bytes => Peaks { cached_bytes: peaks.cached_bytes.max(left_bytes), ..peaks }
+                .needed_bytes(end.consumed.peak_memory_bytes, peak_bytes),
+        };
         let usage = Usage {
             started_at_ms,
             duration_us: end.ended_ns.saturating_sub(started_ns) / 1_000,
             cpu_time_us: measured.map_or(end.consumed.cpu_time_us, |used| used.cpu_time_us),
-            peak_memory_bytes: measured
-                .and_then(|used| used.peak_memory_bytes)
-                .unwrap_or(end.consumed.peak_memory_bytes),
+            peak_memory_bytes,
         };
         if measured.is_some() {
             self.usage_source = UsageSource::ControlGroup;
@@ -414,8 +417,9 @@ impl<'a> Running<'a> {
         Ran::Ended(Box::new(self.finish(outcome, files, usage)))
     }
 
-    /// Stores the output until the attempt is over.
-    fn watch(&mut self, started: &dyn Fn()) -> Ending {
+    /// Stores the output until the attempt is over, and has it sampled meanwhile.
+    fn watch(&mut self, started_ns: u64, started: &dyn Fn()) -> (Ending, Peaks) {
+        let mut sampling: Option<Sampling<'_>> = None;
         loop {
             let news = self.mailbox.look();
             if news.is_started && !self.is_started {
@@ -423,7 +427,13 @@ impl<'a> Running<'a> {
                 started();
             }
             if let Some(ending) = news.ending {
-                return ending;
+                return (ending, sampling.map(|sampling| sampling.peaks()).unwrap_or_default());
+            }
+            if self.is_started && sampling.is_none() {
+                let (directory, group) =
+                    (self.directory.path.clone(), self.capped.as_ref().map(Capped::group));
+                let source = Source { started_ns, directory, group, mailbox: self.mailbox.clone() };
+                sampling = Some(self.ground.sampler.watch(self.execution.attempt, source));
             }
             self.check_files();
             self.check_disk();
@@ -604,114 +614,6 @@ impl<'a> Running<'a> {
                 executed(nothing(), nothing(), Vec::new(), Outcome::OutputRefused, &message)
             }
         }
-    }
-
-    fn outcome(&mut self, end: End) -> (Outcome, String) {
-        if let Some(why) = end.halted {
-            return self.explain_halt(why);
-        }
-        if let Some(trouble) = self.trouble.take() {
-            return trouble;
-        }
-        let status = match end.last {
-            Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
-            Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
-            Some(Report::Failed(stage, error, position)) => {
-                let has_trees = self.execution.spec.options.trees.is_some();
-                let is_refused = is_fault_of_task(stage, error, position, has_trees);
-                let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
-                return (outcome, self.explain_failure(stage, error, position));
-            }
-            Some(Report::Probed(_) | Report::Started | Report::LeaseEnded | Report::MainEnded) | None => {
-                let message = "the attempt's guard ended without reporting the program's exit";
-                return (Outcome::Infrastructure, message.to_owned());
-            }
-        };
-        // A shell may ignore a write that the cap has refused, and exit with 0.
-        let directory = self.directory.descriptor();
-        if let Some(message) = self.capped.as_ref().and_then(|capped| capped.check_disk_at_end(directory)) {
-            return (Outcome::OutputLimit, message);
-        }
-        let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
-        match (status.code(), status.signal()) {
-            (Some(status), _) => (Outcome::Exited(number(status)), String::new()),
-            (None, Some(signal)) if signal == Signal::XFSZ.as_raw() && self.capped.is_some() => {
-                let message = self.capped.as_ref().map(|capped| capped.explain_disk("a file reached it"));
-                (Outcome::OutputLimit, message.unwrap_or_default())
-            }
-            (None, Some(signal)) => {
-                (Outcome::Signaled(number(signal)), format!("signal {signal} ended the program"))
-            }
-            (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
-        }
-    }
-
-    fn explain_halt(&mut self, why: Halted) -> (Outcome, String) {
-        let (outcome, message) = match why {
-            Halted::Cancelled => stopped(StopReason::Cancelled),
-            Halted::Infrastructure => stopped(StopReason::Infrastructure),
-            Halted::LeaseEnded => (Outcome::Infrastructure, "the worker's lease expired"),
-            Halted::TimedOut => {
-                let timeout_ms = self.pending_control.timeout_ms();
-                let message = format!("the task ran longer than its timeout of {}", amount::time(timeout_ms));
-                return (Outcome::TimedOut, message);
-            }
-            Halted::OutputLimit => {
-                let message = || (Outcome::OutputLimit, over_limit(self.execution));
-                return self.trouble.take().unwrap_or_else(message);
-            }
-            Halted::OutputLost => {
-                let message = || (Outcome::Infrastructure, "the output could not be stored".to_owned());
-                return self.trouble.take().unwrap_or_else(message);
-            }
-        };
-        (outcome, message.to_owned())
-    }
-
-    fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
-        let program = self.execution.spec.command.first().map_or("", String::as_str);
-        let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
-        let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
-        match why {
-            NotStarted::NotFound => (Outcome::CommandNotFound, message),
-            NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),
-        }
-    }
-
-    fn explain_failure(&self, stage: Stage, error: i32, position: u64) -> String {
-        let error = io::Error::from_raw_os_error(error);
-        let is_stale = Errno::from_io_error(&error) == Some(Errno::STALE);
-        let has_trees = self.execution.spec.options.trees.is_some();
-        let what = match stage {
-            Stage::Fence if is_stale && !self.execution.surroundings.is_empty() => {
-                return "a directory of the worker that the task names has vanished".to_owned();
-            }
-            Stage::Plan => "invalid attempt plan",
-            Stage::Fence if position == NETWORK_REFUSED => "the attempt's network cannot be created",
-            Stage::Fence
-                if is_fault_of_task(stage, error.raw_os_error().unwrap_or(0), position, has_trees) =>
-            {
-                "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
-            }
-            Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
-                "the image's working directory is closed to the task's user, or lies in its own /tmp, /dev or /proc"
-            }
-            Stage::Fence => "the attempt's sandbox cannot be created",
-            Stage::Stdin => "standard input cannot be opened",
-            Stage::WorkDirectory => "the working directory cannot be entered",
-            Stage::Process => "the first process cannot be prepared",
-            Stage::Descendants => "the attempt's processes cannot be found",
-            Stage::Input if position == SECRETS_REFUSED => "the secrets cannot be placed in memory",
-            Stage::Input => {
-                let input = usize::try_from(position)
-                    .ok()
-                    .and_then(|position| self.execution.spec.inputs.get(position));
-                let path = input.map_or("", |input| input.path.as_str());
-                let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
-                return format!("the input `{path}` cannot be placed in the working directory: {error}");
-            }
-        };
-        format!("{what}: {error}")
     }
 
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.

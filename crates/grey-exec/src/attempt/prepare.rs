@@ -11,6 +11,13 @@ use crate::directory::{AttemptDirectory, OUT, SECRETS, TEMPORARY, WORK};
 use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
 use crate::protocol::plan::{Plan, PlannedInput, PlannedSecret};
+use grey_core::TaskSpec;
+
+/// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.
+const POOL_SIZES: [&str; 4] = [OPENMP_THREADS, "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
+const OPENMP_THREADS: &str = "OMP_NUM_THREADS";
+/// Variables of numeric libraries. They would override the task's own [`OPENMP_THREADS`], which these libraries also read.
+const NUMERIC_POOL_SIZES: [&str; 3] = ["OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS", "BLIS_NUM_THREADS"];
 
 pub(crate) fn plan(
     fence: Fence,
@@ -66,6 +73,19 @@ fn secrets(execution: &Execution) -> Result<Vec<PlannedSecret>, String> {
     files.collect()
 }
 
+/// The variables that tell a task its size.
+fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
+    let cpus = spec.resources.cpu_millicores.div_ceil(1_000).max(1);
+    let mut variables = vec![("GREY_CPUS", cpus), ("GREY_MEMORY_BYTES", spec.resources.memory_bytes)];
+    if spec.options.sized_pools.is_some() {
+        variables.extend(POOL_SIZES.map(|name| (name, cpus)));
+        if spec.environment.iter().all(|(name, _)| name != OPENMP_THREADS) {
+            variables.extend(NUMERIC_POOL_SIZES.map(|name| (name, cpus)));
+        }
+    }
+    variables
+}
+
 /// Environment variables in rising precedence: Grey's defaults, the task's own, and those that only Grey may set.
 fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
@@ -77,6 +97,9 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         // A task that was taken from an array keeps the position that it had there.
         ("GREY_INDEX", execution.index.to_string().into_bytes()),
     ]);
+    variables.extend(
+        size(&execution.spec).into_iter().map(|(name, amount)| (name, amount.to_string().into_bytes())),
+    );
     for (name, value) in &execution.spec.environment {
         variables.insert(name, value.clone().into_bytes());
     }

@@ -179,16 +179,26 @@ impl Hierarchy {
     }
 
     pub(crate) fn counters(&self, group: u64) -> io::Result<Counters> {
-        let invalid = || io::Error::from(io::ErrorKind::InvalidData);
         let events = read(&self.memory(group, "memory.oom_control", "memory.events"))?;
         // Linux 4.13 introduced the counter.
         let memory_kills = value(&events, "oom_kill").unwrap_or(0);
-        let cpu_time_us = if self.is_version_2() {
-            value(&read(&self.file(group, accounting, "cpu.stat"))?, "usage_usec").ok_or_else(invalid)?
-        } else {
-            number(&read(&self.file(group, accounting, "cpuacct.usage"))?)? / 1_000
-        };
-        Ok(Counters { cpu_time_us, memory_kills })
+        Ok(Counters { cpu_time_us: self.cpu_time_us(group)?, memory_kills })
+    }
+
+    pub(crate) fn cpu_time_us(&self, group: u64) -> io::Result<u64> {
+        if !self.is_version_2() {
+            return Ok(number(&read(&self.file(group, accounting, "cpuacct.usage"))?)? / 1_000);
+        }
+        let times = read(&self.file(group, accounting, "cpu.stat"))?;
+        value(&times, "usage_usec").ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
+    /// The memory of a group that the system cannot reclaim: that of its processes, and its files in memory.
+    pub(crate) fn needed_bytes(&self, group: u64) -> io::Result<u64> {
+        let parts = read(&self.memory(group, "memory.stat", "memory.stat"))?;
+        let of_processes = value(&parts, if self.is_version_2() { "anon" } else { "rss" });
+        let of_processes = of_processes.ok_or(io::ErrorKind::InvalidData)?;
+        Ok(of_processes.saturating_add(value(&parts, "shmem").unwrap_or(0)))
     }
 
     pub(crate) fn memory_bytes(&self, group: u64) -> io::Result<u64> {

@@ -66,6 +66,16 @@ pub(crate) struct GroupUsage {
     pub(crate) memory_kills: u64,
 }
 
+/// The use of a group at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct GroupSample {
+    pub(crate) cpu_time_us: u64,
+    /// Memory that the system cannot reclaim.
+    pub(crate) memory_bytes: u64,
+    /// The rest of its memory.
+    pub(crate) cached_bytes: u64,
+}
+
 /// A group that an attempt has for itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Group {
@@ -203,6 +213,20 @@ impl Groups {
             peak_memory_bytes: self.hierarchy.peak_memory_bytes(group.number, group.is_reused())?,
             memory_kills: now.memory_kills.saturating_sub(group.before.memory_kills),
         })
+    }
+
+    pub(crate) fn sample(&self, group: &Group) -> io::Result<GroupSample> {
+        let memory_bytes = self.hierarchy.needed_bytes(group.number)?;
+        Ok(GroupSample {
+            cpu_time_us: self.hierarchy.cpu_time_us(group.number)?.saturating_sub(group.before.cpu_time_us),
+            memory_bytes,
+            cached_bytes: self.memory_bytes(group)?.saturating_sub(memory_bytes),
+        })
+    }
+
+    /// All memory of a group, with cached files.
+    pub(crate) fn memory_bytes(&self, group: &Group) -> io::Result<u64> {
+        self.hierarchy.memory_bytes(group.number)
     }
 
     /// The ids of the processes in a group, as this process sees them.

@@ -318,6 +318,12 @@ pub(crate) struct AttemptDirectory {
 }
 
 impl AttemptDirectory {
+    /// Opens the directory at an absolute path.
+    pub(crate) fn open(path: PathBuf) -> io::Result<AttemptDirectory> {
+        let descriptor = rustix::fs::open(&path, OPEN_DIRECTORY, Mode::empty())?;
+        Ok(AttemptDirectory { path, descriptor })
+    }
+
     pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         std::os::fd::AsFd::as_fd(&self.descriptor)
     }

@@ -14,6 +14,7 @@ use crate::cgroup::handles::CgroupHandles;
 use crate::directory::{HANDED_OVER, OUT, TEMPORARY, WORK};
 use crate::os::system::SingleThread;
 use crate::protocol::plan::{Plan, Stage};
+use crate::sandbox::control_groups::{self, GroupView};
 use crate::sandbox::network::gateway::Started;
 use crate::sandbox::network::namespace;
 use crate::sandbox::network::spec::Network;
@@ -44,7 +45,7 @@ pub(crate) fn try_out(
 ) -> Result<(), Failure> {
     let entered = namespace::enter(thread, confinement, network, &CgroupHandles::default());
     entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
-    private_root::enter(thread, directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    private_root::enter(thread, directory, confinement, &[]).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let allowed = rustix::thread::set_no_new_privs(true).map_err(io::Error::from);
     allowed.map_err(at(Stage::Fence, USER_REFUSED))?;
     restrict(directory, confinement, network).map_err(|refused| match refused {
@@ -76,7 +77,8 @@ pub(crate) fn enter(
     }
     let entered = namespace::enter(thread, confinement, plan.network.as_ref(), cgroups);
     let gateway = entered.map_err(at(Stage::Fence, NETWORK_REFUSED))?;
-    enter_root(thread, &plan.directory, confinement).map_err(at(Stage::Fence, ROOT_REFUSED))?;
+    let groups = control_groups::views(plan.resource_caps.iter().flat_map(|caps| &caps.cgroup_files));
+    enter_root(thread, &plan.directory, confinement, &groups).map_err(at(Stage::Fence, ROOT_REFUSED))?;
     let opened = match &plan.stdin {
         // Opened here, the file belongs to the new root file system, which Landlock can check.
         Some(_) => File::open(STDIN).and_then(|file| std::fs::remove_file(STDIN).map(|()| file)),
@@ -87,10 +89,15 @@ pub(crate) fn enter(
 
 /// Enters the root file system, and makes the attempt's directory the working directory. Links of an image decide where
 /// its path leads, so the guard must not use that path again.
-fn enter_root(thread: &SingleThread, directory: &Path, confinement: &Confinement) -> io::Result<()> {
+fn enter_root(
+    thread: &SingleThread,
+    directory: &Path,
+    confinement: &Confinement,
+    groups: &[GroupView<'_>],
+) -> io::Result<()> {
     let identity = |facts: Stat| (facts.st_dev, facts.st_ino);
     let own = identity(rustix::fs::stat(directory)?);
-    private_root::enter(thread, directory, confinement)?;
+    private_root::enter(thread, directory, confinement, groups)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let found = rustix::fs::openat2(CWD, directory, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
     if identity(rustix::fs::fstat(&found)?) != own {
@@ -140,8 +147,7 @@ pub(crate) fn restrict(
         .map(|entry| entry.path.as_path());
     let writable: Vec<&Path> = own.into_iter().chain(shared).collect();
     let sockets = match network {
-        None => Sockets::Local,
-        Some(Network::Internet(_)) => Sockets::Internet,
+        None | Some(Network::Internet(_)) => Sockets::Internet,
         Some(Network::Host) => Sockets::All,
     };
     privileges::give_up(confinement.user, &writable, sockets)

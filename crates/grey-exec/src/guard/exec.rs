@@ -8,7 +8,9 @@ use std::os::unix::fs::FileExt;
 
 use grey_core::limits;
 use rustix::io::Errno;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SocketFlags, SocketType,
+};
 use rustix::pipe::PipeFlags;
 use rustix::process::{Gid, Pid, Signal, Uid};
 
@@ -92,6 +94,26 @@ impl<'a> Programs<'a> {
             }
             Err(StartError::NotStarted(why, error)) => guard::send(&reports, Report::NotStarted(why, error)),
             Err(StartError::Failed(stage, error)) => guard::send(&reports, Report::Failed(stage, error, 0)),
+        }
+    }
+
+    /// Sends sockets of the task's network, as [`crate::SocketReports::sockets`] describes them. They belong to the task's
+    /// user, so that a firewall treats them like the task's own.
+    pub(crate) fn send_sockets(&self, reports: &[OwnedFd]) {
+        let user = self.plan.confinement.as_ref().and_then(|confinement| confinement.user);
+        let create = |family| {
+            let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+            let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, None).ok()?;
+            let owned = user.map(|user| {
+                rustix::fs::fchown(&socket, Some(Uid::from_raw(user)), Some(Gid::from_raw(user)))
+            });
+            owned.transpose().ok().map(|_| socket)
+        };
+        let sockets: Vec<OwnedFd> =
+            [AddressFamily::INET, AddressFamily::INET6].into_iter().map_while(create).collect();
+        for reports in reports {
+            // The socket is empty, so the message fits.
+            datagram::send(reports, &[0], &sockets.iter().map(AsFd::as_fd).collect::<Vec<_>>());
         }
     }
 

@@ -27,7 +27,7 @@ use crate::cgroup::handles::CgroupHandles;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, PlannedInput, Report, Stage};
-use lease::Lease;
+use lease::{Lease, LeaseWatch, Slot};
 
 /// The exit status of a guard that could not do its work; its report is what counts.
 const FAILED: i32 = 125;
@@ -112,7 +112,7 @@ pub(crate) fn send(channel: &OwnedFd, report: Report) {
 }
 
 /// Runs the attempt of a request, from its plan to the end of its last process.
-pub(crate) fn attend(thread: &SingleThread, owner: Owner, lease: &Lease, request: Request) -> ! {
+pub(crate) fn attend(thread: &SingleThread, owner: Owner, lease: (&Lease, Slot), request: Request) -> ! {
     let Request { fence, plan, channel, stdout, stderr } = request;
     // If the shim died before this call, the channel is closed, which every later step checks. A guard without a
     // namespace must outlive its shim to kill its descendants, so it relies on the closed channel alone.
@@ -131,7 +131,7 @@ pub(crate) fn attend(thread: &SingleThread, owner: Owner, lease: &Lease, request
 fn guard(
     thread: &SingleThread,
     owner: Owner,
-    lease: &Lease,
+    (lease, slot): (&Lease, Slot),
     fence: Fence,
     plan: OwnedFd,
     channel: &OwnedFd,
@@ -176,12 +176,16 @@ fn guard(
     // The files exist as long as this guard holds them.
     let _secrets = secret_files::place(fence, &plan)?;
     // Do not start an attempt that was stopped, or that has lost its shim or its lease.
-    if lease.is_over() || is_stopped(channel).map_err(Failure::at(Stage::Process))? {
+    if lease.is_over() {
+        send(channel, Report::LeaseEnded);
+        return Ok(());
+    }
+    if is_stopped(channel).map_err(Failure::at(Stage::Process))? {
         return Err(Failure::at(Stage::Process)(Errno::CANCELED.into()));
     }
     supervise::supervise(
         thread,
-        lease,
+        LeaseWatch::new(lease, slot).map_err(Failure::at(Stage::Process))?,
         &plan,
         &Opened { stdin, stdout, stderr, cgroups, is_terminal: false },
         gateway,
@@ -190,7 +194,7 @@ fn guard(
 }
 
 /// Reads the plan and closes its file. Other processes share the file's position, so it is not used.
-fn read_plan(file: OwnedFd) -> io::Result<Plan> {
+pub(crate) fn read_plan(file: OwnedFd) -> io::Result<Plan> {
     let file = File::from(file);
     let mut length = [0; LENGTH_BYTES];
     file.read_exact_at(&mut length, 0)?;

@@ -126,6 +126,8 @@ fn prepare(
         taken.map_err(failed(Stage::Process))?;
     }
     if let Some(confinement) = &plan.confinement {
+        // The task's control groups become the root of those that it sees. Without that, it runs all the same.
+        let _ = system::unshare(thread, rustix::thread::UnshareFlags::NEWCGROUP);
         // The guard has directories of the machine open. Paths of the task could lead there through `/proc/self/fd`.
         system::close_all_but(thread, &[answer.as_fd()]).map_err(failed(Stage::Process))?;
         let confined = enter_sandbox::restrict(&plan.directory, confinement, plan.network.as_ref());

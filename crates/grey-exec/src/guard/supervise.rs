@@ -11,12 +11,12 @@ use rustix::pipe::PipeFlags;
 use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::exec::{self, Programs};
-use super::lease::{Lease, set_timer};
+use super::lease::{Due, LeaseWatch};
 use super::program::{self, StartError};
 use super::{Failure, Opened, send};
 use crate::os::fence::Fence;
 use crate::os::system::{self, Forked, SingleThread};
-use crate::protocol::plan::{CONTROL_EXEC, CONTROL_TERMINATE, Plan, Report, Stage};
+use crate::protocol::plan::{CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage};
 use crate::sandbox::network::gateway::Started;
 
 /// The time that other processes get after the end of the main one. A filter such as `> >(gzip)` still has data then.
@@ -27,7 +27,7 @@ const STRAGGLER_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 
 /// Runs the plan's program. Returns after every descendant is gone and reaped, and the end is reported.
 pub(crate) fn supervise(
     thread: &SingleThread,
-    lease: &Lease,
+    lease: LeaseWatch<'_>,
     plan: &Plan,
     opened: &Opened,
     gateway: Option<Started>,
@@ -35,7 +35,6 @@ pub(crate) fn supervise(
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
     let signals = system::child_signals().map_err(process())?;
-    let timer = lease.timer().map_err(process())?;
     let (verdict, answer) =
         rustix::pipe::pipe_with(PipeFlags::CLOEXEC).map_err(io::Error::from).map_err(process())?;
     let isolated = plan.fence != Fence::Subreaper;
@@ -51,8 +50,7 @@ pub(crate) fn supervise(
     };
     drop(answer);
     let programs = Programs::new(thread, plan, opened);
-    let watched =
-        Watched { main, isolated, verdict: Some(verdict), status: None, lease, timer, programs, gateway };
+    let watched = Watched { main, isolated, verdict: Some(verdict), status: None, lease, programs, gateway };
     watched.watch(&signals, channel)
 }
 
@@ -63,9 +61,7 @@ struct Watched<'a> {
     verdict: Option<OwnedFd>,
     /// The main process's wait status.
     status: Option<i32>,
-    lease: &'a Lease,
-    /// Expires at the end of the lease, as read last.
-    timer: Option<OwnedFd>,
+    lease: LeaseWatch<'a>,
     programs: Programs<'a>,
     /// The gateway of the task's network, until it ends.
     gateway: Option<Started>,
@@ -73,7 +69,7 @@ struct Watched<'a> {
 
 impl Watched<'_> {
     fn watch(mut self, signals: &OwnedFd, channel: &OwnedFd) -> Result<(), Failure> {
-        let (mut failure, mut is_over) = (None, false);
+        let mut failure = None;
         let (has_gateway, mut is_killed, mut is_terminated) = (self.gateway.is_some(), false, false);
         // A task whose gateway was killed for lack of memory would wait for its network until its timeout.
         while self.status.is_none() && failure.is_none() && self.gateway.is_some() == has_gateway {
@@ -93,6 +89,7 @@ impl Watched<'_> {
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
+                    (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
                     _ => break,
                 }
             }
@@ -100,13 +97,14 @@ impl Watched<'_> {
                 && self.status.is_none()
                 && self.lease_is_over().map_err(Failure::at(Stage::Descendants))?
             {
-                is_over = true;
                 break;
             }
         }
+        // A program that exits on the `SIGTERM` of the tolerance has not finished its work, whatever its status.
+        let is_over = self.lease.has_ended();
         if self.status.is_some() && failure.is_none() && !is_killed {
             let failed = || Failure::at(Stage::Descendants);
-            if self.wait_for_stragglers(signals, channel, is_terminated).map_err(failed())? {
+            if self.wait_for_stragglers(signals, channel, is_terminated || is_over).map_err(failed())? {
                 self.drain_gateway(signals, channel).map_err(failed())?;
             }
         }
@@ -182,7 +180,7 @@ impl Watched<'_> {
         channel: &OwnedFd,
         timeout: Option<&Timespec>,
     ) -> io::Result<bool> {
-        let waited_for = [Some(signals), Some(channel), self.timer.as_ref()];
+        let waited_for = [Some(signals), Some(channel), self.lease.timer()];
         let mut descriptors: Vec<_> =
             waited_for.iter().flatten().map(|descriptor| PollFd::new(*descriptor, PollFlags::IN)).collect();
         match poll(&mut descriptors, timeout) {
@@ -198,7 +196,7 @@ impl Watched<'_> {
     }
 
     fn wait(&self, signals: &OwnedFd, channel: &OwnedFd) -> io::Result<Spoken> {
-        let waited_for = [Some(signals), Some(channel), self.verdict.as_ref(), self.timer.as_ref()];
+        let waited_for = [Some(signals), Some(channel), self.verdict.as_ref(), self.lease.timer()];
         let mut descriptors: Vec<_> =
             waited_for.iter().flatten().map(|descriptor| PollFd::new(*descriptor, PollFlags::IN)).collect();
         // Their results do not count: each turn looks at all programs.
@@ -213,14 +211,13 @@ impl Watched<'_> {
         Ok(Spoken { child, control, verdict, lease })
     }
 
-    /// Whether the lease has ended. If it was extended, sets the timer to its new end.
-    fn lease_is_over(&self) -> io::Result<bool> {
-        let Some((timer, end_ns)) = self.timer.as_ref().zip(self.lease.end_ns()) else { return Ok(false) };
-        if self.lease.is_over() {
-            return Ok(true);
+    /// Whether the attempt must end now for lack of contact. Sends `SIGTERM` when its tolerance has just ended.
+    fn lease_is_over(&mut self) -> io::Result<bool> {
+        let due = self.lease.check()?;
+        if due == Due::Terminate {
+            self.terminate();
         }
-        set_timer(timer, end_ns)?;
-        Ok(false)
+        Ok(due == Due::Kill)
     }
 
     /// Reads whether the program was started, once.
@@ -329,7 +326,7 @@ impl Watched<'_> {
 
 /// Whether an order of the shim ends the attempt at once.
 fn kills(order: u8) -> bool {
-    ![CONTROL_TERMINATE, CONTROL_EXEC].contains(&order)
+    ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS].contains(&order)
 }
 
 #[derive(Default)]

@@ -26,39 +26,38 @@ impl SingleThread {
     }
 }
 
-/// A number in a memory page that this process shares with those that it forks later.
-pub(crate) struct SharedNumber(&'static AtomicU64);
+/// Numbers in memory that this process shares with those that it forks later.
+pub(crate) struct SharedNumbers(&'static [AtomicU64]);
 
-/// The size that is mapped and protected for a number. The kernel rounds it up to a page.
-const NUMBER_BYTES: usize = size_of::<AtomicU64>();
-
-impl SharedNumber {
-    /// Creates the number 0, which exists while one of the processes lives.
-    pub(crate) fn new(_proof: &SingleThread) -> io::Result<SharedNumber> {
+impl SharedNumbers {
+    /// Creates `count` zeroes, which exist while one of the processes lives. Unused ones take no memory.
+    pub(crate) fn new(_proof: &SingleThread, count: usize) -> io::Result<SharedNumbers> {
         let (access, kind) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
+        let size_bytes = count.checked_mul(size_of::<AtomicU64>()).ok_or(io::ErrorKind::InvalidInput)?;
         // SAFETY: the kernel chooses an address where nothing lies.
-        let page = unsafe { libc::mmap(ptr::null_mut(), NUMBER_BYTES, access, kind, -1, 0) };
-        if page == libc::MAP_FAILED {
+        let pages = unsafe { libc::mmap(ptr::null_mut(), size_bytes, access, kind, -1, 0) };
+        if pages == libc::MAP_FAILED {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: a page is aligned for every number, begins as zeroes and is never unmapped; every process uses it
-        // through this type.
-        Ok(SharedNumber(unsafe { &*page.cast::<AtomicU64>() }))
+        // SAFETY: a page is aligned for every number; the pages hold `count` numbers, begin as zeroes and are never
+        // unmapped; every process uses them through this type.
+        Ok(SharedNumbers(unsafe { std::slice::from_raw_parts(pages.cast::<AtomicU64>(), count) }))
     }
 
-    pub(crate) fn read(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
+    /// The number at a position; 0 beyond the last one.
+    pub(crate) fn read(&self, position: usize) -> u64 {
+        self.0.get(position).map_or(0, |number| number.load(Ordering::SeqCst))
     }
 
-    pub(crate) fn write(&self, number: u64) {
-        self.0.store(number, Ordering::SeqCst);
+    pub(crate) fn write(&self, position: usize, value: u64) {
+        self.0.get(position).into_iter().for_each(|number| number.store(value, Ordering::SeqCst));
     }
 
-    /// Makes the number read-only for this process, which must not write it afterwards.
+    /// Makes the numbers read-only for this process, which must not write them afterwards.
     pub(crate) fn protect(&self) -> io::Result<()> {
-        let page = ptr::from_ref(self.0).cast_mut().cast();
-        // SAFETY: the page holds nothing but the number, which can be loaded from memory that cannot be written.
-        let result = unsafe { libc::mprotect(page, NUMBER_BYTES, libc::PROT_READ) };
+        let pages = self.0.as_ptr().cast_mut().cast();
+        // SAFETY: the pages hold nothing but the numbers, which can be loaded from memory that cannot be written.
+        let result = unsafe { libc::mprotect(pages, size_of_val(self.0), libc::PROT_READ) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 }
@@ -283,13 +282,13 @@ pub(crate) fn unshare(_proof: &SingleThread, flags: UnshareFlags) -> io::Result<
     unsafe { rustix::thread::unshare_unsafe(flags) }.map_err(io::Error::from)
 }
 
-/// Creates a network namespace without devices that are up. It exists while its descriptor is open or a process is in
-/// it.
-pub(crate) fn new_network() -> io::Result<OwnedFd> {
-    let create = || {
+/// Runs `build` on a thread with a network namespace of its own. Returns the namespace, which exists while its
+/// descriptor is open or a process is in it.
+pub(crate) fn new_network<T: Send + 'static>(build: fn() -> io::Result<T>) -> io::Result<(OwnedFd, T)> {
+    let create = move || {
         // SAFETY: only this thread changes its namespace, and it ends at once.
         unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNET) }?;
-        std::fs::File::open("/proc/thread-self/ns/net").map(OwnedFd::from)
+        Ok((std::fs::File::open("/proc/thread-self/ns/net")?.into(), build()?))
     };
     std::thread::Builder::new().spawn(create)?.join().map_err(|_| io::Error::other("its thread panicked"))?
 }

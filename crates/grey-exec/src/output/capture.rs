@@ -119,9 +119,29 @@ impl Capture {
         self.brought.state().size_bytes
     }
 
-    /// Moves at most `most` bytes, which must not be 0.
+    /// Moves at most `most` bytes, which must not be 0, and hashes the stream up to their end.
     pub(crate) fn take(
         &mut self,
+        pipe: &OwnedFd,
+        most: usize,
+        directory: &AttemptDirectory,
+    ) -> io::Result<Taken> {
+        let taken = self.store(pipe, most, directory)?;
+        let (file, size_bytes) = {
+            let state = self.brought.state();
+            (state.file.clone(), state.size_bytes)
+        };
+        if let (Taken::Bytes(_), Some(file)) =
+            (taken, file.filter(|_| size_bytes > INLINE_OUTPUT_BYTES as u64))
+        {
+            self.hash_through(&file, size_bytes)?;
+        }
+        Ok(taken)
+    }
+
+    /// Like [`Capture::take`], without hashing.
+    pub(crate) fn store(
+        &self,
         pipe: &OwnedFd,
         most: usize,
         directory: &AttemptDirectory,
@@ -147,21 +167,12 @@ impl Capture {
                 nothing => Ok(nothing),
             };
         }
-        match move_over(pipe, &file, size_bytes, most)? {
-            Taken::Bytes(count) => {
-                // Readers see new bytes once the size includes them.
-                let size_bytes = {
-                    let mut state = self.brought.state();
-                    state.size_bytes = state.size_bytes.saturating_add(count);
-                    state.size_bytes
-                };
-                if size_bytes > INLINE_OUTPUT_BYTES as u64 {
-                    self.hash_through(&file, size_bytes)?;
-                }
-                Ok(Taken::Bytes(count))
-            }
-            other => Ok(other),
+        let taken = move_over(pipe, &file, size_bytes, most)?;
+        if let Taken::Bytes(count) = taken {
+            // Readers see new bytes once the size includes them.
+            self.brought.state().size_bytes = size_bytes.saturating_add(count);
         }
+        Ok(taken)
     }
 
     fn hash_through(&mut self, file: &File, size_bytes: u64) -> io::Result<()> {

@@ -5,7 +5,7 @@
 //! one of them raises [`PROTOCOL`], and a worker cannot adopt attempts from a shim of another protocol. A new message
 //! is an addition instead: the shim lists its tag in [`ADDED_TAGS`].
 
-use grey_core::{AttemptId, Epoch, TaskId};
+use grey_core::{AttemptId, Epoch, TaskId, Tolerance};
 
 use super::plan::{REPORT_BYTES, Report};
 use crate::os::datagram::MAX_DESCRIPTORS;
@@ -116,6 +116,12 @@ pub(crate) enum ToShim {
     Grace(AttemptId, u64),
     /// Start a program inside of an attempt, with [`EXEC_DESCRIPTORS`]. Only for a shim that lists [`EXEC_TAG`].
     Exec(AttemptId),
+    /// Send sockets of an attempt's network over the socket that comes along. Only for a shim that lists
+    /// [`SOCKETS_TAG`].
+    Sockets(AttemptId),
+    /// Let an attempt outlive the lease, and store its output while no worker does, up to its output limit in bytes.
+    /// Only for a shim that lists [`TOLERATE_TAG`].
+    Tolerate(AttemptId, Tolerance, u64),
 }
 
 /// A message from a shim.
@@ -141,6 +147,10 @@ const HELLO: u8 = b'H';
 pub(crate) const GRACE_TAG: u8 = b'G';
 /// The tag of [`ToShim::Exec`].
 pub(crate) const EXEC_TAG: u8 = b'N';
+/// The tag of [`ToShim::Sockets`].
+pub(crate) const SOCKETS_TAG: u8 = b'C';
+/// The tag of [`ToShim::Tolerate`].
+pub(crate) const TOLERATE_TAG: u8 = b'O';
 /// Not a message: a shim that lists this tag has guards that enforce the limits behind a plan.
 pub(crate) const LIMITS_TAG: u8 = b'l';
 /// Not a message: a shim that lists this tag has guards that give tasks the private surroundings behind a plan.
@@ -170,6 +180,8 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     DEVICES_TAG,
     EXEC_TAG,
     PREPARED_TAG,
+    TOLERATE_TAG,
+    SOCKETS_TAG,
 ];
 
 struct Writer(Vec<u8>);
@@ -236,6 +248,11 @@ impl Reader<'_> {
         Some(Clock { started_ns: self.u64()?, started_at_ms: self.u64()?, timeout_ms: self.u64()? })
     }
 
+    fn tolerance(&mut self) -> Option<Tolerance> {
+        let (shortest_ms, longest_ms, grace_ms) = (self.u64()?, self.u64()?, self.u64()?);
+        Some(Tolerance { shortest_ms, longest_ms, grace_ms, grows: flag(self.byte()?)? })
+    }
+
     /// The message, if nothing is left over.
     fn whole<T>(&self, message: T) -> Option<T> {
         self.0.is_empty().then_some(message)
@@ -258,7 +275,16 @@ impl ToShim {
             ToShim::Ping => Writer::new(b'P'),
             ToShim::End => Writer::new(b'E'),
             ToShim::Exec(attempt) => Writer::new(EXEC_TAG).attempt(attempt),
+            ToShim::Sockets(attempt) => Writer::new(SOCKETS_TAG).attempt(attempt),
             ToShim::Grace(attempt, grace_ms) => Writer::new(GRACE_TAG).attempt(attempt).u64(grace_ms),
+            ToShim::Tolerate(
+                attempt,
+                Tolerance { shortest_ms, longest_ms, grace_ms, grows },
+                limit_bytes,
+            ) => {
+                let writer = Writer::new(TOLERATE_TAG).attempt(attempt).u64(shortest_ms).u64(longest_ms);
+                writer.u64(grace_ms).byte(u8::from(grows)).u64(limit_bytes)
+            }
         }
         .0
     }
@@ -276,7 +302,9 @@ impl ToShim {
             b'P' => ToShim::Ping,
             b'E' => ToShim::End,
             EXEC_TAG => ToShim::Exec(reader.attempt()?),
+            SOCKETS_TAG => ToShim::Sockets(reader.attempt()?),
             GRACE_TAG => ToShim::Grace(reader.attempt()?, reader.u64()?),
+            TOLERATE_TAG => ToShim::Tolerate(reader.attempt()?, reader.tolerance()?, reader.u64()?),
             _ => return None,
         };
         reader.whole(message)

@@ -32,6 +32,9 @@ const SECRETS_MARK: [u8; 4] = [0xff; 4];
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
 /// lists [`crate::protocol::message::EXEC_TAG`].
 pub(crate) const CONTROL_EXEC: u8 = b'X';
+/// Asks a guard whose task runs for sockets of its network. Only for a shim that lists
+/// [`crate::protocol::message::SOCKETS_TAG`].
+pub(crate) const CONTROL_SOCKETS: u8 = b'C';
 
 const _: () =
     assert!(PLAN_BYTES > 4 * (grey_core::limits::COMMAND_BYTES * 2 + grey_core::limits::INPUT_FILES * 2_048));

@@ -12,6 +12,7 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
+use super::control_groups::GroupView;
 use super::private_root::{
     MASKED, NOTHING, PLAIN, PROCESSES, READ_ONLY, SHARED_MEMORY, TEMPORARY_FILES, attach, below, copy,
     new_memory, new_processes,
@@ -32,10 +33,16 @@ pub(crate) fn enter(
     directory: &Path,
     confinement: &Confinement,
     prepared: &NamespaceFile,
+    groups: &[GroupView<'_>],
 ) -> io::Result<()> {
     // The prepared namespace does not have the attempt's directory.
     let own = copy(CWD, directory)?;
     system::make_private_mount(own.as_fd(), PLAIN)?;
+    let groups = groups.iter().map(|(group, place)| {
+        let mount = copy(CWD, group)?;
+        system::make_private_mount(mount.as_fd(), PLAIN | READ_ONLY).map(|()| (mount, *place))
+    });
+    let groups = groups.collect::<io::Result<Vec<_>>>()?;
     prepared.enter(LinkNameSpaceType::Mount)?;
     system::unshare(thread, UnshareFlags::NEWNS | UnshareFlags::NEWIPC)?;
     rustix::process::umask(Mode::empty());
@@ -63,6 +70,13 @@ pub(crate) fn enter(
         attach(&copy(own.as_fd(), Path::new(TEMPORARY))?, CWD, Path::new(TEMPORARY_FILES))?;
     }
     add_processes()?;
+    for (mount, place) in groups {
+        match attach(&mount, CWD, place) {
+            // A worker of an earlier version has prepared the root.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            attached => attached?,
+        }
+    }
     memory.add_directory(IN_SHARED_MEMORY, 0o1777)?;
     memory.show(IN_SHARED_MEMORY, Path::new(SHARED_MEMORY), PLAIN)?;
     Ok(rustix::process::chdir("/")?)

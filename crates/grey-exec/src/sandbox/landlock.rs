@@ -18,8 +18,6 @@ const WRITE_FILE: u64 = 1 << 1;
 const READ_FILE: u64 = 1 << 2;
 const READ_DIRECTORY: u64 = 1 << 3;
 const CONTROL_DEVICE: u64 = 1 << 15;
-/// Binding and connecting TCP sockets.
-const TCP: u64 = 0b11;
 /// Abstract sockets and signals.
 const SCOPES: u64 = 0b11;
 
@@ -32,33 +30,29 @@ fn handled(version: u32) -> (Handled, usize) {
     };
     match version {
         0..=3 => (Handled { files, network: 0, scoped: 0 }, 1),
-        4..=5 => (Handled { files, network: TCP, scoped: 0 }, 2),
-        _ => (Handled { files, network: TCP, scoped: SCOPES }, 3),
+        4..=5 => (Handled { files, network: 0, scoped: 0 }, 2),
+        _ => (Handled { files, network: 0, scoped: SCOPES }, 3),
     }
 }
 
 /// Creates an empty set of rules. Returns it with the rights on files that need a rule; `None` where the kernel has no
 /// Landlock, or an early version.
-fn rules(has_network: bool) -> io::Result<Option<(OwnedFd, u64)>> {
+fn rules() -> io::Result<Option<(OwnedFd, u64)>> {
     let Some(version) = system::landlock_version().filter(|version| *version >= MIN_VERSION) else {
         return Ok(None);
     };
-    let (mut handled, fields) = handled(version);
-    if has_network {
-        handled.network = 0;
-    }
+    let (handled, fields) = handled(version);
     Ok(Some((system::landlock_rules(handled, fields)?, handled.files)))
 }
 
 /// Keeps this thread from opening any file.
 pub(crate) fn forbid_files() -> io::Result<()> {
-    rules(true)?.map_or(Ok(()), |(rules, _)| system::landlock_restrict(&rules))
+    rules()?.map_or(Ok(()), |(rules, _)| system::landlock_restrict(&rules))
 }
 
-/// Restricts this thread to reading files, and to writing below the directories of `writable`. Without a network, it
-/// cannot use TCP either.
-pub(crate) fn restrict(writable: &[&Path], has_network: bool) -> io::Result<()> {
-    let Some((rules, files)) = rules(has_network)? else { return Ok(()) };
+/// Restricts this thread to reading files, and to writing below the directories of `writable`.
+pub(crate) fn restrict(writable: &[&Path]) -> io::Result<()> {
+    let Some((rules, files)) = rules()? else { return Ok(()) };
     let allow = |path: &Path, rights: u64| {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         match rustix::fs::open(path, flags, Mode::empty()) {
@@ -82,7 +76,7 @@ mod tests {
     #[test]
     fn each_version_handles_what_it_knows() {
         assert_eq!(handled(2), (Handled { files: 0x3fff, network: 0, scoped: 0 }, 1));
-        assert_eq!(handled(4), (Handled { files: 0x7fff, network: TCP, scoped: 0 }, 2));
-        assert_eq!(handled(9), (Handled { files: 0xffff, network: TCP, scoped: SCOPES }, 3));
+        assert_eq!(handled(4), (Handled { files: 0x7fff, network: 0, scoped: 0 }, 2));
+        assert_eq!(handled(9), (Handled { files: 0xffff, network: 0, scoped: SCOPES }, 3));
     }
 }

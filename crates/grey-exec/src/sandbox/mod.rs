@@ -3,6 +3,7 @@
 //! The worker [`prepare`]s a [`spec`], and the guard enters it with the other modules.
 
 pub(crate) mod aliases;
+pub(crate) mod control_groups;
 mod copied_root;
 pub(crate) mod image_root;
 mod landlock;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,12 +11,12 @@ use grey_core::limits::WORKER_SLOTS;
 use grey_proof::Digest;
 
 use super::aliases::Aliases;
+use super::network::loopback::LoopbackNetwork;
 use super::network::spec::Network;
 use super::prepared_root::{Prepared, PreparedRoots};
 use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
 use crate::os::fence::Fence;
 use crate::os::namespace_file::NamespaceFile;
-use crate::os::system;
 
 /// The users of attempts: numbers that no distribution and no container manager assigns.
 const FIRST_USER: u32 = 0x7000_0000;
@@ -44,6 +43,8 @@ const JAVA_SETTINGS: &str = "java";
 const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
 /// The topology of processors and memory, which numeric libraries read.
 const TOPOLOGY: &str = "/sys/devices/system";
+/// Java ignores all control groups of version 1 unless a part of this one is mounted.
+const PROCESSOR_SET: &str = "/sys/fs/cgroup/cpuset/cpuset.cpus";
 
 /// Why the level `full` cannot be enforced here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,8 +79,7 @@ pub(crate) enum Sees {
 struct Pool {
     /// Users of running attempts, as distances from the first one.
     used: BTreeSet<u32>,
-    /// Network namespaces without processes. Creating and removing one takes longer than starting a process.
-    networks: Vec<OwnedFd>,
+    networks: Vec<LoopbackNetwork>,
 }
 
 impl Confiner {
@@ -125,7 +125,7 @@ impl Confiner {
             }
             drop(pool);
             if network.is_none() && confined.network.is_none() {
-                confined.network = Some(system::new_network()?);
+                confined.network = Some(LoopbackNetwork::new()?);
             }
         }
         // Files about names differ between networks.
@@ -147,7 +147,8 @@ impl Confiner {
             None => self.shared.clone(),
         };
         entries.extend(accounts(confined.user, home));
-        let namespace = confined.network.as_ref().map(NamespaceFile::of).transpose()?;
+        let namespace =
+            confined.network.as_ref().map(|network| NamespaceFile::of(&network.namespace)).transpose()?;
         let memory_bytes = memory_cap_bytes / 2;
         let mut confinement = Confinement { user: confined.user, network: namespace, memory_bytes, entries };
         network.into_iter().for_each(|network| network.describe_names(&mut confinement));
@@ -191,9 +192,9 @@ impl Confiner {
     pub(crate) fn description(&self) -> String {
         match self.first_user {
             Some(first) => format!(
-                "The level `full` gives each attempt a private root file system, no network unless it asks for one, and a user of its own from {first} on."
+                "The level `full` gives each attempt a private root file system, only a loopback interface unless it asks for a network, and a user of its own from {first} on."
             ),
-            None => "The level `full` gives each attempt a private root file system, no network unless it asks for one, and a user namespace of its own; all attempts have Grey's user."
+            None => "The level `full` gives each attempt a private root file system, only a loopback interface unless it asks for a network, and a user namespace of its own; all attempts have Grey's user."
                 .to_owned(),
         }
     }
@@ -203,7 +204,7 @@ impl Confiner {
 pub(crate) struct Confined<'a> {
     confiner: &'a Confiner,
     user: Option<u32>,
-    network: Option<OwnedFd>,
+    network: Option<LoopbackNetwork>,
     /// Kept until its guard has entered it.
     prepared: Option<Arc<Prepared>>,
     is_left: bool,
@@ -222,9 +223,10 @@ impl Drop for Confined<'_> {
             return;
         }
         let number = self.confiner.number(self.user);
+        let unused = self.network.take().filter(LoopbackNetwork::is_unused);
         let mut pool = self.confiner.pool();
         number.map(|number| pool.used.remove(&number));
-        pool.networks.extend(self.network.take());
+        pool.networks.extend(unused);
     }
 }
 
@@ -232,7 +234,8 @@ fn shared_entries() -> Vec<Entry> {
     let named = |name: &std::ffi::OsStr| name.as_encoded_bytes().starts_with(JAVA_SETTINGS.as_bytes());
     let settings = std::fs::read_dir("/etc").into_iter().flatten().flatten();
     let java = settings.filter(|entry| named(&entry.file_name())).map(|entry| entry.path());
-    let paths = SYSTEM.iter().chain(&SETTINGS).chain([&TOPOLOGY]).map(PathBuf::from).chain(java);
+    let paths =
+        SYSTEM.iter().chain(&SETTINGS).chain([&TOPOLOGY, &PROCESSOR_SET]).map(PathBuf::from).chain(java);
     let shown = paths.filter_map(|path| {
         let kind = path.symlink_metadata().ok()?.file_type();
         let content = match kind.is_symlink() {
@@ -284,7 +287,7 @@ mod tests {
         confiner.reserve(&held);
         // A network namespace needs privileges, so the test takes users only.
         let take = || {
-            confiner.pool().networks.push(std::fs::File::open("/dev/null").unwrap().into());
+            confiner.pool().networks.push(LoopbackNetwork::stand_in());
             confiner.confine(Path::new("/w"), 8, None, Sees::Own).unwrap()
         };
         let ((first, running), (second, _running)) = (take(), take());

@@ -23,6 +23,7 @@ use rustix::mount::{
 };
 use rustix::thread::UnshareFlags;
 
+use super::control_groups::{GroupView, PLACES};
 use super::copied_root;
 use super::image_root::{ImageRoot, placed};
 use super::spec::{Confinement, Entry, EntryContent};
@@ -65,9 +66,14 @@ pub(crate) const READ_ONLY: u64 = MountAttrFlags::MOUNT_ATTR_RDONLY.bits() as u6
 
 /// Moves this process into namespaces and a root file system of their own. `directory` is the attempt's directory,
 /// which keeps its path.
-pub(crate) fn enter(thread: &SingleThread, directory: &Path, confinement: &Confinement) -> io::Result<()> {
+pub(crate) fn enter(
+    thread: &SingleThread,
+    directory: &Path,
+    confinement: &Confinement,
+    groups: &[GroupView<'_>],
+) -> io::Result<()> {
     if let Some(prepared) = confinement.prepared() {
-        return copied_root::enter(thread, directory, confinement, prepared);
+        return copied_root::enter(thread, directory, confinement, prepared, groups);
     }
     system::unshare(thread, UnshareFlags::NEWNS | UnshareFlags::NEWIPC)?;
     // Without this, the mounts would appear on the machine.
@@ -78,6 +84,7 @@ pub(crate) fn enter(thread: &SingleThread, directory: &Path, confinement: &Confi
     confinement.entries.iter().try_for_each(|entry| root.add(entry))?;
     root.add_devices()?;
     root.add_processes()?;
+    groups.iter().try_for_each(|(group, place)| root.show(group, place, PLAIN | READ_ONLY))?;
     root.add_writable(Path::new(SHARED_MEMORY))?;
     // A directory below `/tmp` needs a place there, which must not appear among the task's files.
     if directory.starts_with(TEMPORARY_FILES) {
@@ -98,8 +105,9 @@ pub(crate) fn prepare(entries: &[Entry], own_files: &[&str], work_dir: &Path) ->
     entries.iter().try_for_each(|entry| root.add(entry))?;
     root.add_devices()?;
     own_files.iter().try_for_each(|path| root.file(Path::new(path), b""))?;
-    for place in [SHARED_MEMORY, TEMPORARY_FILES, PROCESSES].map(Path::new) {
-        root.add_directory(place, 0o755)?;
+    for place in [SHARED_MEMORY, TEMPORARY_FILES, PROCESSES].into_iter().chain(PLACES.map(|(place, _)| place))
+    {
+        root.add_directory(Path::new(place), 0o755)?;
     }
     // A directory below `/tmp` has its place in the files of the attempt.
     if !work_dir.starts_with(TEMPORARY_FILES) {

@@ -31,7 +31,7 @@ impl NotGivenUp {
 /// only these sockets. It must have `no_new_privs`.
 pub(crate) fn give_up(user: Option<u32>, writable: &[&Path], sockets: Sockets) -> Result<(), NotGivenUp> {
     change_identity(user).map_err(NotGivenUp::Identity)?;
-    landlock::restrict(writable, sockets != Sockets::Local).map_err(NotGivenUp::Filter)?;
+    landlock::restrict(writable).map_err(NotGivenUp::Filter)?;
     filter(sockets).map_err(NotGivenUp::Filter)
 }
 

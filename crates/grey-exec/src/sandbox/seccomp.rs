@@ -104,9 +104,7 @@ fn refuse(error: i32) -> sock_filter {
 /// The sockets that a process may open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sockets {
-    /// `AF_UNIX` only.
-    Local,
-    /// Also TCP, UDP, and questions about the devices of its network.
+    /// `AF_UNIX`, TCP, UDP, and questions about the devices of its network.
     Internet,
     /// Those that every user may open.
     All,
@@ -154,7 +152,6 @@ fn rules(sockets: Sockets) -> Vec<Rule> {
     let not_of_guard =
         vec![load(FIRST_ARGUMENT), compare(libc::BPF_JEQ, 1, 0, 1), refuse(libc::EPERM), allow()];
     let (socket, pair) = match sockets {
-        Sockets::Local => (Some(local_only()), Some(local_only())),
         Sockets::Internet => (Some(internet_only()), Some(local_only())),
         Sockets::All => (None, None),
     };
@@ -211,10 +208,9 @@ fn search(rules: &[Rule]) -> Vec<sock_filter> {
 ///
 /// It is built once. A shim does that before it forks guards, which then have it.
 pub(crate) fn with_sockets(sockets: Sockets) -> Option<&'static [sock_filter]> {
-    static FILTERS: [OnceLock<Option<Vec<sock_filter>>>; 3] = [const { OnceLock::new() }; 3];
-    let [local, internet, all] = &FILTERS;
+    static FILTERS: [OnceLock<Option<Vec<sock_filter>>>; 2] = [const { OnceLock::new() }; 2];
+    let [internet, all] = &FILTERS;
     let filter = match sockets {
-        Sockets::Local => local,
         Sockets::Internet => internet,
         Sockets::All => all,
     };
@@ -276,7 +272,7 @@ mod tests {
 
     #[test]
     fn filter_refuses_its_rules_and_allows_everything_else() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else {
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
             return grey_testkit::missing("seccomp", "no filter for this processor");
         };
         let error = |number: i32| libc::SECCOMP_RET_ERRNO | number as u32;
@@ -292,9 +288,12 @@ mod tests {
         let decide = |call: c_long, argument: i32| decide(filter, own, call as u32, argument as u32);
         for call in [libc::SYS_socket, libc::SYS_socketpair] {
             assert_eq!(decide(call, libc::AF_UNIX), libc::SECCOMP_RET_ALLOW);
-            for family in [libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK, libc::AF_VSOCK, libc::AF_PACKET] {
+            for family in [libc::AF_VSOCK, libc::AF_PACKET] {
                 assert_eq!(decide(call, family), error(libc::EAFNOSUPPORT), "family {family}");
             }
+        }
+        for family in [libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK] {
+            assert_eq!(decide(libc::SYS_socketpair, family), error(libc::EAFNOSUPPORT), "family {family}");
         }
         assert_eq!(decide(libc::SYS_prlimit64, 1), error(libc::EPERM));
         assert_eq!(decide(libc::SYS_clone3, 0), error(libc::ENOSYS));
@@ -304,7 +303,7 @@ mod tests {
 
     #[test]
     fn filter_refuses_calls_of_other_architectures() {
-        let (Some(filter), Some(own)) = (with_sockets(Sockets::Local), ARCHITECTURE) else {
+        let (Some(filter), Some(own)) = (with_sockets(Sockets::Internet), ARCHITECTURE) else {
             return grey_testkit::missing("seccomp", "no filter for this processor");
         };
         let unknown = libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32;
@@ -340,11 +339,6 @@ mod tests {
             (libc::AF_VSOCK, 0, error(libc::EAFNOSUPPORT)),
         ] {
             assert_eq!(socket(family, protocol), expected, "family {family}, protocol {protocol}");
-        }
-        // Nothing else differs from the filter without a network.
-        let local = with_sockets(Sockets::Local).unwrap();
-        for call in (0..600).filter(|call| c_long::from(*call) != libc::SYS_socket) {
-            assert_eq!(decide(filter, own, call, 2), decide(local, own, call, 2), "call {call}");
         }
     }
 

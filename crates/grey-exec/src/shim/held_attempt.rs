@@ -7,6 +7,7 @@ use grey_core::AttemptId;
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
+use crate::guard::lease::Slot;
 use crate::os::fence::Fence;
 use crate::protocol::message::{Clock, End, FromShim, Halted};
 use crate::protocol::plan::{REPORT_BYTES, Report};
@@ -21,7 +22,7 @@ pub(crate) enum Told {
 }
 
 /// Descriptors with which the next worker resumes an attempt: its plan, and the reading ends of its streams.
-type Kept = [OwnedFd; crate::protocol::message::HELD_DESCRIPTORS];
+pub(super) type Kept = [OwnedFd; crate::protocol::message::HELD_DESCRIPTORS];
 
 /// An attempt of the shim, from its start until a worker releases it.
 pub(crate) struct Held {
@@ -29,6 +30,10 @@ pub(crate) struct Held {
     pub(crate) number: u64,
     pub(crate) fence: Fence,
     pub(crate) clock: Clock,
+    /// The place of its tolerance.
+    pub(crate) slot: Slot,
+    /// Its output limit in bytes, once it has a tolerance.
+    pub(crate) spool_bytes: Option<u64>,
     /// The guard, until it is reaped.
     pub(crate) guard: Option<Pid>,
     /// The socket to the guard, until its final report.

@@ -2,9 +2,11 @@
 //!
 //! It has one thread, waits for all events at once and uses no disk, so that nothing delays the end of attempts when
 //! the lease ends. It has an id, a clock and descriptors for each attempt. The plan of an attempt is in a file that the
-//! shim passes on and never reads. Output stays in the pipes until a worker reads it.
+//! shim passes on and never reads. While no worker runs, a spooler stores the output.
 
 mod held_attempt;
+mod spooler;
+mod worker;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
@@ -12,16 +14,16 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use grey_core::AttemptId;
-use grey_core::limits::WORKER_SLOTS;
+use grey_core::limits::{DEFAULT_STOP_GRACE_MS, WORKER_SLOTS};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, Signal};
 
-use crate::guard::lease::{Lease, boot_timer, set_timer};
+use crate::guard::lease::{Lease, Slot, boot_timer, set_timer};
 use crate::guard::{self, Owner, Request};
-use crate::os::clock::{in_ns, monotonic_ns, timespec};
+use crate::os::clock::{boot_ns, in_ns, monotonic_ns, timespec};
 use crate::os::datagram::{self, Got, Sent};
 use crate::os::fence::Fence;
 use crate::os::system::{self, Consumed, Forked, SingleThread};
@@ -30,21 +32,20 @@ use crate::protocol::message::{
     START_DESCRIPTORS, ToShim,
 };
 use crate::protocol::plan::{
-    CONTROL_EXEC, CONTROL_KILL, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
+    CONTROL_EXEC, CONTROL_KILL, CONTROL_SOCKETS, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
 };
 use crate::protocol::record;
 use held_attempt::{Held, Told};
+use worker::{Readiness, Worker};
 
 /// The exit status of a shim that fails. Its attempts end with it.
 const FAILED: i32 = 125;
-/// The default time between SIGTERM and SIGKILL.
-const DEFAULT_STOP_GRACE: Duration = Duration::from_secs(2);
 /// The time in which a guard kills and reaps the processes of its attempt. The shim kills a guard that takes longer.
 const REAP_TIME: Duration = Duration::from_secs(2);
 /// The shim listens to a guard after this time. It sends only the end of a shorter attempt.
 const REPORT_START_AFTER: Duration = Duration::from_millis(10);
-/// A shim without running attempts and without a connected worker exits after this time. Until then, a worker can fetch
-/// ended attempts.
+/// A shim without running attempts and without a connected worker exits this time after its worker, or after the
+/// tolerances of its attempts. Until then, a worker can fetch ended attempts.
 const IDLE_EXIT_AFTER: Duration = Duration::from_secs(10);
 /// The maximum of held attempts: as many as a worker may hold.
 const MAX_ATTEMPTS: usize = WORKER_SLOTS as usize;
@@ -60,27 +61,6 @@ const LEASE: u64 = 3;
 /// The first epoll key of an attempt's channel.
 const FIRST_CHANNEL: u64 = 4;
 
-/// The connected worker.
-struct Worker {
-    socket: OwnedFd,
-    greeted: bool,
-    /// Attempts with updates to send, in order.
-    untold: VecDeque<AttemptId>,
-    /// Attempts that did not start, because the shim was out of descriptors.
-    refused: VecDeque<AttemptId>,
-    /// Whether the worker has received all attempts that the shim held when it connected.
-    ready: Readiness,
-    pongs: u32,
-    is_full: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Readiness {
-    /// This many held attempts are sent before `Ready`.
-    After(usize),
-    Said,
-}
-
 struct Shim<'a> {
     thread: &'a SingleThread,
     owner: Owner,
@@ -93,6 +73,12 @@ struct Shim<'a> {
     timer: OwnedFd,
     /// The last lease that a worker sent.
     lease: Lease,
+    /// The slots of forgotten attempts. Without one, the held attempts have all slots below their number.
+    free_slots: Vec<Slot>,
+    /// Stores output while no worker is connected.
+    spooler: Option<Pid>,
+    /// Whether a worker waits to be accepted until the spooler has ended.
+    is_awaited: bool,
     held: BTreeMap<AttemptId, Held>,
     by_guard: HashMap<Pid, AttemptId>,
     by_number: BTreeMap<u64, AttemptId>,
@@ -136,6 +122,9 @@ impl<'a> Shim<'a> {
             signals,
             timer,
             lease: Lease::new(thread)?,
+            free_slots: Vec::new(),
+            spooler: None,
+            is_awaited: false,
             held: BTreeMap::new(),
             by_guard: HashMap::new(),
             by_number: BTreeMap::new(),
@@ -177,7 +166,7 @@ impl<'a> Shim<'a> {
                 Err(Errno::INTR) | Ok(_) => {}
                 Err(error) => return Err(error.into()),
             }
-            self.end_with_lease();
+            self.end_with_lease()?;
             for Event { data, .. } in events.iter().copied() {
                 match data.u64() {
                     SOCKET => self.open()?,
@@ -187,18 +176,15 @@ impl<'a> Shim<'a> {
                         }
                     }
                     SIGNALS => self.reap()?,
-                    LEASE => {
-                        let mut times = [0; 8];
-                        // `end_with_lease` has already checked the lease.
-                        let _ = rustix::io::read(&self.timer, &mut times);
-                    }
+                    // `end_with_lease` has set the timer anew.
+                    LEASE => {}
                     number => self.hear_guard(number),
                 }
             }
             self.listen_to_guards()?;
             self.end_what_is_due();
             self.tell()?;
-            if self.is_of_no_use() {
+            if self.exit_ns().is_some_and(|at_ns| monotonic_ns() >= at_ns) {
                 return Ok(());
             }
         }
@@ -208,33 +194,43 @@ impl<'a> Shim<'a> {
     fn next_ns(&self) -> Option<u64> {
         let due = self.due.first().map(|(at_ns, _)| *at_ns);
         let listen = self.to_listen.first().map(|(at_ns, _)| *at_ns);
-        let lingers = self.alone_ns.filter(|_| self.by_guard.is_empty());
-        let lingers = lingers.map(|since_ns| since_ns.saturating_add(in_ns(IDLE_EXIT_AFTER)));
-        due.into_iter().chain(listen).chain(lingers).min()
+        due.into_iter().chain(listen).chain(self.exit_ns()).min()
     }
 
-    /// Whether the shim can exit: nothing runs, and no worker can connect or has connected within `IDLE_EXIT_AFTER`.
-    fn is_of_no_use(&self) -> bool {
-        self.by_guard.is_empty()
-            && self.alone_ns.is_some_and(|since_ns| {
-                self.shim_socket.is_none()
-                    || monotonic_ns() >= since_ns.saturating_add(in_ns(IDLE_EXIT_AFTER))
-            })
-    }
-
-    /// Ends all attempts when the lease ends, even while a worker is connected.
-    fn end_with_lease(&mut self) {
-        if self.lease.is_over() {
-            self.halt_all(Halted::LeaseEnded);
+    /// When the shim exits unless a worker connects, in nanoseconds of the monotonic clock. `None` while an attempt runs
+    /// or a worker is connected.
+    fn exit_ns(&self) -> Option<u64> {
+        let alone_ns = self.alone_ns.filter(|_| self.by_guard.is_empty())?;
+        if self.shim_socket.is_none() {
+            return Some(0);
         }
+        let tolerated = self.held.values().filter(|held| held.spool_bytes.is_some());
+        let kill_ns = tolerated.filter_map(|held| Some(self.lease.deadline(held.slot)?.kill_ns)).max();
+        // The boot clock is ahead of the monotonic one by the time that the machine has slept.
+        let kill_ns = kill_ns.map(|at_ns| at_ns.saturating_sub(boot_ns().saturating_sub(monotonic_ns())));
+        Some(alone_ns.max(kill_ns.unwrap_or(0)).saturating_add(in_ns(IDLE_EXIT_AFTER)))
     }
 
-    fn halt_all(&mut self, why: Halted) {
-        // A probe runs no task, and a worker probes the machine before it has a lease.
-        for attempt in self.by_guard.values().copied().filter(|attempt| *attempt != PROBE).collect::<Vec<_>>()
-        {
-            self.halt(attempt, why, false);
+    /// Kills the attempts whose time is over after the end of the lease, even while a worker is connected. Guards do the
+    /// same, and send `SIGTERM` before.
+    fn end_with_lease(&mut self) -> io::Result<()> {
+        if !self.lease.is_over() {
+            return Ok(());
         }
+        let (now_ns, mut next_ns) = (boot_ns(), u64::MAX);
+        for attempt in self.running() {
+            let deadline = self.held.get(&attempt).and_then(|held| self.lease.deadline(held.slot));
+            match deadline.map(|deadline| deadline.kill_ns).filter(|kill_ns| *kill_ns > now_ns) {
+                Some(kill_ns) => next_ns = next_ns.min(kill_ns),
+                None => self.halt(attempt, Halted::LeaseEnded, false),
+            }
+        }
+        set_timer(&self.timer, next_ns)
+    }
+
+    /// The attempts with a guard. A probe runs no task, and a worker probes the machine before it has a lease.
+    fn running(&self) -> Vec<AttemptId> {
+        self.by_guard.values().copied().filter(|attempt| *attempt != PROBE).collect()
     }
 
     /// Accepts the next worker. The shim does not poll the listening socket while a worker is connected.
@@ -242,6 +238,12 @@ impl<'a> Shim<'a> {
         let Some(shim_socket) = self.shim_socket.as_ref().filter(|_| self.worker.is_none()) else {
             return Ok(());
         };
+        if let Some(spooler) = self.spooler {
+            // The worker takes the length of each file for the amount that was stored, so nothing may write any more.
+            kill(spooler);
+            self.is_awaited = true;
+            return Ok(epoll::delete(&self.events, shim_socket)?);
+        }
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = match rustix::net::accept_with(shim_socket, flags) {
             Ok(socket) => socket,
@@ -278,7 +280,13 @@ impl<'a> Shim<'a> {
             self.listen_to(shim_socket, SOCKET)?;
         }
         if self.shim_socket.is_none() || self.lease.end_ns().is_none() {
-            self.halt_all(Halted::LeaseEnded);
+            self.running().into_iter().for_each(|attempt| self.halt(attempt, Halted::LeaseEnded, false));
+        }
+        let spooled = self.held.values().filter_map(|held| held.kept.as_ref().zip(held.spool_bytes));
+        let spooled: Vec<_> = spooled.collect();
+        if !spooled.is_empty() {
+            // Without a spooler, the output waits in the pipes.
+            self.spooler = spooler::start(self.thread, &spooled).ok();
         }
         Ok(())
     }
@@ -314,7 +322,7 @@ impl<'a> Shim<'a> {
     }
 
     /// Answers a worker's first message. Returns false for another protocol: that worker cannot adopt the held
-    /// attempts, and no other one will come before the lease ends.
+    /// attempts, and no other one will come.
     fn greet(&mut self, protocol: u32) -> io::Result<bool> {
         let Some(worker) = &mut self.worker else { return Ok(true) };
         let held = u32::try_from(self.held.len()).unwrap_or(u32::MAX);
@@ -355,10 +363,20 @@ impl<'a> Shim<'a> {
                     held.grace_ns = grace_ms.saturating_mul(1_000_000);
                 }
             }
-            ToShim::Exec(attempt) => {
-                let started = self.held.get(&attempt).filter(|held| held.is_started);
-                crate::shim::pass_on(started.and_then(|held| held.channel.as_ref()), &descriptors);
+            ToShim::Tolerate(attempt, tolerance, limit_bytes) => {
+                if let Some(held) = self.held.get_mut(&attempt) {
+                    held.spool_bytes = Some(limit_bytes);
+                    self.lease.tolerate(held.slot, tolerance);
+                }
             }
+            ToShim::Exec(attempt) if descriptors.len() == EXEC_DESCRIPTORS => {
+                self.pass_on(attempt, CONTROL_EXEC, &descriptors)
+            }
+            ToShim::Sockets(attempt) if descriptors.len() == 1 => {
+                self.pass_on(attempt, CONTROL_SOCKETS, &descriptors)
+            }
+            // The kernel drops descriptors beyond this process's limit.
+            ToShim::Exec(_) | ToShim::Sockets(_) => {}
             ToShim::Release(attempt) => self.release(attempt),
             ToShim::Lease(until_ns) => {
                 set_timer(&self.timer, until_ns)?;
@@ -387,10 +405,14 @@ impl<'a> Shim<'a> {
             self.shim_socket.as_ref().map(|_| plan.try_clone().map(|plan| [plan, stdout_read, stderr_read]));
         let number = self.next_number;
         self.next_number = self.next_number.saturating_add(1);
+        let slot = self.free_slots.pop().unwrap_or(Slot(self.held.len()));
+        self.lease.begin(slot);
         let mut held = Held {
             number,
             fence,
             clock,
+            slot,
+            spool_bytes: None,
             guard: None,
             channel: None,
             listen_ns: None,
@@ -401,7 +423,7 @@ impl<'a> Shim<'a> {
             last: None,
             halted: None,
             due_ns: None,
-            grace_ns: in_ns(DEFAULT_STOP_GRACE),
+            grace_ns: in_ns(Duration::from_millis(DEFAULT_STOP_GRACE_MS)),
             is_killing: false,
             end: None,
             told: Told::Held,
@@ -451,13 +473,22 @@ impl<'a> Shim<'a> {
                 }
                 system::lower_descriptors(self.descriptors);
                 let request = Request { fence: held.fence, plan, channel: theirs, stdout, stderr };
-                guard::attend(self.thread, self.owner, &self.lease, request)
+                guard::attend(self.thread, self.owner, (&self.lease, held.slot), request)
             }
             Forked::Parent(guard) => {
                 held.guard = Some(guard);
                 held.channel = Some(ours);
                 Ok(())
             }
+        }
+    }
+
+    /// Passes an order on to the guard of an attempt whose task runs: before that, a guard takes every byte for a request
+    /// to stop. Otherwise the order ends with its descriptors.
+    fn pass_on(&self, attempt: AttemptId, order: u8, descriptors: &[OwnedFd]) {
+        let started = self.held.get(&attempt).filter(|held| held.is_started);
+        if let Some(channel) = started.and_then(|held| held.channel.as_ref()) {
+            datagram::send(channel, &[order], &descriptors.iter().map(AsFd::as_fd).collect::<Vec<_>>());
         }
     }
 
@@ -560,6 +591,7 @@ impl<'a> Shim<'a> {
         self.stop_listening(attempt);
         if let Some(held) = self.held.remove(&attempt) {
             self.by_number.remove(&held.number);
+            self.free_slots.push(held.slot);
         }
     }
 
@@ -603,6 +635,12 @@ impl<'a> Shim<'a> {
         // One readable signal stands for any number of ended children, so its content does not matter.
         let _ = rustix::io::read(&self.signals, &mut drained);
         while let Some((guard, consumed)) = system::reap(self.thread)? {
+            if self.spooler.take_if(|spooler| *spooler == guard).is_some()
+                && std::mem::take(&mut self.is_awaited)
+                && let Some(shim_socket) = &self.shim_socket
+            {
+                self.listen_to(shim_socket, SOCKET)?;
+            }
             let Some(attempt) = self.by_guard.remove(&guard) else { continue };
             let Some(held) = self.held.get_mut(&attempt) else { continue };
             // The kernel may reuse the pid from here on.
@@ -656,51 +694,6 @@ impl<'a> Shim<'a> {
     }
 }
 
-impl Worker {
-    fn say(&self, message: FromShim, descriptors: &[OwnedFd]) -> Sent {
-        let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
-        datagram::send(&self.socket, &message.encode(), &descriptors)
-    }
-
-    fn tell(&mut self, held: &mut BTreeMap<AttemptId, Held>) -> Sent {
-        loop {
-            if self.pongs > 0 {
-                match self.say(FromShim::Pong, &[]) {
-                    Sent::Whole => self.pongs = self.pongs.saturating_sub(1),
-                    other => return other,
-                }
-            }
-            if self.ready == Readiness::After(0) {
-                match self.say(FromShim::Ready, &[]) {
-                    Sent::Whole => self.ready = Readiness::Said,
-                    other => return other,
-                }
-            }
-            while let Some(attempt) = self.refused.front().copied() {
-                let last = Some(Report::Failed(Stage::Fence, Errno::MFILE.raw_os_error(), 0));
-                let end = End { ended_ns: monotonic_ns(), halted: None, last, consumed: Consumed::default() };
-                match self.say(FromShim::Ended(attempt, end), &[]) {
-                    Sent::Whole => drop(self.refused.pop_front()),
-                    other => return other,
-                }
-            }
-            let Some(attempt) = self.untold.front().copied() else { return Sent::Whole };
-            // Released attempts need no update.
-            while let Some(held) = held.get_mut(&attempt) {
-                let Some((message, told, descriptors)) = held.next_word(attempt) else { break };
-                match self.say(message, &descriptors) {
-                    Sent::Whole => held.told = told,
-                    other => return other,
-                }
-            }
-            self.untold.pop_front();
-            if let Readiness::After(left) = self.ready {
-                self.ready = Readiness::After(left.saturating_sub(1));
-            }
-        }
-    }
-}
-
 fn control(channel: Option<&OwnedFd>, byte: u8) {
     // A guard that has ended does not need it.
     let _ = channel.map(|channel| rustix::net::send(channel, &[byte], rustix::net::SendFlags::NOSIGNAL));
@@ -709,13 +702,4 @@ fn control(channel: Option<&OwnedFd>, byte: u8) {
 fn kill(guard: Pid) {
     // The child was not reaped, so the pid still belongs to it, even if it has ended.
     let _ = rustix::process::kill_process(guard, Signal::KILL);
-}
-
-/// Passes an order on to the guard of an attempt, whose `channel` is given if its task runs: before that, a guard takes
-/// every byte for a request to stop. Otherwise the order ends with its descriptors.
-pub(crate) fn pass_on(channel: Option<&OwnedFd>, descriptors: &[OwnedFd]) {
-    let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
-    if let Some(channel) = channel.filter(|_| descriptors.len() == EXEC_DESCRIPTORS) {
-        datagram::send(channel, &[CONTROL_EXEC], &descriptors);
-    }
 }

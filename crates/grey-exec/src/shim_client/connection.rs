@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_core::AttemptId;
+use grey_core::{AttemptId, Tolerance};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::net::Shutdown;
 use rustix::process::Signal;
@@ -70,6 +70,8 @@ struct State {
     mailboxes: BTreeMap<AttemptId, Arc<Mailbox>>,
     /// All attempts in the shim, also ended ones.
     held: BTreeSet<AttemptId>,
+    /// Held attempts that may have a tolerance.
+    tolerated: BTreeSet<AttemptId>,
     lost: bool,
 }
 
@@ -86,8 +88,8 @@ impl Connection {
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let running = found.iter().filter(|one| one.mailbox.look().ending.is_none());
         let mailboxes = running.map(|one| (one.attempt, one.mailbox.clone())).collect();
-        let held = found.iter().map(|one| one.attempt).collect();
-        let state = Mutex::new(State { mailboxes, held, ..State::default() });
+        let held: BTreeSet<AttemptId> = found.iter().map(|one| one.attempt).collect();
+        let state = Mutex::new(State { mailboxes, tolerated: held.clone(), held, ..State::default() });
         let leaving = AtomicBool::new(false);
         let shared = Arc::new(Shared { socket, process, wake, state, leaving, lease_ns });
         let listening = shared.clone();
@@ -145,11 +147,21 @@ impl Connection {
         self.0.send(&mut self.0.state(), outgoing);
     }
 
+    pub(crate) fn tolerate(&self, attempt: AttemptId, tolerance: Tolerance, output_limit_bytes: u64) {
+        let mut state = self.0.state();
+        if state.held.contains(&attempt) {
+            state.tolerated.insert(attempt);
+            let message = ToShim::Tolerate(attempt, tolerance, output_limit_bytes);
+            self.0.send(&mut state, Outgoing { message, descriptors: Vec::new() });
+        }
+    }
+
     /// Makes the shim forget an attempt, and ignores further news of it.
     pub(crate) fn release(&self, attempt: AttemptId) {
         let mut state = self.0.state();
         state.mailboxes.remove(&attempt);
         state.held.remove(&attempt);
+        state.tolerated.remove(&attempt);
         let message = ToShim::Release(attempt);
         self.0.send(&mut state, Outgoing { message, descriptors: Vec::new() });
     }
@@ -198,15 +210,17 @@ impl Shared {
         let mut asked: Option<Instant> = None;
         let mut quiet_since = Instant::now();
         while self.hear(&mut asked) {
-            let (holds, waits) = {
+            let (holds, waits, has_tolerances) = {
                 let state = self.state();
-                (!state.mailboxes.is_empty(), !state.outgoing.is_empty())
+                (!state.mailboxes.is_empty(), !state.outgoing.is_empty(), !state.tolerated.is_empty())
             };
+            // The end of the shim would also end the attempts that may go on. Their guards enforce the lease.
+            let ends_with_lease = holds && !has_tolerances;
             if !holds {
                 (asked, quiet_since) = (None, Instant::now());
             }
             let is_stuck = asked.is_some_and(|at| at.elapsed() >= SHIM_TIMEOUT);
-            if is_stuck || (holds && self.outlived_lease()) {
+            if is_stuck || (ends_with_lease && self.outlived_lease()) {
                 tracing::warn!(
                     is_stuck,
                     "the shim does not respond or missed the end of the lease; killing it and its attempts"
@@ -217,7 +231,7 @@ impl Shared {
                 (asked, quiet_since) = (Some(Instant::now()), Instant::now());
                 self.send(&mut self.state(), Outgoing { message: ToShim::Ping, descriptors: Vec::new() });
             }
-            let timeout = self.look_again_in();
+            let timeout = if has_tolerances { timespec(in_ns(PING_INTERVAL)) } else { self.look_again_in() };
             let flags = if waits { PollFlags::IN | PollFlags::OUT } else { PollFlags::IN };
             let mut descriptors = [PollFd::new(&self.socket, flags), PollFd::new(&self.wake, PollFlags::IN)];
             // The next turn checks everything, whatever the result.

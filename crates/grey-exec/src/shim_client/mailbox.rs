@@ -1,7 +1,7 @@
 //! News from the shim for the thread of an attempt.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -69,6 +69,18 @@ impl Mailbox {
             let patience = timespec(u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX));
             let _ = poll(&mut [PollFd::new(guard, PollFlags::IN)], Some(&patience));
         }
+    }
+
+    /// The id of the guard's process, once the program runs. Does not wait for [`Mailbox::wait_for_guard`].
+    pub(crate) fn guard_pid(&self) -> Option<i32> {
+        let guard = self.guard.try_lock().ok()?;
+        let facts =
+            std::fs::read_to_string(format!("/proc/self/fdinfo/{}", guard.as_ref()?.as_raw_fd())).ok()?;
+        facts.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.news.lock().unwrap_or_else(PoisonError::into_inner).ending.is_some()
     }
 
     /// Becomes readable with news.

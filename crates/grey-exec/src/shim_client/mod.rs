@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_core::AttemptId;
+use grey_core::{AttemptId, Tolerance};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -25,7 +25,8 @@ use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, DEVICES_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG, HELD_DESCRIPTORS, IMAGES_TAG,
-    LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, ToShim,
+    LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG,
+    TOLERATE_TAG, ToShim,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -144,6 +145,16 @@ impl ShimClient {
     /// Whether the shim's guards enter a prepared root file system.
     pub(crate) fn takes_prepared(&self) -> bool {
         self.added_tags().contains(&PREPARED_TAG)
+    }
+
+    /// Whether the shim's guards send sockets of their networks.
+    pub(crate) fn takes_sockets(&self) -> bool {
+        self.added_tags().contains(&SOCKETS_TAG)
+    }
+
+    /// Whether the shim and its guards enforce tolerances.
+    pub(crate) fn takes_tolerances(&self) -> bool {
+        self.added_tags().contains(&TOLERATE_TAG)
     }
 
     /// Replaces a shim of an earlier version once it holds no attempts. Returns whether it did.
@@ -290,6 +301,15 @@ impl ShimClient {
         self.lease_ns.store(until_ns, Ordering::SeqCst);
         if let Some(connection) = &*current {
             connection.say(ToShim::Lease(until_ns));
+        }
+    }
+
+    /// Lets an attempt with this output limit outlive the lease.
+    pub(crate) fn tolerate(&self, attempt: AttemptId, tolerance: Tolerance, output_limit_bytes: u64) {
+        if self.takes_tolerances()
+            && let Some(connection) = &*self.current()
+        {
+            connection.tolerate(attempt, tolerance, output_limit_bytes);
         }
     }
 

@@ -64,11 +64,11 @@ impl PendingControl {
         state.stop.map_or(Ok(()), Err)
     }
 
-    /// Requests a stop. [`StopReason::Infrastructure`] replaces an earlier reason.
+    /// Requests a stop. A reason without a grace period replaces an earlier one.
     pub(crate) fn stop(&self, reason: StopReason, shim_client: &ShimClient) {
         let mut state = self.state();
         // Store the reason even if the shim has the attempt, because its start may fail and be retried.
-        let urgent = reason == StopReason::Infrastructure;
+        let urgent = matches!(reason, StopReason::Infrastructure | StopReason::LeaseEnded);
         state.stop = Some(if urgent { reason } else { state.stop.unwrap_or(reason) });
         if !state.is_asked_for {
             return;
@@ -76,6 +76,7 @@ impl PendingControl {
         let (why, gently) = match reason {
             StopReason::Cancelled => (Halted::Cancelled, true),
             StopReason::Infrastructure => (Halted::Infrastructure, false),
+            StopReason::LeaseEnded => (Halted::LeaseEnded, false),
             StopReason::Drained => (Halted::Infrastructure, true),
         };
         shim_client.say(ToShim::Halt(self.attempt, why, gently));

@@ -106,7 +106,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
         tags
     };
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG]);
+    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG, grey_core::SAMPLES_TAG]);
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -114,7 +114,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG]);
+    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG, grey_core::SAMPLES_TAG]);
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();
@@ -126,7 +126,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     let ExecutorEvent::TaskOptions(reported) = next.event() else { panic!("no options were reported") };
     assert_eq!(next.executor().capabilities().task_options, reported);
     assert!(reported.contains(&TaskOptions::SECRETS_TAG) && reported.contains(&EXEC_MARK), "{reported:?}");
-    if reported != [TaskOptions::KNOWN_TAGS, &[EXEC_MARK]].concat() {
+    if !reported.starts_with(TaskOptions::KNOWN_TAGS) {
         grey_testkit::missing("full-isolation", &format!("the worker supports only {reported:?}"));
     }
     let third = AttemptId { task: TaskId(3), ..ATTEMPT };

@@ -126,8 +126,10 @@ fn task_environment_has_documented_variables() {
         [
             "EMPTY=".to_owned(),
             "GREY_ATTEMPT=3".to_owned(),
+            "GREY_CPUS=1".to_owned(),
             "GREY_INDEX=4".to_owned(),
             "GREY_JOB=j9".to_owned(),
+            "GREY_MEMORY_BYTES=0".to_owned(),
             format!("GREY_OUT={directory}/out"),
             format!("GREY_TASK={}", attempt.task),
             format!("HOME={directory}/work"),

@@ -171,7 +171,9 @@ impl Rig {
 pub(crate) fn sink() -> (EventSink, Receiver<ExecutorEvent>) {
     let (sender, receiver) = channel();
     // The receiver of a test that has failed is gone.
-    (Arc::new(move |event| drop(sender.send(event))), receiver)
+    // Samples come at any time.
+    let send = move |event| drop((!matches!(event, ExecutorEvent::Sampled(_))).then(|| sender.send(event)));
+    (Arc::new(send), receiver)
 }
 
 pub(crate) fn options(work_dir: &Path, max_running: usize) -> ProcessOptions {

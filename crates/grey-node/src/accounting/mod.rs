@@ -3,6 +3,7 @@
 mod attempts;
 mod fairness;
 mod jobs;
+pub(crate) mod request_use;
 mod timeline;
 mod usage;
 

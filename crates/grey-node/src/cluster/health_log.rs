@@ -66,7 +66,10 @@ pub(super) async fn log_workers(control: ControlClient) {
         let Ok(found) = found.await else { return };
         for (worker, state) in changes(&known, &found) {
             match state {
-                "lost" => tracing::warn!(worker, "a worker is lost; its tasks start on others"),
+                "lost" => tracing::warn!(
+                    worker,
+                    "a worker is lost; its tasks start on others after their tolerance"
+                ),
                 "quarantined" => {
                     tracing::warn!(
                         worker,

@@ -4,6 +4,7 @@ mod addresses;
 pub(crate) mod found;
 mod health_log;
 mod incarnation;
+mod place;
 pub(crate) mod recover;
 pub(crate) mod restore;
 mod server;

@@ -38,6 +38,7 @@ use crate::files::lock_after_predecessor;
 use crate::format::check_node_directory;
 use crate::http::{self, metrics_listener};
 use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
+use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::transfer::hand_over;
 use crate::leader::verification::start_requested;
@@ -482,6 +483,7 @@ async fn serve(
     spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
+    spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
     let listens = spawn_task(
         "listen",

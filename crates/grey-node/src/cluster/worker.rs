@@ -1,7 +1,7 @@
 //! A worker of a cluster.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use super::addresses::follow_addresses;
 use super::incarnation::next_incarnation;
+use super::place::Place;
 use super::server::{must_be_free, open_or_join};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
@@ -63,7 +64,7 @@ pub struct WorkerReady {
     pub highest_sandbox: String,
 }
 
-/// Runs a worker until it is stopped or fails. Its attempts run on until its lease ends, so that the next worker on the
+/// Runs a worker until it is stopped or fails. Its attempts run on for their tolerance, so that the next worker on the
 /// same directory can adopt them. `launcher` is the binary that is re-executed as a task's launcher.
 ///
 /// # Errors
@@ -166,8 +167,10 @@ async fn work(
     let mounts = Arc::new(Mounts::start(&config.mounts, directory)?);
     follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
     let incarnation = next_incarnation(directory, wall_ms());
+    let place = Arc::new(Place::of(directory));
     let options = AgentOptions {
         signer,
+        is_successor: place.is_unchanged(),
         name: config.name.clone(),
         lease: Some(WorkerLeaseOptions::default()),
         incarnation,
@@ -190,7 +193,7 @@ async fn work(
     let tails = Arc::new(LocalLogs::new(process.clone()));
     spawn_task("tails", LocalLogs::sweep(Arc::downgrade(&tails)));
     let doubt = RemovalCheck::default();
-    let here = Here { worker: itself.clone(), tails, programs, doubt: doubt.clone() };
+    let here = Here { worker: itself.clone(), tails, programs: programs.clone(), doubt: doubt.clone() };
     let meters = Arc::new(Meters::new());
     let teller = SpanSource { cluster, node: signer.node, name: Some(&config.name), role: "worker" };
     let traces = Traces::start(config.traces.as_ref(), &teller, meters.clone())?;
@@ -200,8 +203,15 @@ async fn work(
     let has_registered = Arc::new(AtomicBool::new(false));
     let first = attests
         .then(|| FirstRenewal { has_registered: has_registered.clone(), is_appraised: Arc::default() });
+    let tokio_handle = tokio::runtime::Handle::current();
     let wiring = WorkerWiring {
-        has_registered: has_registered.clone(),
+        on_registration: Some(Box::new({
+            let (place, has_registered) = (place.clone(), has_registered.clone());
+            move || {
+                has_registered.store(true, Ordering::Relaxed);
+                tokio_handle.spawn_blocking(move || place.record());
+            }
+        })),
         is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
         leader: Leader::Elsewhere(say),
         itself: itself.clone(),
@@ -274,7 +284,12 @@ async fn work(
     let told = tokio::select! {
         told = told_to_end(&ended, &itself, config.drain_on_term) => told,
         gone = until_directory_is_gone(directory) => Err(gone),
-        removed = doubt.until_removed(&asked, &own_key, Asker::Worker { incarnation }, directory) => Err(removed),
+        removed = doubt.until_removed(&asked, &own_key, Asker::Worker { incarnation }, directory) => {
+            // No worker will adopt the attempts, and the cluster takes no result of them.
+            programs.stop_all();
+            place.forget();
+            Err(removed)
+        }
     };
     drop(itself.send(WorkerMessage::End));
     let outcome = tokio::task::spawn_blocking(move || thread.join()).await;

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions,
-    LostAttempt, Outcome, ReportRecord, Retained, StatementVersion, TaskId, TaskRange,
+    AttemptId, AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord,
+    ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord, StatementVersion,
+    TaskId, TaskRange,
 };
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
@@ -26,6 +27,8 @@ const FLOW: RecordKind = RecordKind(5);
 const STOPPED_ATTEMPTS: RecordKind = RecordKind(7);
 /// The last attempt of a task, if it was lost. Servers of version 0.1 do not write it.
 const LOST_ATTEMPT: RecordKind = RecordKind(8);
+/// The series of an attempt, by task and epoch.
+const SERIES: RecordKind = RecordKind(9);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -142,7 +145,12 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
         HistoryRecord::Lost(task, lost) => {
             out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
         }
+        HistoryRecord::Series(attempt, record) => out.push((series_key(*attempt), encode(record))),
     }
+}
+
+fn series_key(attempt: AttemptId) -> RecordKey {
+    RecordKey { kind: SERIES, key: attempt.task.0, subkey: attempt.epoch.0 }
 }
 
 /// The index of a report's refused results.
@@ -178,8 +186,8 @@ pub(crate) enum Record {
     Report(Box<ReportRecord>),
     Job(JobId, Box<JobRecord>),
     Flow(JobId, Box<FlowRecord>),
-    /// A lost attempt of this job.
-    Lost(JobId),
+    /// A lost attempt or a series of this job.
+    OfAttempt(JobId),
     /// Only refers to another record.
     Pointer,
 }
@@ -190,7 +198,8 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
         REPORT => Record::Report(Box::new(decode_report(key, bytes)?)),
         JOB => Record::Job(JobId(key.key), Box::new(decode_job(bytes)?)),
         FLOW => Record::Flow(JobId(key.key), Box::new(decode(bytes)?)),
-        LOST_ATTEMPT => Record::Lost(decode::<LostAttempt>(bytes)?.job),
+        LOST_ATTEMPT => Record::OfAttempt(decode::<LostAttempt>(bytes)?.job),
+        SERIES => Record::OfAttempt(decode::<SeriesRecord>(bytes)?.job),
         _ => Record::Pointer,
     })
 }
@@ -297,6 +306,12 @@ impl Records {
     pub(crate) fn lost_attempt(&self, task: TaskId) -> Result<Option<LostAttempt>, StoreError> {
         let bytes = self.reader.get(RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 })?;
         bytes.map(|bytes| decode(&bytes)).transpose()
+    }
+
+    /// The series of an ended attempt, if its worker has sent one.
+    pub(crate) fn series(&self, attempt: AttemptId) -> Result<Option<Series>, StoreError> {
+        let bytes = self.reader.get(series_key(attempt))?;
+        bytes.map(|bytes| Ok(decode::<SeriesRecord>(&bytes)?.series)).transpose()
     }
 
     /// How many of these tasks have failed by the loss of their last attempt, up to `BLOCK_RECORDS`.

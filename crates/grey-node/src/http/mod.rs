@@ -22,7 +22,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post};
-use grey_api::{ErrorCode, LeastIsolation, Problem, WidestNetwork};
+use grey_api::{DisconnectSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
 
 use crate::auth::Entrance;
 use crate::node::Node;
@@ -47,6 +47,8 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/jobs/{id}", get(jobs::show))
         .route("/v1/jobs/{id}/tasks", get(jobs::tasks))
         .route("/v1/jobs/{id}/stages", get(stages::list))
+        .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))
+        .route("/v1/jobs/{id}/progress", get(jobs::usage::progress))
         .route("/v1/jobs/{id}/events", get(events::of_job))
         .route("/v1/jobs/{id}/content", delete(content::delete))
         .route("/v1/jobs/{id}/cancel", post(jobs::cancel))
@@ -59,6 +61,8 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tasks/{id}/logs", get(logs::logs))
         .route("/v1/tasks/{id}/outputs/{number}", get(tasks::output))
         .route("/v1/tasks/{id}/proof", get(tasks::proof))
+        .route("/v1/tasks/{id}/usage", get(tasks::usage::series))
+        .route("/v1/tasks/busiest", get(tasks::usage::busiest))
         .route("/v1/tasks/{id}/exec-key", get(tasks::exec_key))
         .route("/v1/tasks/{id}/verify", post(verification::verify))
         .route("/v1/tasks/{id}/verification", get(verification::show))
@@ -100,6 +104,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/nodes/{id}/cordon", post(nodes::cordon))
         .route("/v1/nodes/{id}/uncordon", post(nodes::uncordon))
         .route("/v1/nodes/{id}/quarantine", post(nodes::quarantine))
+        .route("/v1/nodes/{id}/declare-off", post(nodes::declare_off))
         .route("/v1/nodes/{id}/release", post(nodes::release))
         .route("/v1/nodes/{id}/remove", post(nodes::remove))
         .route("/v1/nodes/{id}/promote", post(nodes::promote))
@@ -113,6 +118,9 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/cluster/network", post(task_bounds::of_cluster::<WidestNetwork>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
+        .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
+        .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
+        .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))
         .route("/v1/cluster/retention", get(retention::show).post(retention::change))
         .route("/v1/cluster/quota", get(quota::show_default).post(quota::change_default))

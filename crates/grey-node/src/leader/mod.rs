@@ -2,6 +2,7 @@
 //! that the next leader continues it.
 
 pub(crate) mod disk_handover;
+pub(crate) mod over_time;
 pub(crate) mod schedules;
 pub(crate) mod transfer;
 pub(crate) mod verification;

@@ -34,6 +34,7 @@ use crate::error::NodeError;
 use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::{self, MetricsListener};
+use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::webhooks::deliver_webhooks;
 use crate::messages::{Message, ProposalOutcome, WorkerMessage};
@@ -269,6 +270,7 @@ async fn serve(
     let node = Node::new(threads, parts);
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
+    spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let metrics = listen_for_metrics(options, threads, &node).await?;
     let sandbox = capabilities.sandbox.name().to_owned();
     let stopping = Arc::new(Notify::new());
@@ -385,6 +387,7 @@ async fn start_worker(
         signer: identity.signer,
         name: host_name(),
         lease: None,
+        is_successor: false,
         incarnation,
         capacity: capabilities.resources,
         sandbox: capabilities.sandbox,
@@ -400,7 +403,7 @@ async fn start_worker(
     let agent = Agent::new(agent_options, key, outbox, &[])?;
     let wiring = WorkerWiring {
         disk_pause: None,
-        has_registered: Arc::default(),
+        on_registration: None,
         is_appraised: None,
         leader: Leader::Here(threads.control.clone()),
         itself,

@@ -45,6 +45,7 @@ struct ClusterSample {
     workers: BTreeMap<&'static str, u64>,
     capacity: Capacity,
     jobs: u64,
+    disconnected_attempts: u64,
     reports: u64,
     stale_placements: u64,
     refused_results: u64,
@@ -138,6 +139,7 @@ impl ClusterSample {
             workers,
             capacity,
             jobs: state.jobs().len() as u64,
+            disconnected_attempts: state.disconnections().values().map(|row| row.attempts.len() as u64).sum(),
             reports: meta.log.size(),
             stale_placements: meta.stale_placements,
             refused_results: meta.refused_results,
@@ -189,6 +191,11 @@ impl ClusterSample {
             "held_attempts",
             "Attempts that the reachable workers hold",
             bounded(self.capacity.held),
+        );
+        exposition.gauge(
+            "disconnected_attempts",
+            "Attempts that may still run on workers without contact, and that the cluster waits for",
+            self.disconnected_attempts,
         );
         exposition.gauge("jobs", "Jobs that have not ended", self.jobs);
         exposition.total(

@@ -116,7 +116,7 @@ impl Gathered {
             Record::Report(report) => self.report(&report),
             Record::Job(job, record) => self.job(job.0, &record),
             Record::Flow(job, record) => self.flow(job.0, &record),
-            Record::Lost(job) => drop(self.jobs.entry(job.0).or_insert(None)),
+            Record::OfAttempt(job) => drop(self.jobs.entry(job.0).or_insert(None)),
             // A pointer was appended together with the record that it refers to.
             Record::Pointer => {}
         }

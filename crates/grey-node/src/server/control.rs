@@ -31,6 +31,7 @@ use crate::messages::{
     HistoryRequest, LinearizableRead, LogRequest, Message, ProposalOutcome, Role, WorkerMessage,
 };
 use crate::metrics::{Meters, ServerSample, Tally};
+use crate::samples::RunningSeries;
 use crate::spawn::spawn;
 
 /// The shortest time between 2 log lines about refused messages.
@@ -54,6 +55,7 @@ pub(crate) struct Wiring {
     /// Receives the numbers of servers from which to fetch a snapshot, if there are other servers.
     pub(crate) snapshots: Option<tokio::sync::mpsc::UnboundedSender<u64>>,
     pub(crate) rate: Arc<EndRate>,
+    pub(crate) samples: Arc<RunningSeries>,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) meters: Arc<Meters>,
     pub(crate) room: Arc<DiskRoom>,
@@ -342,6 +344,10 @@ impl Control {
                     }
                     continue;
                 }
+                ServerOutput::Samples(sampled) => {
+                    self.wiring.samples.add(self.server.state(), sampled);
+                    continue;
+                }
                 ServerOutput::CheckReport(report) => {
                     self.wiring.checkers.verify(report)?;
                     continue;
@@ -455,7 +461,10 @@ impl Control {
                 }
                 Effect::LogGrew { .. } => kept.push(effect),
                 // The server has already sent these to the worker.
-                Effect::Assign(_) | Effect::Stop { .. } | Effect::ChangeTimeout { .. } => {}
+                Effect::Assign(_)
+                | Effect::Stop { .. }
+                | Effect::ChangeTimeout { .. }
+                | Effect::Tolerate { .. } => {}
             }
         }
         self.wiring.events.add(events);

@@ -28,6 +28,7 @@ use crate::membership::MembershipView;
 use crate::messages::{HistoryGap, HistoryRequest, Message, Role, WorkerMessage};
 use crate::metrics::Meters;
 use crate::random::seed;
+use crate::samples::RunningSeries;
 use crate::spawn::spawn;
 
 /// The number of the first server: every log begins with it as the only voter.
@@ -56,6 +57,7 @@ pub(crate) struct ServerThreads {
     pub(crate) directory: watch::Receiver<Arc<MembershipView>>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) rate: Arc<EndRate>,
+    pub(crate) samples: Arc<RunningSeries>,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) meters: Arc<Meters>,
     pub(crate) ended: Arc<Notify>,
@@ -151,6 +153,7 @@ pub(crate) fn start_server_threads(
     let news = HistoryProgress { kept: kept_sender, gap: gap.clone() };
     let (side_requests, side) = side_thread(storage.side, log_requests.clone(), control.clone(), news)?;
     let (rate, pressure) = (Arc::new(EndRate::new()), Arc::new(Pressure::default()));
+    let samples = Arc::new(RunningSeries::default());
     let wiring = Wiring {
         log: log_requests,
         side: side_requests.clone(),
@@ -164,6 +167,7 @@ pub(crate) fn start_server_threads(
         directory: directory_sender,
         retention: retention.clone(),
         rate: rate.clone(),
+        samples: samples.clone(),
         pressure: pressure.clone(),
         meters: meters.clone(),
         room: room.clone(),
@@ -185,6 +189,7 @@ pub(crate) fn start_server_threads(
         directory,
         events,
         rate,
+        samples,
         pressure,
         meters,
         ended,

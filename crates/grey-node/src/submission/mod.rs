@@ -77,6 +77,11 @@ pub(crate) async fn prepared(
     };
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     submission.submitter = submitter.name.clone();
+    if node.directory.borrow().feature_level < grey_core::USAGE_LEVEL {
+        // The hint is no reason to refuse a task during an upgrade.
+        let hinted = submission.groups.iter_mut().filter(|group| group.spec.options.sized_pools.is_some());
+        hinted.for_each(|group| group.spec.options.sized_pools = None);
+    }
     check_source_tasks(node, submitter.scope, &submission).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {

@@ -1,5 +1,6 @@
 //! Jobs, tasks and results as the API shows them. Live jobs are read from the state, ended ones from history.
 
+pub(crate) mod disconnect;
 mod estimate;
 mod explanation;
 pub(crate) mod isolation;
@@ -22,5 +23,6 @@ pub(crate) use jobs::{
 };
 pub(crate) use results::{ended_attempt, status_and_attempt, stopped_attempt, task_result, task_status};
 pub(crate) use task_facts::{
-    TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_tasks,
+    TASKS_READ, TaskFacts, facts, facts_of_ended, facts_of_job, facts_of_live, facts_of_running,
+    facts_of_tasks,
 };

@@ -1,7 +1,7 @@
 //! The status of a task, and the results of its attempts.
 
 use grey_api::{ContentStatus, ErrorCode, FileStatus, Problem, TaskResult, TaskStatus};
-use grey_core::{Content, JobId, TaskId, Usage};
+use grey_core::{AttemptId, Content, Epoch, JobId, TaskId, Usage};
 
 use super::jobs::no_such;
 use super::task_end::{End, end_of, ended_reason};
@@ -111,6 +111,10 @@ pub(crate) fn status_and_attempt(
     };
     // A task of a small rerun is no part of an array, and has its index as a variable.
     let kept_index = || facts.spec.environment.iter().find(|(name, _)| name == "GREY_INDEX")?.1.parse().ok();
+    let is_heard = state == "running" && facts.disconnected.is_none();
+    let usage = is_heard
+        .then(|| node.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))
+        .flatten();
     let status = TaskStatus {
         id: facts.task.to_string(),
         job: facts.job.to_string(),
@@ -128,6 +132,9 @@ pub(crate) fn status_and_attempt(
         verification: None,
         resources: None,
         running_ms: None,
+        tolerance_ms: None,
+        disconnected: facts.disconnected,
+        usage,
     };
     Ok((status, latest))
 }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use grey_api::{Problem, Subject};
+use grey_api::{DisconnectedAttempt, Problem, Subject};
 use grey_core::{
-    Broken, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, Phase, State, TaskId, TaskRange, TaskSpec,
+    Broken, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, LiveTask, Phase, State, TaskId, TaskRange,
+    TaskSpec,
 };
 
 use super::jobs::{ended_job, no_such, tasks_of_job, without_record};
@@ -35,6 +36,7 @@ pub(crate) struct TaskFacts {
     pub(super) stopping: u32,
     /// The state of a task that has not ended.
     pub(super) live: Option<LiveFacts>,
+    pub(super) disconnected: Option<DisconnectedAttempt>,
 }
 
 impl TaskFacts {
@@ -76,6 +78,23 @@ fn cancelled_because(
     Some(format!("it waited for `{}`: not every task succeeded", name_of(other)))
 }
 
+/// Says that the cluster waits for a worker, and until when. The text stays the same during the wait, because clients
+/// print each new one.
+fn disconnected_reason(state: &State, live: &LiveTask, spec: &TaskSpec, wait: DisconnectedAttempt) -> String {
+    let worker = live.phase.worker().and_then(|worker| state.workers().get(&worker));
+    let then = if live.losses < spec.retries.infrastructure {
+        "runs elsewhere"
+    } else {
+        "fails, without a retry left,"
+    };
+    let at = grey_proof::utc(wait.given_up_at_ms).unwrap_or_default();
+    format!(
+        "its worker `{}` is disconnected; unless it returns, the task {then} at about {} UTC",
+        worker.map_or("", |worker| &worker.name),
+        at.get(..16).unwrap_or_default().replace('T', " "),
+    )
+}
+
 /// The facts of a task of a live job.
 fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
     let (first, group) = state.group_of(task)?;
@@ -84,6 +103,10 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
     if let Some(timeout_ms) = state.live().get(&task).and_then(|live| live.timeout_ms) {
         Arc::make_mut(&mut spec).timeout_ms = timeout_ms;
     }
+    let disconnected = state.disconnected(task).map(|(attempt, given_up_at_ms)| DisconnectedAttempt {
+        since_ms: attempt.since_wall_ms,
+        given_up_at_ms,
+    });
     let live = if group.pending.contains(task) {
         Some(LiveFacts {
             state: "pending",
@@ -103,7 +126,9 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
                     let reason = secrets_reason(state, &spec);
                     ("assigned", reason.or_else(|| assigned_reason(state, task, worker)))
                 }
-                Phase::Running { .. } => ("running", None),
+                Phase::Running { .. } => {
+                    ("running", disconnected.map(|wait| disconnected_reason(state, live, &spec, wait)))
+                }
                 Phase::Stopping { .. } => return None,
             };
             let worker = live.phase.worker();
@@ -135,6 +160,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         cancelled_because,
         stopping,
         live,
+        disconnected,
     })
 }
 
@@ -185,6 +211,7 @@ impl EndedJob {
             cancelled_because: unmet.or(because_of_flow),
             stopping: 0,
             live: None,
+            disconnected: None,
         })
     }
 }
@@ -328,6 +355,23 @@ pub(crate) async fn facts_of_live(
                 }
             }
             (found, None)
+        })
+        .await
+}
+
+/// The first of these tasks that run on a worker in contact, at most `limit`.
+pub(crate) async fn facts_of_running(
+    node: &Node,
+    tasks: Vec<TaskId>,
+    limit: usize,
+) -> Result<Vec<TaskFacts>, Problem> {
+    node.control
+        .read_with_history(move |state| {
+            let runs = |task: &TaskId| {
+                state.live().get(task).is_some_and(|live| matches!(live.phase, Phase::Running { .. }))
+                    && state.disconnected(*task).is_none()
+            };
+            tasks.into_iter().filter(runs).take(limit).filter_map(|task| live_facts(state, task)).collect()
         })
         .await
 }

@@ -116,6 +116,7 @@ mod tests {
         fn start(&self, _: Execution) {}
         fn adopt(&self, _: Execution) {}
         fn hold_until(&self, _: u64) {}
+        fn tolerate(&self, _: AttemptId, _: grey_core::Tolerance) {}
         fn stop(&self, _: AttemptId, _: StopReason) {}
         fn change_timeout(&self, _: AttemptId, _: u64) {}
         fn tail(&self, _: AttemptId, _: OutputStream) -> Option<Arc<dyn Tail>> {

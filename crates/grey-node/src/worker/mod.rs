@@ -2,6 +2,7 @@
 
 mod blob_cache;
 mod cdi;
+mod contact;
 mod disk_pause;
 mod inputs;
 pub(crate) mod inspection;

@@ -10,6 +10,7 @@ use grey_blob::{BlobError, Hold};
 use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, limits};
 use grey_proof::Digest;
 
+use super::contact::Contact;
 use super::room_wait::{RoomWait, could_hold, waits_for_room};
 use crate::blobs::Blobs;
 
@@ -53,12 +54,12 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
 /// Stores the large outputs of an attempt here and on the servers. A cancelled attempt does not wait for disk space,
 /// because its end frees some.
 pub(super) async fn keep(
-    blobs: &Blobs,
+    (blobs, contact): (&Blobs, Contact),
     hold: &mut Hold,
     executed: Executed,
     is_cancelled: &AtomicBool,
 ) -> AttemptResult {
-    let mut result = spread(blobs, store(hold, executed, is_cancelled).await, is_cancelled).await;
+    let mut result = spread(blobs, contact, store(hold, executed, is_cancelled).await, is_cancelled).await;
     if result.outcome == Outcome::Infrastructure && is_cancelled.load(Ordering::Relaxed) {
         result.outcome = Outcome::Cancelled;
     }
@@ -66,15 +67,22 @@ pub(super) async fn keep(
 }
 
 /// Stores the blobs of a result on a majority of the servers, before the result is reported. Failures are retried for
-/// `SPREAD_TIMEOUT`, and without limit while a disk is full, because nobody could read blobs that only this worker has.
-async fn spread(blobs: &Blobs, result: AttemptResult, is_cancelled: &AtomicBool) -> AttemptResult {
+/// `SPREAD_TIMEOUT`, and without limit while a disk is full or the servers are away, because nobody could read blobs that only this worker has.
+async fn spread(
+    blobs: &Blobs,
+    mut contact: Contact,
+    result: AttemptResult,
+    is_cancelled: &AtomicBool,
+) -> AttemptResult {
     let named: Vec<Digest> = result.blobs().map(|(_, blob)| blob.digest).collect();
     for digest in named {
-        let mut begun = Instant::now();
+        let (mut begun, mut session) = (Instant::now(), contact.session());
         while let Err(error) = blobs.spread(&digest).await {
             if error.is_full() {
                 waits_for_room(&error);
                 begun = Instant::now();
+            } else if contact.was_interrupted(session).await {
+                (begun, session) = (Instant::now(), contact.session());
             }
             if begun.elapsed() >= SPREAD_TIMEOUT || (error.is_full() && is_cancelled.load(Ordering::Relaxed))
             {

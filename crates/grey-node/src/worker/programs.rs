@@ -1,6 +1,7 @@
-//! Programs that users start inside of running attempts, as the worker runs them.
+//! Programs that users start inside of running attempts, and their connections to the attempts' ports.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest};
 use grey_core::AttemptId;
 use grey_exec::{ExecNews, ExecOrder, ExecReports, ExecStreams, ProcessExecutor, TerminalSize, resize};
 use tokio::io::unix::AsyncFd;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc::{Receiver, Sender};
 
 /// The most bytes of output in a frame.
@@ -22,6 +24,7 @@ pub(super) const KILL_TIME: Duration = Duration::from_secs(2);
 const LAST_OUTPUT_SILENCE: Duration = Duration::from_millis(250);
 /// The character by which a terminal ends its input.
 const END_OF_TRANSMISSION: u8 = 4;
+const USER_GONE: &str = "the user has disconnected";
 
 fn failed(problem: impl ToString) -> ExecEnd {
     ExecEnd { exit_code: 125, problem: Some(problem.to_string()) }
@@ -52,12 +55,19 @@ async fn run(
     let request = loop {
         match frames.next_frame().map_err(io::Error::other)? {
             Some(ExecFrame::Request(request)) => break request,
+            Some(ExecFrame::Connect(port)) => {
+                return tokio::select! {
+                    end = forward(executor, attempt, port, (frames, input), output) => end,
+                    () = output.closed() => Ok(failed(USER_GONE)),
+                    () = disconnected => Ok(failed(USER_GONE)),
+                };
+            }
             Some(_) => return Ok(failed("the first frame must name the program")),
             None => {}
         }
         match input.recv().await {
             Some(piece) => frames.push(&piece),
-            None => return Ok(failed("the user has disconnected")),
+            None => return Ok(failed(USER_GONE)),
         }
     };
     let has_terminal = request.terminal.is_some();
@@ -100,7 +110,7 @@ async fn run(
         // This has the program killed. Its input stays open meanwhile, or it could act on a part of that.
         drop(reports);
         tokio::time::sleep(KILL_TIME).await;
-        return Ok(failed("the user has disconnected"));
+        return Ok(failed(USER_GONE));
     };
     while has_output {
         let before = moved.bytes.load(Ordering::Relaxed);
@@ -108,6 +118,55 @@ async fn run(
             && (moved.bytes.load(Ordering::Relaxed) != before || moved.sending.load(Ordering::Relaxed) > 0);
     }
     Ok(end)
+}
+
+/// Connects to a port of the task's loopback interface, by IPv4 and else by IPv6.
+async fn connect(executor: &ProcessExecutor, attempt: AttemptId, port: u16) -> io::Result<TcpStream> {
+    let reports = registered(executor.sockets(attempt)?)?;
+    let sockets = loop {
+        let mut ready = reports.readable().await?;
+        match reports.get_ref().sockets() {
+            Some(sockets) => break sockets,
+            None => ready.clear_ready(),
+        }
+    };
+    let mut first_error = None;
+    for (socket, host) in
+        sockets.into_iter().zip([IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()])
+    {
+        match TcpSocket::from_std_stream(socket.into()).connect(SocketAddr::new(host, port)).await {
+            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
+            Err(error) => drop(first_error.get_or_insert(error)),
+        }
+    }
+    Err(io::Error::other(match first_error {
+        Some(error) => format!("nothing in the task accepts connections at localhost:{port}: {error}"),
+        None => "the task does not run".to_owned(),
+    }))
+}
+
+/// Carries a connection to a port of the task, until the task closes it.
+async fn forward(
+    executor: &ProcessExecutor,
+    attempt: AttemptId,
+    port: u16,
+    (frames, input): (ExecFrames, Receiver<Bytes>),
+    output: &Sender<Bytes>,
+) -> io::Result<ExecEnd> {
+    let socket = OwnedFd::from(connect(executor, attempt, port).await?.into_std()?);
+    drop(output.send(ExecFrame::Stdout(Bytes::new()).encode()).await);
+    let fed = async {
+        // The task may answer although it has not read everything.
+        drop(feed(socket.try_clone()?, false, frames, input).await);
+        let _ = rustix::net::shutdown(&socket, rustix::net::Shutdown::Write);
+        core::future::pending::<io::Result<()>>().await
+    };
+    let moved = Moved::default();
+    tokio::select! {
+        carried = carry(socket.try_clone()?, ExecFrame::Stdout, output, &moved) => carried?,
+        fed = fed => fed?,
+    }
+    Ok(ExecEnd::default())
 }
 
 #[expect(deprecated, reason = "its replacement is unsafe, and these types own their descriptor")]

@@ -18,10 +18,11 @@ use grey_core::{
 use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tracing::Instrument;
 
 use super::cdi::{self, GPU};
+use super::contact::Contact;
 use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
@@ -58,8 +59,8 @@ pub(crate) struct WorkerWiring {
     pub(crate) inputs: Inputs,
     /// `None` in a local cluster, where no other worker could take the tasks.
     pub(crate) disk_pause: Option<DiskPause>,
-    /// Set once the leader has accepted this worker.
-    pub(crate) has_registered: Arc<AtomicBool>,
+    /// Called when the leader accepts this worker for the first time.
+    pub(crate) on_registration: Option<Box<dyn FnOnce() + Send>>,
     /// The worker takes no tasks until this is set. `None` if it does not wait for an appraisal, or not any more.
     pub(crate) is_appraised: Option<Arc<AtomicBool>>,
     /// Exports traces, if they are on.
@@ -107,6 +108,8 @@ pub(crate) struct Worker {
     storing: BTreeMap<AttemptId, Arc<AtomicBool>>,
     /// The end of the lease as last sent to the executor, in microseconds of the agent's clock.
     lease_end_us: Option<u64>,
+    /// The sending side of each [`Contact`].
+    renewals: watch::Sender<u64>,
     /// Attempts that ended since this process started, by the class of their outcome.
     ended: BTreeMap<&'static str, u64>,
     last_elapse: Instant,
@@ -126,6 +129,7 @@ impl Worker {
             preparing: BTreeMap::new(),
             storing: BTreeMap::new(),
             lease_end_us: None,
+            renewals: watch::Sender::new(0),
             ended: BTreeMap::new(),
             last_elapse: now,
             announced: now,
@@ -174,8 +178,8 @@ impl Worker {
 
     /// Ends the pause before the first appraisal. Afterwards the disk decides about pauses.
     fn check_pause(&mut self) {
-        if self.agent.is_registered() {
-            self.wiring.has_registered.store(true, Ordering::Relaxed);
+        if let Some(registered) = self.wiring.on_registration.take_if(|_| self.agent.is_registered()) {
+            registered();
         }
         if let Some(is_appraised) = &self.wiring.is_appraised {
             if is_appraised.load(Ordering::Acquire) && self.agent.resume() {
@@ -237,6 +241,7 @@ impl Worker {
             }
             WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.finished(*executed),
             WorkerMessage::Event(ExecutorEvent::TaskOptions(tags)) => self.agent.understands(tags),
+            WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => self.agent.sampled(&samples),
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
             WorkerMessage::Prepared(execution, outcome) => self.prepared(*execution, outcome),
             WorkerMessage::Stored(attempt, result, usage) => {
@@ -286,9 +291,10 @@ impl Worker {
                 let (blobs, itself) = (self.wiring.inputs.blobs.clone(), self.wiring.itself.clone());
                 let is_cancelled = Arc::new(AtomicBool::new(executed.outcome == Outcome::Cancelled));
                 self.storing.insert(attempt, is_cancelled.clone());
+                let contact = self.contact();
                 self.wiring.runtime.spawn(async move {
                     let mut hold = blobs.local.hold();
-                    let retention = keep(&blobs, &mut hold, *executed, &is_cancelled);
+                    let retention = keep((&blobs, contact), &mut hold, *executed, &is_cancelled);
                     let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
                     let result = retention.instrument(span).await;
                     drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));
@@ -297,6 +303,10 @@ impl Worker {
                 });
             }
         }
+    }
+
+    fn contact(&self) -> Contact {
+        Contact::new(matches!(self.wiring.leader, Leader::Elsewhere(_)).then(|| self.renewals.subscribe()))
     }
 
     fn waits_no_more(&mut self, attempt: &AttemptId) {
@@ -321,13 +331,14 @@ impl Worker {
         self.wiring.runtime.spawn_blocking(remove);
     }
 
-    /// Sends the end of the lease to the executor, which then stops all attempts, even if this process is gone. Call
+    /// Sends the end of the lease to the executor, which then ends the attempts, even if this process is gone. Call
     /// this before anything starts under the lease.
     fn tell_lease(&mut self) {
         let Some((end_us, now_us)) = self.agent.lease_end_and_now_us() else {
             if self.lease_end_us.take().is_some() {
                 tracing::warn!(
-                    "no leader renewed the lease of this worker in time, so its tasks were stopped"
+                    attempts = self.agent.running(),
+                    "no leader renewed the lease of this worker in time; each attempt ends after its tolerance"
                 );
             }
             return;
@@ -341,6 +352,7 @@ impl Worker {
         let left_us = end_us.saturating_sub(now_us).saturating_sub(passed_us);
         let end_ns = grey_exec::boot_ns().saturating_add(left_us.saturating_mul(1_000));
         self.wiring.process.hold_until(end_ns);
+        self.renewals.send_replace(self.agent.session());
     }
 
     fn act(&mut self) -> Result<(), NodeError> {
@@ -388,6 +400,7 @@ impl Worker {
                 Some(pending) => pending.timeout_ms = Some(timeout_ms),
                 None => self.wiring.process.change_timeout(attempt, timeout_ms),
             },
+            Output::Tolerate(attempt, tolerance) => self.wiring.process.tolerate(attempt, tolerance),
             Output::Persist(changes) => self.outbox.change(changes),
         }
         Ok(())
@@ -415,9 +428,21 @@ impl Worker {
         let stopped = pending.stopped.clone();
         self.preparing.insert(execution.attempt, pending);
         let (inputs, itself) = (self.wiring.inputs.clone(), self.wiring.itself.clone());
+        let mut contact = self.contact();
         self.wiring.runtime.spawn(async move {
+            let preparation = async {
+                loop {
+                    let (session, mut prepared) = (contact.session(), execution.clone());
+                    match prepare(&inputs, &mut prepared, stage.clone(), assigned_index, devices.clone())
+                        .await
+                    {
+                        Err(GatherError::Failed(_)) if contact.was_interrupted(session).await => {}
+                        outcome => return outcome.map(|()| execution = prepared),
+                    }
+                }
+            };
             let outcome = tokio::select! {
-                outcome = prepare(&inputs, &mut execution, stage, assigned_index, devices) => outcome,
+                outcome = preparation => outcome,
                 () = stopped.notified() => Err(GatherError::Failed("the attempt was stopped".to_owned())),
             };
             drop(itself.send(WorkerMessage::Prepared(Box::new(execution), outcome)));
@@ -444,6 +469,9 @@ impl Worker {
             (None, Ok(())) => return self.wiring.process.start(execution),
             (Some(StopReason::Cancelled), _) => {
                 (Outcome::Cancelled, "cancelled before it started".to_owned())
+            }
+            (Some(StopReason::LeaseEnded), _) => {
+                (Outcome::Infrastructure, AttemptResult::LEASE_EXPIRED.to_owned())
             }
             (Some(StopReason::Infrastructure | StopReason::Drained), _) => {
                 (Outcome::Infrastructure, "stopped before it started".to_owned())

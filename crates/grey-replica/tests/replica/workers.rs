@@ -88,6 +88,7 @@ impl TestCluster {
             },
             name: "host".to_owned(),
             incarnation: 1,
+            is_successor: true,
             capacity: Resources { cpu_millicores: 2_000, memory_bytes: 1 << 30, disk_bytes: 0 },
             sandbox: SandboxLevel::PidNamespace,
             task_options: TaskOptions::KNOWN_TAGS.to_vec(),
@@ -253,11 +254,14 @@ impl TestCluster {
             AgentOutput::Stop(attempt, reason) => {
                 let outcome = match reason {
                     StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure | StopReason::Drained => Outcome::Infrastructure,
+                    StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
+                        Outcome::Infrastructure
+                    }
                 };
                 self.stopped.push(attempt);
                 self.finish(attempt, outcome);
             }
+            AgentOutput::Tolerate(..) => {}
             AgentOutput::Persist(_) => self.agent.persisted(),
             AgentOutput::Adopt(start) => drop(self.running.insert(start.attempt)),
             AgentOutput::Send(_) | AgentOutput::ChangeTimeout(..) | AgentOutput::Release(_) => {}
@@ -702,7 +706,10 @@ fn worker_reports_task_options_once_feature_level_allows() {
         cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
     }
     cluster.elapse(500);
-    assert_eq!(options(&cluster), [TaskOptions::KNOWN_TAGS, &[SIGNS_V2_TAG]].concat());
+    assert_eq!(
+        options(&cluster),
+        [TaskOptions::KNOWN_TAGS, &[SIGNS_V2_TAG, grey_core::SUCCESSOR_TAG]].concat()
+    );
     // The attempts keep running, and the worker registers exactly once more.
     cluster.elapse(1_000);
     assert_eq!(session(&cluster), before + 1);

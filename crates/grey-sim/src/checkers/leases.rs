@@ -1,4 +1,4 @@
-//! A worker runs nothing once the cluster has declared it lost, and no task runs on two workers at once.
+//! A lost worker runs only attempts that the cluster waits for, and no task runs on two workers at once.
 //!
 //! A paused node runs nothing. Its agent stops expired attempts before they continue.
 
@@ -15,7 +15,6 @@ pub struct Leases {
     running: BTreeMap<Digest, BTreeSet<AttemptId>>,
     by_task: BTreeMap<TaskId, BTreeSet<Digest>>,
     frozen: BTreeMap<Digest, u64>,
-    lost: BTreeSet<Digest>,
 }
 
 impl Leases {
@@ -65,18 +64,18 @@ impl Checker for Leases {
                 Ok(())
             }
             Fact::Applied { first: true, index, state, .. } if state.applied_index() == *index => {
-                for (id, row) in state.workers().iter() {
-                    if row.presence != Presence::Lost {
-                        self.lost.remove(&row.node);
-                        continue;
-                    }
-                    let newly = self.lost.insert(row.node);
-                    let running = self.running.get(&row.node).filter(|running| !running.is_empty());
-                    if let Some(running) = running
-                        && newly
+                for (id, row) in state.workers().iter().filter(|(_, row)| row.presence == Presence::Lost) {
+                    let is_waited_for = |attempt: &&AttemptId| {
+                        state
+                            .disconnections()
+                            .get(id)
+                            .is_some_and(|row| row.attempts.contains_key(&attempt.task))
+                    };
+                    let mut running = self.running.get(&row.node).into_iter().flatten();
+                    if let Some(attempt) = running.find(|attempt| !is_waited_for(attempt))
                         && !self.is_frozen(&row.node, at_us)
                     {
-                        return Err(format!("{id} was lost and runs {running:?}"));
+                        return Err(format!("{id} is lost and runs {attempt:?}, for which nobody waits"));
                     }
                 }
                 Ok(())

@@ -67,3 +67,4 @@ const fn time(from: u64, to: u64) -> Amount {
 
 pub static TIMEOUT: Amount = time(1, limits::TIMEOUT_MS);
 pub static GRACE: Amount = time(0, limits::STOP_GRACE_MS);
+pub static DISCONNECT: Amount = time(0, limits::DISCONNECT_MS);

@@ -8,7 +8,7 @@ use grey_api::{MountRequest, TaskRequest};
 use grey_request::limits;
 use serde_json::{Map, Value as Json, json};
 
-use super::amounts::{CORES, GRACE, OUTPUT, SIZE, TIMEOUT};
+use super::amounts::{CORES, DISCONNECT, GRACE, OUTPUT, SIZE, TIMEOUT};
 use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE, TASK_PATH, VARIABLE};
 use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
 use crate::words;
@@ -97,6 +97,14 @@ pub static OPTIONS: &[Field] = &[
     )
     .api("stop_grace_ms")
     .flag(flag("stop-grace", "TIME", TIME)),
+    field(
+        "disconnect",
+        "The time for which an attempt goes on after its worker has lost contact with the cluster, such as \
+         `6h`. When left out, the time that it has run, up to 10 minutes.",
+        Shape::Amount(&DISCONNECT),
+    )
+    .api("disconnect_ms")
+    .flag(flag("disconnect", "TIME", TIME)),
     field(
         "output_limit",
         "Maximum total size of stdout, stderr and output files, such as `1GiB`.",

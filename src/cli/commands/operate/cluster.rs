@@ -4,11 +4,13 @@ use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred, LeastIsolation, NodeList,
-    QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork,
+    ClusterStatus, FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred,
+    LeastIsolation, NodeList, QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife, TransferRequest,
+    WidestNetwork,
 };
 use grey_request::NEWEST_FEATURE_LEVEL;
 
+use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::status::{faded, status};
 use super::tenant_quota::{LimitArguments, limits_text};
 use crate::cli::connection::session::{Target, connect};
@@ -188,6 +190,9 @@ pub enum ClusterCommand {
         #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
         network: String,
     },
+    /// Show or change the time for which attempts go on while their worker has no contact with the cluster
+    #[command(after_help = DISCONNECT_EXAMPLES)]
+    Disconnect(DisconnectArguments),
     /// Show or change the retention times of the cluster's data. Omitted times stay
     #[command(after_help = RETENTION_EXAMPLES)]
     Retention(RetentionArguments),
@@ -267,10 +272,16 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
 
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    use ClusterCommand::{HalfLife, Isolation, Network, Quota, Retention, Upgrade};
+    use ClusterCommand::{Disconnect, HalfLife, Isolation, Network, Quota, Retention, Upgrade};
     if matches!(
         command,
-        Upgrade | HalfLife { .. } | Isolation { .. } | Network { .. } | Retention(_) | Quota(_)
+        Upgrade
+            | HalfLife { .. }
+            | Isolation { .. }
+            | Network { .. }
+            | Disconnect(_)
+            | Retention(_)
+            | Quota(_)
     ) {
         output.must_not_be_names()?;
     }
@@ -322,6 +333,14 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 let now: WidestNetwork =
                     client.post_repeatable("/v1/cluster/network", &widest_network(network)).await?;
                 output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
+            }
+            ClusterCommand::Disconnect(arguments) => {
+                let before = client.get::<ClusterStatus>("/v1/cluster").await?.disconnect;
+                let now = match arguments.applied_to(before) {
+                    Some(wanted) => client.post_repeatable("/v1/cluster/disconnect", &wanted).await?,
+                    None => before.unwrap_or_default(),
+                };
+                output.result(&now, || format!("{}\n", tolerated(now, "as long as they have run, up to 10 min")))?;
             }
             ClusterCommand::Retention(arguments) => {
                 let request = arguments.request();

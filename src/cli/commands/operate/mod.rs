@@ -3,6 +3,7 @@
 mod backup;
 pub mod bench;
 pub mod cluster;
+mod disconnect;
 pub mod doctor;
 pub mod node;
 mod servers;

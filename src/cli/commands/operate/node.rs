@@ -39,6 +39,15 @@ Examples:
 It lasts 30 s, the next time a minute, and so on; then a few tasks have to succeed on the worker before it gets as many as before. To keep work
 away for as long as you like, cordon it.";
 
+const DECLARE_OFF_EXAMPLES: &str = "\
+Examples:
+  grey node declare-off worker1
+
+The cluster waits for the long tasks of a disconnected worker, because they may still run there. This command ends the wait.
+
+Use it only if you know that the machine is off. It is the only exception to the promise that a task never runs twice at once: if the
+machine only lacks its network, its tasks go on there until their tolerance ends. The audit log records the command.";
+
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
   grey node promote grey4
@@ -88,7 +97,13 @@ pub enum NodeCommand {
         /// Name or identity of the node; its first digits are enough
         node: String,
     },
-    /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when its lease ends
+    /// Declare the machine of a disconnected worker off, so that its tasks run elsewhere now
+    #[command(after_help = DECLARE_OFF_EXAMPLES)]
+    DeclareOff {
+        /// Name or identity of the node; its first digits are enough
+        node: String,
+    },
+    /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when their tolerance ends
     Block {
         /// Name or identity of the node; its first digits are enough
         node: String,
@@ -114,6 +129,9 @@ pub enum NodeCommand {
 /// Short description of a node's state.
 pub fn doing(node: &NodeStatus) -> String {
     let does = match (&node.presence, node.server) {
+        (Some(presence), _) if presence == "lost" && held(node) > 0 => {
+            "lost, attempts disconnected".to_owned()
+        }
         (Some(presence), _) => match node.health.as_deref() {
             None | Some("active") => harmless(presence),
             Some("suspect") if presence == "lost" => harmless(presence),
@@ -284,7 +302,7 @@ async fn cordon_and_wait(
     Ok(ANSWER_IS_NO)
 }
 
-/// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's lease has ended.
+/// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's attempts have ended.
 async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStatus, ClientError> {
     let (path, mut said) = (format!("{path}/remove"), String::new());
     loop {
@@ -350,6 +368,9 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
                 let removed = remove(&client, &path(node)?, output).await?;
                 note_stalled_removal(&client, &removed, output).await;
                 removed
+            }
+            NodeCommand::DeclareOff { node } => {
+                client.post(&format!("{}/declare-off", path(node)?), &nothing, None).await?
             }
             NodeCommand::Promote { node } => {
                 client.post(&format!("{}/promote", path(node)?), &nothing, None).await?

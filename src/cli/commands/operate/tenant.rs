@@ -4,6 +4,7 @@ use clap::builder::PossibleValuesParser;
 use grey_api::{SandboxName, TenantDefaults, TenantList, TenantRequest, TenantStatus};
 
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
+use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::tenant_quota::{LimitArguments, QUOTA_EXAMPLES, QuotaArguments, limits_text};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
 use crate::cli::connection::routes::path_of;
@@ -53,6 +54,14 @@ pub enum TenantCommand {
         /// The network; `default` leaves it to the cluster's setting
         #[arg(value_parser = PossibleValuesParser::new(NETWORKS))]
         network: String,
+    },
+    /// Set the time for which a tenant's attempts go on while their worker has no contact with the cluster
+    #[command(after_help = DISCONNECT_EXAMPLES)]
+    Disconnect {
+        /// Name of the tenant
+        name: String,
+        #[command(flatten)]
+        setting: DisconnectArguments,
     },
     /// Suspend a tenant: new submissions are refused, existing tasks continue
     Suspend {
@@ -122,6 +131,9 @@ fn described(tenant: &TenantStatus) -> String {
     let least = least.map_or(String::new(), |least| format!("sandbox   {}\n", isolated(Some(least))));
     let widest = tenant.widest_network.as_deref();
     let widest = widest.map_or(String::new(), |widest| format!("network   {}\n", networked(Some(widest))));
+    let tolerance =
+        tenant.disconnect.map(|setting| format!("outages   {}\n", tolerated(setting, "as the cluster says")));
+    let widest = widest + &tolerance.unwrap_or_default();
     let stored = tenant.stored.unwrap_or_default();
     let text = format!(
         "tenant    {} ({}), weight {}\nquota     {}\nwork      {} task(s) wait, {} run, with {}m of \
@@ -193,6 +205,15 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
             }
             TenantCommand::Network { name, network } => {
                 client.post_repeatable(&format!("{}/network", path(name)?), &widest_network(network)).await?
+            }
+            TenantCommand::Disconnect { name, setting } => {
+                let before: TenantStatus = client.get(&path(name)?).await?;
+                match setting.applied_to(before.disconnect) {
+                    Some(wanted) => {
+                        client.post_repeatable(&format!("{}/disconnect", path(name)?), &wanted).await?
+                    }
+                    None => before,
+                }
             }
             TenantCommand::Suspend { name } => {
                 client.post_repeatable(&format!("{}/suspend", path(name)?), &nothing).await?

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use grey_api::{Body, Client, ClientError, EventMessage, JobStatus};
 
 use super::job::jobs_table;
-use crate::cli::connection::retry::again;
+use crate::cli::connection::retry::await_cluster;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::interrupts_while_printing;
 use crate::cli::error::CliError;
@@ -183,7 +183,7 @@ pub async fn of_job(client: &Client, job: &str, output: &Output) -> Result<u8, C
         if last != before || begun.elapsed() > SILENT_FOR * 2 {
             tries = 0;
         }
-        again(client, &mut tries, error, output).await?;
+        await_cluster(client, &mut tries, error, output).await?;
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grey_api::{Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
+use grey_api::{Body, Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
 use tokio::sync::mpsc::{Sender, channel};
 
 use crate::cli::connection::retry::again;
@@ -23,7 +23,7 @@ The program has the task's user, limits, files and network, and ends with the ta
 when its token is revoked or expires. Its exit status becomes that of this command. The audit log names the program.";
 
 /// The most bytes of input in a frame, and the pieces that wait to be sent.
-const PIECE_BYTES: usize = 32 * 1024;
+pub const PIECE_BYTES: usize = 32 * 1024;
 const PIECES_WAITING: usize = 4;
 /// How often the size of this terminal is compared.
 const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -112,6 +112,31 @@ async fn stopped(stops: Option<&mut StopSignals>) -> Option<u8> {
     Some(stops.exit_status)
 }
 
+fn broken() -> CliError {
+    CliError::failed("the connection ended before the program")
+}
+
+/// Opens the streams to and from a task, and sends the first frame.
+pub async fn open(
+    client: &Client,
+    task: &str,
+    first: &ExecFrame,
+    output: &Output,
+) -> Result<(Sender<io::Result<Bytes>>, Body), CliError> {
+    let (path, mut tries) = (format!("/v1/tasks/{task}/exec"), 0);
+    loop {
+        let (pieces, waiting) = channel(PIECES_WAITING);
+        pieces.send(Ok(first.encode())).await.map_err(|_| broken())?;
+        match client.post_pieces(&path, "application/octet-stream", waiting, None).await {
+            // After other errors, the program may have started.
+            Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Unavailable) => {
+                again(client, &mut tries, error, output).await?;
+            }
+            opened => return Ok((pieces, opened?)),
+        }
+    }
+}
+
 /// Runs the program, and returns its exit status.
 pub async fn exec(
     client: &Client,
@@ -125,20 +150,7 @@ pub async fn exec(
     }
     let request = ExecRequest { command: arguments.command.clone(), terminal: arguments.tty.then(terminal) };
     let mut size = request.terminal.clone();
-    let broken = || CliError::failed("the connection ended before the program");
-    let (path, first, mut tries) =
-        (format!("/v1/tasks/{task}/exec"), ExecFrame::Request(request).encode(), 0);
-    let (pieces, mut body) = loop {
-        let (pieces, waiting) = channel(PIECES_WAITING);
-        pieces.send(Ok(first.clone())).await.map_err(|_| broken())?;
-        match client.post_pieces(&path, "application/octet-stream", waiting, None).await {
-            // After other errors, the program may have started.
-            Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Unavailable) => {
-                again(client, &mut tries, error, output).await?;
-            }
-            opened => break (pieces, opened?),
-        }
-    };
+    let (pieces, mut body) = open(client, task, &ExecFrame::Request(request), output).await?;
     let raw = Raw::new(arguments.tty && arguments.interactive)?;
     // The default action of the signal would leave the terminal raw.
     let watch = |mode: InputMode| StopSignals::watch_with_last_step(move || drop(mode.restore()));

@@ -11,7 +11,7 @@ use grey_api::{
 use super::events;
 use super::listing::{self, TaskPrinter};
 use super::task::{cancel, change_timeout};
-use crate::cli::connection::retry::again;
+use crate::cli::connection::retry::await_cluster;
 use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
@@ -64,6 +64,11 @@ pub enum JobCommand {
         /// Directory or s3:// prefix for output, output files and proofs of these tasks
         #[arg(long, value_name = "DIR")]
         results: Option<PathBuf>,
+    },
+    /// Compare the resources that a job has requested with those that it has used, and suggest a request
+    Usage {
+        /// The job
+        job: String,
     },
     /// Print the events of a job's tasks until it ends
     Events {
@@ -334,6 +339,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 expired.finish().map(|()| 0)
             }
+            JobCommand::Usage { job } => super::job_usage::usage(&client, segment(job)?, output).await,
             JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
             JobCommand::Result { job, state, junit, results } => {
                 let results = results.as_deref().map(Destination::of).transpose()?;
@@ -580,7 +586,7 @@ async fn wait_and_show(
                     Err(error) => {
                         // A refusal, such as `not_found`, does not tell that the job continues.
                         let is_outage = error.problem().is_none_or(|problem| problem.status >= 429);
-                        let retried = again(client, &mut tries, error, output).await;
+                        let retried = await_cluster(client, &mut tries, error, output).await;
                         if retried.is_err() && is_outage {
                             output.note(&continues());
                         }

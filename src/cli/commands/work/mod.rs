@@ -3,7 +3,9 @@
 pub mod events;
 mod exec;
 pub mod job;
+mod job_usage;
 pub mod listing;
+mod port;
 pub mod run;
 mod run_advice;
 mod run_arguments;

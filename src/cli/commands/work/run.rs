@@ -13,7 +13,7 @@ use grey_api::{
 use super::run_advice::{advice, unsent_stdin};
 pub use super::run_arguments::RunArguments;
 use super::run_arguments::with_options;
-use crate::cli::connection::retry::{again, has_ended};
+use crate::cli::connection::retry::{await_cluster, has_ended};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::connection::submission::{note_duplicate, submit_job};
@@ -182,14 +182,15 @@ async fn wait(
                     let reason = status.reason.filter(|_| !cancelling);
                     if reason.is_some() && reason != said {
                         let why = harmless(reason.as_deref().unwrap_or_default());
-                        output.note(&format!("{task} waits: {why}"));
+                        let waits = if status.disconnected.is_some() { "" } else { " waits" };
+                        output.note(&format!("{task}{waits}: {why}"));
                         if said.is_none() && status.state != "running" {
                             note_queue(client, task, output).await;
                         }
                         said = reason;
                     }
                 }
-                Err(error) => again(client, &mut tries, error, output).await?,
+                Err(error) => await_cluster(client, &mut tries, error, output).await?,
             },
             () = stops.recv() => {
                 if cancelling {

@@ -9,7 +9,9 @@ use grey_api::{
 
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
 use super::listing;
+use super::port::{PORT_EXAMPLES, PortArguments, port};
 use super::task_verify::{self, VerifyTaskArguments};
+use crate::cli::clock::wall_ms;
 use crate::cli::connection::retry::get_patiently;
 use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
@@ -97,6 +99,9 @@ pub enum TaskCommand {
     /// Run a program inside of a running task
     #[command(after_help = EXEC_EXAMPLES)]
     Exec(ExecArguments),
+    /// Forward local ports to ports of a running task, such as those of Jupyter or TensorBoard
+    #[command(after_help = PORT_EXAMPLES)]
+    Port(PortArguments),
     /// Run an ended task again on other workers, and compare the results
     Verify(VerifyTaskArguments),
     /// Wait until a task has ended; exits with the task's status
@@ -148,7 +153,9 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
             row.push(harmless(
                 task.node.as_deref().or(task.worker.as_deref()).or(ran_on).unwrap_or_default(),
             ));
-            row.push(result.map_or_else(String::new, |result| units::shown_size(result.peak_memory_bytes)));
+            let memory_bytes =
+                result.map(|result| result.peak_memory_bytes).or(task.usage.map(|usage| usage.memory_bytes));
+            row.push(memory_bytes.map(units::shown_size).unwrap_or_default());
             row.push(harmless(task.reason.as_deref().unwrap_or_default()));
         }
         row
@@ -210,6 +217,24 @@ fn status_text(status: &TaskStatus) -> String {
     }
     if let Some(running_ms) = status.running_ms {
         text.push_str(&format!("time      {} so far\n", units::shown_time(running_ms.saturating_mul(1_000))));
+    }
+    if let Some((usage, asked)) = status.usage.zip(status.resources.as_ref()) {
+        text.push_str(&format!(
+            "uses      {} of {} processors, {} of {} memory, {} of disk\n",
+            units::shown_cores(usage.cpu_millicores),
+            units::shown_cores(asked.cpu_millicores),
+            units::shown_size(usage.memory_bytes),
+            units::shown_size(asked.memory_bytes),
+            units::shown_size(usage.disk_bytes),
+        ));
+    }
+    if let Some(tolerance_ms) = status.tolerance_ms.filter(|_| status.disconnected.is_none()) {
+        let tolerance = units::shown_time(tolerance_ms.saturating_mul(1_000));
+        text.push_str(&format!("outages   it goes on for up to {tolerance} without contact\n"));
+    }
+    if let Some(wait) = status.disconnected {
+        let left = units::shown_time(wait.given_up_at_ms.saturating_sub(wall_ms()).saturating_mul(1_000));
+        text.push_str(&format!("contact   lost; the cluster waits another {left} for the attempt\n"));
     }
     if let Some(verification) = &status.verification {
         text.push_str(&format!("verified  {}\n", task_verify::summary(verification)));
@@ -333,6 +358,7 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 Ok(0)
             }
             TaskCommand::Exec(arguments) => exec(&client, segment(&arguments.task)?, arguments, output).await,
+            TaskCommand::Port(arguments) => port(&client, segment(&arguments.task)?, arguments, output).await,
             TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
             TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
             TaskCommand::Cancel { tasks } => cancel(&client, "tasks", tasks, output).await,

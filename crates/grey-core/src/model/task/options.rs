@@ -18,16 +18,21 @@ use super::trees::TaskTree;
 use crate::model::ids::JobId;
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
-    NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TREES_LEVEL, VERIFICATION_LEVEL,
+    NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL,
+    USAGE_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
 
 /// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, ascending by
-/// tag. The second one is for the cluster alone, and is not sent to workers.
+/// tag. Hints have tags from 256; they exclude no worker, and reach those that announce them. The last list is for the
+/// cluster alone, and is not sent to workers.
 macro_rules! task_options {
     (
         workers: { $($(#[$doc:meta])* $name:ident: $kind:ty = $tag:literal, since $level:expr;)+ }
+        hints: {
+            $($(#[$hint_doc:meta])* $hint:ident: $hint_kind:ty = $hint_tag:literal, since $hint_level:expr;)+
+        }
         cluster: {
             $($(#[$own_doc:meta])* $own_name:ident: $own_kind:ty = $own_tag:literal, since $own_level:expr;)+
         }
@@ -35,29 +40,31 @@ macro_rules! task_options {
         tagged_fields! {
             pub struct TaskOptions ends TaskSpec.options {
                 $($(#[$doc])* $name: $kind = $tag, since $level;)+
+                $($(#[$hint_doc])* $hint: $hint_kind = $hint_tag, since $hint_level;)+
                 $($(#[$own_doc])* $own_name: $own_kind = $own_tag, since $own_level;)+
             }
         }
 
-        static NO_OPTIONS: TaskOptions = TaskOptions { $($name: None,)+ $($own_name: None,)+ };
+        static NO_OPTIONS: TaskOptions = TaskOptions { $($name: None,)+ $($hint: None,)+ $($own_name: None,)+ };
 
         impl TaskOptions {
             /// The tags of the options that workers of this version carry out, ascending.
-            pub const KNOWN_TAGS: &[u16] = &[$($tag),+];
+            pub const KNOWN_TAGS: &[u16] = &[$($tag,)+ $($hint_tag),+];
 
             /// The name and the tag of each option that a worker has to carry out, ascending by tag.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, u16)> {
                 [$(self.$name.is_some().then_some((stringify!($name), $tag))),+].into_iter().flatten()
             }
 
-            /// Whether an option is set that only the cluster needs.
-            fn has_own(&self) -> bool {
-                false $(|| self.$own_name.is_some())+
-            }
-
-            /// The options without those that only the cluster needs.
-            fn without_own(&self) -> TaskOptions {
-                TaskOptions { $($own_name: None,)+ ..self.clone() }
+            /// The options for a worker that has announced these tags, ascending; `None` if it gets all.
+            fn for_worker(&self, announced: &[u16]) -> Option<TaskOptions> {
+                let lacks = |tag: u16| announced.binary_search(&tag).is_err();
+                let has_more = false $(|| self.$own_name.is_some())+ $(|| (self.$hint.is_some() && lacks($hint_tag)))+;
+                has_more.then(|| TaskOptions {
+                    $($own_name: None,)+
+                    $($hint: self.$hint.clone().filter(|_| !lacks($hint_tag)),)+
+                    ..self.clone()
+                })
             }
         }
     };
@@ -85,6 +92,10 @@ task_options! {
         /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
         array_part: ArrayPart = 20, since ARRAY_PART_LEVEL;
     }
+    hints: {
+        /// The task names its processors, so the thread pools of its programs get that size.
+        sized_pools: () = 256, since USAGE_LEVEL;
+    }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
         /// another's nodes: an assignment adds its node to the others, and the loss of the attempt removes it.
@@ -100,6 +111,8 @@ task_options! {
         /// The size of the files that only the job's lists of items name. The proposer sets it in the first group,
         /// because the state cannot read lists.
         listed_bytes: u64 = 19, since LISTED_FILES_LEVEL;
+        /// A fixed tolerance of each attempt for lost contact, in milliseconds.
+        disconnect_ms: u64 = 21, since TOLERANCE_LEVEL;
     }
 }
 
@@ -207,12 +220,12 @@ impl TaskOptions {
 }
 
 impl TaskSpec {
-    /// The specification as a worker gets it.
-    pub(crate) fn for_worker(self: Arc<TaskSpec>) -> Arc<TaskSpec> {
-        if !self.options.has_own() {
-            return self;
+    /// The specification as a worker gets it that has announced these tags.
+    pub(crate) fn for_worker(self: Arc<TaskSpec>, announced: &[u16]) -> Arc<TaskSpec> {
+        match self.options.for_worker(announced) {
+            Some(options) => Arc::new(TaskSpec { options: options.into(), ..self.as_ref().clone() }),
+            None => self,
         }
-        Arc::new(TaskSpec { options: self.options.without_own().into(), ..self.as_ref().clone() })
     }
 }
 

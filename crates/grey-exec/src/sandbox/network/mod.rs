@@ -2,6 +2,7 @@
 
 pub(crate) mod destinations;
 pub(crate) mod gateway;
+pub(crate) mod loopback;
 pub(crate) mod namespace;
 mod netlink;
 pub(crate) mod spec;

@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
 use super::gateway::{self, DEVICE_MTU, Started};
+use super::loopback;
 use super::netlink::Netlink;
 use super::spec::{Gateway, Network, PREFIX_V4, PREFIX_V6, TASK_V4, TASK_V6};
 use crate::cgroup::handles::CgroupHandles;
@@ -19,7 +20,6 @@ use crate::sandbox::spec::Confinement;
 const DEVICES: &str = "/dev/net/tun";
 /// The task's device in its namespace.
 const DEVICE: &str = "grey0";
-const LOOPBACK: &str = "lo";
 
 /// Enters the network namespace of a task. `cgroups` are those of its control groups. Returns its gateway, if it
 /// has one.
@@ -33,7 +33,9 @@ pub(crate) fn enter(
         (Some(Network::Host), _) => Ok(None),
         (Some(Network::Internet(plan)), _) => connect(thread, confinement.user, plan, cgroups).map(Some),
         (None, Some(file)) => file.enter(LinkNameSpaceType::Network).map(|()| None),
-        (None, None) => system::unshare(thread, UnshareFlags::NEWNET).map(|()| None),
+        (None, None) => {
+            system::unshare(thread, UnshareFlags::NEWNET).and_then(|()| loopback::turn_on()).map(|()| None)
+        }
     }
 }
 
@@ -55,8 +57,8 @@ fn connect(
     // The device belongs to the namespace in which the file was opened.
     let packets = open_devices()?;
     system::create_network_device(&packets, DEVICE)?;
+    loopback::turn_on()?;
     let netlink = Netlink::open()?;
-    netlink.turn_on(netlink.device(LOOPBACK)?, None)?;
     let device = netlink.device(DEVICE)?;
     netlink.turn_on(device, Some(DEVICE_MTU))?;
     netlink.add_address(device, IpAddr::V4(TASK_V4), PREFIX_V4)?;

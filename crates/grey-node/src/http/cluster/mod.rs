@@ -106,6 +106,7 @@ pub(crate) async fn show(
             feature_level: state.feature_level(),
             least_isolation: state.isolation_setting(None).map(|least| least.name().to_owned()),
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
+            disconnect: crate::views::disconnect::setting(state, None),
             unisolated_tenants: unisolated_tenants(state),
             understood_by_all: state.understood_by_all(),
             service_half_life_ms: state.service_half_life_ms(),
@@ -196,6 +197,11 @@ fn not_ready(role: Role, applied_index: u64, commit_index: u64) -> Option<Refusa
         return unavailable(format!("this server is {behind} entries behind; the limit is {READY_BEHIND}"));
     }
     None
+}
+
+/// `GET /v1/cluster/load`.
+pub(crate) async fn load(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
+    json(&node.over_time.load())
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, NodeList, NodeStatus, Problem};
 use grey_core::{
-    Closure, Command, CordonNode, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding, NodeVersion,
-    Presence, SetNodeStanding, SetQuarantine, SetSpare, WorkerId,
+    Closure, Command, CordonNode, DeclareOff, FullObstacle, LimitsObstacle, NodeRole, NodeRow, NodeStanding,
+    NodeVersion, Presence, SetNodeStanding, SetQuarantine, SetSpare, Worker, WorkerId,
 };
 use grey_proof::Digest;
 use grey_replica::FollowerState;
@@ -177,7 +177,8 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
             must_keep_a_server(&nodes, &before)?;
             // The cluster accepts the reports of a leaving worker.
             if before.standing == NodeStanding::Blocked.name() && before.held > Some(0) {
-                let detail = format!("the blocked worker `{}` has tasks until its lease ends", before.name);
+                let detail =
+                    format!("the blocked worker `{}` has tasks until their tolerance ends", before.name);
                 return Err(Problem::new(ErrorCode::Conflict, detail).retry_after_ms(500).into());
             }
             let gives_blobs = before.standing == NodeStanding::Admitted.name() && !is_lost_server(&before);
@@ -336,6 +337,46 @@ pub(crate) async fn release(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     set_quarantined(&node, &id, false).await
+}
+
+/// `POST /v1/nodes/{id}/declare-off`.
+pub(crate) async fn declare_off(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let mut nodes = all(&node).await?;
+    // A restore or a recovery removes nodes, and the cluster still waits for the attempts of their workers.
+    let removed = node.control.read_local(|replica| {
+        let state = replica.state();
+        let waited_for = state.disconnections().keys().filter_map(|worker| state.workers().get(worker));
+        let removed = waited_for.filter(|worker| state.node(&worker.node).is_none());
+        removed.map(|worker| (worker.node, status_of_removed(worker))).collect::<Vec<_>>()
+    });
+    nodes.extend(removed.await?);
+    // The successor of a disconnected worker may have its name.
+    let is_waited_for = |status: &NodeStatus| {
+        status.presence.as_deref() == Some(Presence::Lost.name()) && status.held > Some(0)
+    };
+    let waited_for: Vec<_> = nodes.iter().filter(|(_, status)| is_waited_for(status)).cloned().collect();
+    let (digest, before) = find(&waited_for, &id).or_else(|_| find(&nodes, &id))?.clone();
+    is_worker(&before)?;
+    node.control.propose(Command::DeclareOff(DeclareOff { node: digest })).await?;
+    let after = all(&node).await?.into_iter().find(|(node, _)| *node == digest);
+    json(&after.map_or(NodeStatus { held: Some(0), ..before }, |(_, status)| status))
+}
+
+/// A lost worker without a node.
+fn status_of_removed(worker: &Worker) -> NodeStatus {
+    NodeStatus {
+        id: worker.node.to_string(),
+        name: worker.name.to_string(),
+        role: NodeRole::Worker.name().to_owned(),
+        standing: NodeStanding::Leaving.name().to_owned(),
+        tier: worker.tier.name().to_owned(),
+        presence: Some(worker.presence.name().to_owned()),
+        held: Some(worker.held),
+        ..NodeStatus::default()
+    }
 }
 
 #[cfg(test)]

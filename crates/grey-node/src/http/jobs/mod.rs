@@ -8,6 +8,7 @@ mod rerun_selection;
 pub(crate) mod stages;
 pub(crate) mod submit;
 pub(crate) mod task_stream;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Programs inside of running tasks.
+//! Programs inside of running tasks, and connections to their ports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, Problem};
 use grey_core::{AttemptId, Command, ExecEvent, RecordExec, TaskId, limits};
-use grey_exec::EXEC_MARK;
+use grey_exec::{EXEC_MARK, PORT_MARK};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -62,13 +62,14 @@ struct Link {
     output: Receiver<Bytes>,
 }
 
-/// The tenant of a running task, its attempt, and the streams of a program inside of it.
-async fn open(node: &Arc<Node>, task: TaskId) -> Result<(RecordExec, Link), Problem> {
+/// The tenant of a running task, its attempt, and the streams of a program inside of it. Its worker must have announced
+/// `mark`.
+async fn open(node: &Arc<Node>, task: TaskId, mark: u16) -> Result<(RecordExec, Link), Problem> {
     let found = node.control.read_with_history(move |state| {
         let live = state.live().get(&task)?;
         let worker = state.workers().get(&live.phase.worker()?)?;
         let tenant = state.jobs().get(&state.group_of(task)?.1.job)?.info.tenant;
-        Some((tenant, live.epoch, worker.node, worker.options.binary_search(&EXEC_MARK).is_ok()))
+        Some((tenant, live.epoch, worker.node, worker.announces(mark)))
     });
     let not_running = || {
         let problem = Problem::new(ErrorCode::Conflict, format!("task {task} does not run"));
@@ -115,8 +116,8 @@ pub(crate) async fn exec(
     let asked = async {
         loop {
             match frames.next_frame().map_err(invalid)? {
-                Some(ExecFrame::Request(request)) => return Ok(request),
-                Some(_) => return Err(invalid("the first frame must name the program")),
+                Some(frame @ (ExecFrame::Request(_) | ExecFrame::Connect(_))) => return Ok(frame),
+                Some(_) => return Err(invalid("the first frame must name the program or the port")),
                 None => {}
             }
             match body.next().await {
@@ -127,12 +128,19 @@ pub(crate) async fn exec(
     };
     let late = |_| invalid(format!("no program was named within {} s", REQUEST_TIMEOUT.as_secs()));
     let asked = tokio::time::timeout(REQUEST_TIMEOUT, asked).await.map_err(late)??;
-    check(&asked)?;
-    let (record, link) = open(&node, id).await?;
-    let record = RecordExec { program: asked.command.first().cloned().unwrap_or_default(), ..record };
+    let (program, mark) = match &asked {
+        ExecFrame::Request(request) => {
+            check(request)?;
+            (request.command.first().cloned().unwrap_or_default(), EXEC_MARK)
+        }
+        ExecFrame::Connect(port @ 1..) => (format!("(connection to port {port})"), PORT_MARK),
+        _ => return Err(invalid("the port is 0; write 1 to 65535")),
+    };
+    let (record, link) = open(&node, id, mark).await?;
+    let record = RecordExec { program, ..record };
     // Nothing runs without its record.
     node.control.propose(Command::RecordExec(record.clone())).await?;
-    let begin = [ExecFrame::Request(asked).encode(), frames.into_rest()];
+    let begin = [asked.encode(), frames.into_rest()];
     for piece in begin.into_iter().filter(|piece| !piece.is_empty()) {
         link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;
     }

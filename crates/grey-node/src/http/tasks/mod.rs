@@ -3,6 +3,7 @@
 pub(crate) mod ended;
 pub(crate) mod exec;
 pub(crate) mod logs;
+pub(crate) mod usage;
 pub(crate) mod verification;
 
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskResources};
 use grey_blob::BlobError;
-use grey_core::{Content, StatementVersion, Target, TaskId, TaskSpec};
+use grey_core::{AttemptId, Content, Epoch, StatementVersion, Target, TaskId, TaskSpec};
 use grey_proof::{Digest, LeafSalts, Proof};
 
 use super::jobs::{cancel_target, change_timeout, has_ended, task_page, task_state};
@@ -84,10 +85,15 @@ pub(crate) async fn show(
     status.resources = Some(resources(&facts.spec));
     status.item = TaskItems::default().of(&node, &facts).await;
     if status.state == "running" {
-        let running_ms = node.control.read_local(move |replica| {
-            Some(replica.cluster_ms().saturating_sub(replica.state().live().get(&id)?.clock?.started_ms))
+        let times = node.control.read_local(move |replica| {
+            let clock = replica.state().live().get(&id).and_then(|live| live.clock);
+            let running_ms = clock.map(|clock| replica.cluster_ms().saturating_sub(clock.started_ms));
+            (running_ms, replica.state().tolerance(id).map(|tolerance| tolerance.longest_ms))
         });
-        status.running_ms = running_ms.await?;
+        (status.running_ms, status.tolerance_ms) = times.await?;
+        // Cluster time stands still while no server runs.
+        let sampled = node.samples.latest(AttemptId { task: id, epoch: Epoch(status.attempt) });
+        status.running_ms = status.running_ms.max(sampled.map(|usage| usage.age_ms));
     }
     if let Some(attempt) = attempt {
         note_shown(&node, principal.scope(), id, &attempt);

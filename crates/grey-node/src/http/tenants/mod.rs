@@ -63,6 +63,7 @@ fn status(
         quota: quota::shown(state, id, tenant, rate),
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
+        disconnect: crate::views::disconnect::setting(state, Some(id)),
     }
 }
 

@@ -1,4 +1,5 @@
-//! The least isolation and the widest network of tasks. The cluster has one of each, and a tenant can have its own.
+//! The least isolation, the widest network and the tolerance for lost contact of tasks. The cluster has one of each, and
+//! a tenant can have its own.
 
 use std::sync::Arc;
 
@@ -6,8 +7,8 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
-use grey_api::{LeastIsolation, Problem, WidestNetwork};
-use grey_core::{Command, SandboxLevel, SetIsolation, SetNetwork, TaskNetwork, TenantId};
+use grey_api::{DisconnectSetting, LeastIsolation, Problem, WidestNetwork};
+use grey_core::{Command, SandboxLevel, SetDisconnect, SetIsolation, SetNetwork, TaskNetwork, TenantId};
 use grey_request::named;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,7 +44,17 @@ impl TaskBound for WidestNetwork {
     }
 }
 
-/// `POST /v1/cluster/isolation` and `/v1/cluster/network`.
+impl TaskBound for DisconnectSetting {
+    const NAME: &'static str = "the tolerance";
+
+    fn command(&self, tenant: Option<TenantId>) -> Result<Command, Problem> {
+        let setting =
+            grey_core::DisconnectSetting { default_ms: self.default_ms, longest_ms: self.longest_ms };
+        Ok(Command::SetDisconnect(SetDisconnect { tenant, setting }))
+    }
+}
+
+/// `POST /v1/cluster/isolation`, `/network` and `/disconnect`.
 pub(crate) async fn of_cluster<B: TaskBound>(
     State(node): State<Arc<Node>>,
     body: Result<Bytes, BytesRejection>,
@@ -53,7 +64,7 @@ pub(crate) async fn of_cluster<B: TaskBound>(
     json(&wanted)
 }
 
-/// `POST /v1/tenants/{name}/isolation` and `/v1/tenants/{name}/network`.
+/// `POST /v1/tenants/{name}/isolation`, `/network` and `/disconnect`.
 pub(crate) async fn of_tenant<B: TaskBound>(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,

@@ -1,7 +1,8 @@
 //! The view of a cluster as lines of text. It depends only on the arguments.
 
-use super::snapshot::{JOBS_SHOWN, JobView, Load, NodeView, Snapshot, TenantView};
+use super::snapshot::{JOBS_SHOWN, JobView, Load, NodeView, Snapshot, TaskView, TenantView};
 use crate::cli::output::{harmless, table};
+use crate::cli::units::{shown_cores, shown_size, shown_time};
 
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;
@@ -111,6 +112,31 @@ fn jobs(jobs: &[JobView], is_limited: bool) -> Vec<String> {
     all
 }
 
+/// The busiest tasks, each with its use and its request.
+fn tasks(tasks: &[TaskView]) -> Vec<String> {
+    let row = |task: &TaskView| {
+        vec![
+            task.id.clone(),
+            task.job.clone(),
+            format!(
+                "{}/{}",
+                shown_cores(task.usage.cpu_millicores),
+                shown_cores(task.requested_cpu_millicores)
+            ),
+            format!("{}/{}", shown_size(task.usage.memory_bytes), shown_size(task.requested_memory_bytes)),
+            shown_size(task.usage.disk_bytes),
+            shown_time(task.usage.age_ms.saturating_mul(1_000)),
+            name(&task.node, true),
+            name(&task.name, true),
+        ]
+    };
+    let rows: Vec<Vec<String>> = tasks.iter().map(row).collect();
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    lines(&table(&["TASK", "JOB", "CPU/ASKED", "MEMORY/ASKED", "DISK", "TIME", "NODE", "NAME"], &rows))
+}
+
 /// A name, cut if the width is limited.
 fn name(name: &str, is_limited: bool) -> String {
     let name = harmless(name);
@@ -184,7 +210,7 @@ pub fn screen(snapshot: &Snapshot, size: Option<Size>, note: Option<&str>) -> St
     if snapshot.jobs.len() >= JOBS_SHOWN && snapshot.jobs_live > JOBS_SHOWN as u64 {
         jobs.push("…".to_owned());
     }
-    let mut tables = vec![jobs, tenants, nodes];
+    let mut tables = vec![jobs, tasks(&snapshot.tasks), tenants, nodes];
     tables.retain(|table| !table.is_empty());
     if let Some(size) = size {
         // A blank line stands before each table. A table that needs less than its part leaves the rest to the others.
@@ -259,6 +285,7 @@ mod tests {
             load,
         };
         Snapshot {
+            tasks: Vec::new(),
             cluster: "0123456789abcdef".to_owned(),
             leader: Some(2),
             term: 7,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, JobList, JobStatus, NodeList, NodeStatus, TenantList,
-    TenantStatus, WorkerStatus,
+    Client, ClientError, ClusterStatus, ErrorCode, JobList, JobStatus, NodeList, NodeStatus, TaskList,
+    TaskStatus, TenantList, TenantStatus, UsageSample, WorkerStatus,
 };
 use serde::Serialize;
 
@@ -34,6 +34,8 @@ pub struct Snapshot {
     pub attempts_ended_in_last_minute: u64,
     /// The newest jobs that have not ended.
     pub jobs: Vec<JobView>,
+    /// The running tasks that use the most processor time.
+    pub tasks: Vec<TaskView>,
     /// Tenants, the busiest first.
     pub tenants: Vec<TenantView>,
     /// Machines, servers first.
@@ -70,6 +72,35 @@ impl JobView {
             failed_tasks: counts.failed,
             waits_because,
         }
+    }
+}
+
+/// A running task with its latest sample.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct TaskView {
+    pub id: String,
+    pub job: String,
+    pub node: String,
+    /// Its name, or its command.
+    pub name: String,
+    pub requested_cpu_millicores: u64,
+    pub requested_memory_bytes: u64,
+    #[serde(flatten)]
+    pub usage: UsageSample,
+}
+
+impl TaskView {
+    fn new(task: TaskStatus) -> Option<TaskView> {
+        let (usage, asked) = task.usage.zip(task.resources)?;
+        Some(TaskView {
+            id: task.id,
+            job: task.job,
+            node: task.node.unwrap_or_default(),
+            name: if task.name.is_empty() { task.command.join(" ") } else { task.name },
+            requested_cpu_millicores: asked.cpu_millicores,
+            requested_memory_bytes: asked.memory_bytes,
+            usage,
+        })
     }
 }
 
@@ -182,8 +213,13 @@ impl Snapshot {
         let cluster: ClusterStatus = client.get("/v1/cluster").await?;
         let listed: NodeList = client.get("/v1/nodes").await?;
         let tenants: TenantList = client.get("/v1/tenants").await?;
-        let mut jobs = Vec::new();
+        let (mut jobs, mut tasks) = (Vec::new(), Vec::new());
         if cluster.jobs_live > 0 {
+            tasks = match client.get::<TaskList>("/v1/tasks/busiest").await {
+                // An earlier version has no such list.
+                Err(ClientError::Refused(_)) => Vec::new(),
+                busiest => busiest?.tasks.into_iter().filter_map(TaskView::new).collect(),
+            };
             let mut newest: JobList =
                 match client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await {
                     // An earlier version has no such filter.
@@ -208,12 +244,13 @@ impl Snapshot {
                 jobs.push(JobView::new(job, reason));
             }
         }
-        Ok(Snapshot { jobs, ..Snapshot::from_parts(cluster, &listed.nodes, &tenants.tenants) })
+        Ok(Snapshot { jobs, tasks, ..Snapshot::from_parts(cluster, &listed.nodes, &tenants.tenants) })
     }
 
     fn from_parts(cluster: ClusterStatus, listed: &[NodeStatus], of_tenants: &[TenantStatus]) -> Snapshot {
         Snapshot {
             jobs: Vec::new(),
+            tasks: Vec::new(),
             tenants: tenants(&cluster, of_tenants),
             nodes: nodes(&cluster, listed),
             cluster: cluster.cluster,
@@ -260,6 +297,7 @@ mod tests {
             weight_milli: 1_000,
             defaults: grey_api::TenantDefaults::default(),
             stored: None,
+            disconnect: Default::default(),
             quota: Default::default(),
             queued_tasks: waiting,
             held_tasks: held,

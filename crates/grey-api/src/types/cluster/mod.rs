@@ -1,17 +1,23 @@
 //! The status of a cluster and of its workers.
 
+pub(crate) mod authority;
+pub(crate) mod backup;
+pub(crate) mod servers;
+pub(crate) mod trust;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::authority::IssuingKeyStatus;
-use super::backup::BackupStatus;
-use super::page::CommitTimes;
-use super::retention::RetentionStatus;
-use super::secrets::SecretsKeyStatus;
-use super::servers::ServerStatus;
-use super::words::{
+use self::authority::IssuingKeyStatus;
+use self::backup::BackupStatus;
+use self::servers::ServerStatus;
+use crate::types::disconnect::DisconnectSetting;
+use crate::types::page::CommitTimes;
+use crate::types::retention::RetentionStatus;
+use crate::types::secrets::SecretsKeyStatus;
+use crate::types::words::{
     ClosureName, NetworkName, PresenceName, PressureLevel, RootClassName, SandboxName, TierName,
 };
 
@@ -129,6 +135,9 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<NetworkName>)]
     pub widest_network: Option<String>,
+    /// The default and the cap of the tolerance for lost contact, if one of them is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disconnect: Option<DisconnectSetting>,
     /// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::words::TierName;
+use crate::types::words::TierName;
 
 /// The trust policy of the cluster. Nodes are appraised under it when they join and when they renew their certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,0 +1,39 @@
+//! Random tolerances, waits for disconnected attempts, and series.
+
+use grey_core::{
+    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, RecordSeries, Sample, Series,
+    SetDisconnect, State, TenantId, WorkerSeries,
+};
+
+use super::{held_by, pick_worker};
+
+pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
+    let Some((worker, row)) = pick_worker(state, number) else { return Command::Tick };
+    let attempts = held_by(state, worker).into_iter();
+    match kind {
+        0 => Command::SetDisconnect(SetDisconnect {
+            tenant: (number > 0).then_some(TenantId(number.into())),
+            setting: DisconnectSetting {
+                default_ms: ms.is_multiple_of(2).then_some(ms / 2),
+                longest_ms: ms.is_multiple_of(3).then_some(ms),
+            },
+        }),
+        1 => Command::DeclareOff(DeclareOff { node: row.node }),
+        2 => {
+            let mut series = Series::default();
+            series.push(Sample { age_ms: ms, ..Sample::default() });
+            let attempts = attempts.map(|attempt| (attempt, series.clone())).collect();
+            Command::RecordSeries(RecordSeries(WorkerSeries { worker, attempts }))
+        }
+        3..6 => {
+            let counted_index = state.disconnections().get(&worker).map_or(0, |row| row.counted_index);
+            Command::CountWait(CountWait { worker, counted_index, waited_ms: ms })
+        }
+        _ => Command::ExtendLease(ExtendLease {
+            worker,
+            incarnation: row.incarnation,
+            session: row.session,
+            attempts: attempts.map(|attempt| (attempt, ms / (1 + attempt.task.0 % 4))).collect(),
+        }),
+    }
+}

@@ -1,0 +1,128 @@
+//! The outcome of an attempt and its message, from the end that the shim has reported.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use grey_agent::StopReason;
+use grey_core::{Outcome, SandboxLevel, amount};
+use rustix::io::Errno;
+use rustix::process::Signal;
+
+use super::start_fault::{self, is_fault_of_task};
+use super::{Running, over_limit, stopped};
+use crate::directory::WORK;
+use crate::guard::enter_sandbox::NETWORK_REFUSED;
+use crate::guard::secret_files::SECRETS_REFUSED;
+use crate::protocol::message::{End, Halted};
+use crate::protocol::plan::{NotStarted, Report, Stage};
+
+impl Running<'_> {
+    pub(super) fn outcome(&mut self, end: End) -> (Outcome, String) {
+        if let Some(why) = end.halted {
+            return self.explain_halt(why);
+        }
+        if let Some(trouble) = self.trouble.take() {
+            return trouble;
+        }
+        let status = match end.last {
+            Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
+            Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
+            Some(Report::Failed(stage, error, position)) => {
+                let has_trees = self.execution.spec.options.trees.is_some();
+                let is_refused = is_fault_of_task(stage, error, position, has_trees);
+                let outcome = if is_refused { Outcome::InputRefused } else { Outcome::Infrastructure };
+                return (outcome, self.explain_failure(stage, error, position));
+            }
+            Some(Report::Probed(_) | Report::Started | Report::LeaseEnded | Report::MainEnded) | None => {
+                let message = "the attempt's guard ended without reporting the program's exit";
+                return (Outcome::Infrastructure, message.to_owned());
+            }
+        };
+        // A shell may ignore a write that the cap has refused, and exit with 0.
+        let directory = self.directory.descriptor();
+        if let Some(message) = self.capped.as_ref().and_then(|capped| capped.check_disk_at_end(directory)) {
+            return (Outcome::OutputLimit, message);
+        }
+        let number = |number: i32| u8::try_from(number).unwrap_or(u8::MAX);
+        match (status.code(), status.signal()) {
+            (Some(status), _) => (Outcome::Exited(number(status)), String::new()),
+            (None, Some(signal)) if signal == Signal::XFSZ.as_raw() && self.capped.is_some() => {
+                let message = self.capped.as_ref().map(|capped| capped.explain_disk("a file reached it"));
+                (Outcome::OutputLimit, message.unwrap_or_default())
+            }
+            (None, Some(signal)) => {
+                (Outcome::Signaled(number(signal)), format!("signal {signal} ended the program"))
+            }
+            (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
+        }
+    }
+
+    fn explain_halt(&mut self, why: Halted) -> (Outcome, String) {
+        let (outcome, message) = match why {
+            Halted::Cancelled => stopped(StopReason::Cancelled),
+            Halted::Infrastructure => stopped(StopReason::Infrastructure),
+            Halted::LeaseEnded => stopped(StopReason::LeaseEnded),
+            Halted::TimedOut => {
+                let timeout_ms = self.pending_control.timeout_ms();
+                let message = format!("the task ran longer than its timeout of {}", amount::time(timeout_ms));
+                return (Outcome::TimedOut, message);
+            }
+            Halted::OutputLimit => {
+                let message = || (Outcome::OutputLimit, over_limit(self.execution));
+                return self.trouble.take().unwrap_or_else(message);
+            }
+            Halted::OutputLost => {
+                let message = || (Outcome::Infrastructure, "the output could not be stored".to_owned());
+                return self.trouble.take().unwrap_or_else(message);
+            }
+        };
+        (outcome, message.to_owned())
+    }
+
+    fn explain_not_started(&self, why: NotStarted, error: i32) -> (Outcome, String) {
+        let program = self.execution.spec.command.first().map_or("", String::as_str);
+        let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
+        let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
+        match why {
+            NotStarted::NotFound => (Outcome::CommandNotFound, message),
+            NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),
+        }
+    }
+
+    fn explain_failure(&self, stage: Stage, error: i32, position: u64) -> String {
+        let error = io::Error::from_raw_os_error(error);
+        let is_stale = Errno::from_io_error(&error) == Some(Errno::STALE);
+        let has_trees = self.execution.spec.options.trees.is_some();
+        let what = match stage {
+            Stage::Fence if is_stale && !self.execution.surroundings.is_empty() => {
+                return "a directory of the worker that the task names has vanished".to_owned();
+            }
+            Stage::Plan => "invalid attempt plan",
+            Stage::Fence if position == NETWORK_REFUSED => "the attempt's network cannot be created",
+            Stage::Fence
+                if is_fault_of_task(stage, error.raw_os_error().unwrap_or(0), position, has_trees) =>
+            {
+                "a path of the image, an archive or a mount is in the way of the task's own files, or too long"
+            }
+            Stage::WorkDirectory if has_trees && self.execution.surroundings.start.is_some() => {
+                "the image's working directory is closed to the task's user, or lies in its own /tmp, /dev or /proc"
+            }
+            Stage::Fence => "the attempt's sandbox cannot be created",
+            Stage::Stdin => "standard input cannot be opened",
+            Stage::WorkDirectory => "the working directory cannot be entered",
+            Stage::Process => "the first process cannot be prepared",
+            Stage::Descendants => "the attempt's processes cannot be found",
+            Stage::Input if position == SECRETS_REFUSED => "the secrets cannot be placed in memory",
+            Stage::Input => {
+                let input = usize::try_from(position)
+                    .ok()
+                    .and_then(|position| self.execution.spec.inputs.get(position));
+                let path = input.map_or("", |input| input.path.as_str());
+                let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
+                return format!("the input `{path}` cannot be placed in the working directory: {error}");
+            }
+        };
+        format!("{what}: {error}")
+    }
+}

@@ -1,0 +1,60 @@
+//! `grey cluster disconnect` and `grey tenant disconnect`: the tolerance of attempts for lost contact.
+
+use grey_api::DisconnectSetting;
+
+use crate::cli::units;
+
+pub const DISCONNECT_EXAMPLES: &str = "\
+Examples:
+  grey cluster disconnect --max 1h
+  grey tenant disconnect ada --default 30m
+  grey tenant disconnect ada --default none
+
+An attempt goes on while its worker has no contact with the cluster, and the cluster waits for it. A task's own
+`disconnect` comes first, then the default of its tenant, then that of the cluster. Without any, the tolerance is the time
+that the attempt has run, up to 10 minutes. The lower cap of tenant and cluster bounds all of them. Running attempts keep
+the tolerance that they have.";
+
+/// A time, or `None` to remove the setting.
+#[derive(Clone, Copy)]
+struct Time(Option<u64>);
+
+fn time_or_none(text: &str) -> Result<Time, String> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(Time(None));
+    }
+    units::duration_ms(text).map(|time_ms| Time(Some(time_ms))).map_err(|error| error.to_string())
+}
+
+/// The parts of the setting to change.
+#[derive(clap::Args)]
+pub struct DisconnectArguments {
+    /// Fixed tolerance of tasks that name none, such as 30m; `none` removes it
+    #[arg(long, value_parser = time_or_none, value_name = "TIME")]
+    default: Option<Time>,
+    /// Cap of every tolerance, such as 1h; `none` removes it
+    #[arg(long, value_parser = time_or_none, value_name = "TIME")]
+    max: Option<Time>,
+}
+
+impl DisconnectArguments {
+    /// The setting after the change; `None` if no flag is given.
+    pub fn applied_to(&self, before: Option<DisconnectSetting>) -> Option<DisconnectSetting> {
+        let before = before.unwrap_or_default();
+        self.default.or(self.max)?;
+        Some(DisconnectSetting {
+            default_ms: self.default.map_or(before.default_ms, |time| time.0),
+            longest_ms: self.max.map_or(before.longest_ms, |time| time.0),
+        })
+    }
+}
+
+/// The setting, for people. `otherwise` describes the tolerance without a default.
+pub fn tolerated(setting: DisconnectSetting, otherwise: &str) -> String {
+    let default = setting
+        .default_ms
+        .map_or(otherwise.to_owned(), |time_ms| format!("for {}", units::shown_span(time_ms)));
+    let cap =
+        setting.longest_ms.map(|time_ms| format!("; no task longer than {}", units::shown_span(time_ms)));
+    format!("without contact, attempts go on {default}{}", cap.unwrap_or_default())
+}

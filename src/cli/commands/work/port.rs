@@ -1,0 +1,189 @@
+//! `grey task port`: forwards local ports to ports of a running task.
+
+use std::cell::RefCell;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use bytes::Bytes;
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
+use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, TaskStatus};
+use serde::Serialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::exec::{PIECE_BYTES, open};
+use crate::cli::connection::retry::get_patiently;
+use crate::cli::error::{CliError, INTERRUPTED};
+use crate::cli::output::{Output, harmless};
+use crate::cli::system::interrupts;
+
+pub const PORT_EXAMPLES: &str = "\
+Examples:
+  grey task port t42 8888
+  grey task port t42 16006:6006 0:8000
+
+LOCAL:PORT chooses another local port, and 0 any free one. The task must listen at localhost, or at all addresses. The
+command ends with the task, or by Ctrl-C. It needs the rights of `grey task exec`, and the audit log names each connection.";
+
+/// A local port, and the task's port to which it leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Mapping {
+    local: u16,
+    port: u16,
+}
+
+fn mapping(text: &str) -> Result<Mapping, String> {
+    let (local, port) = text.split_once(':').unwrap_or((text, text));
+    let local = if local.is_empty() { Ok(0) } else { local.parse() };
+    match (local, port.parse()) {
+        (Ok(local), Ok(port @ 1..)) => Ok(Mapping { local, port }),
+        _ => Err("write the task's port from 1 to 65535, such as 8888, or LOCAL:PORT, such as 9999:8888"
+            .to_owned()),
+    }
+}
+
+/// Arguments of `grey task port`.
+#[derive(clap::Args)]
+pub struct PortArguments {
+    /// The task
+    pub task: String,
+    /// Ports of the task
+    #[arg(required = true, value_parser = mapping, value_name = "[LOCAL:]PORT")]
+    ports: Vec<Mapping>,
+    /// Local address to listen at. Everybody who reaches it reaches the task
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), value_name = "IP")]
+    address: IpAddr,
+}
+
+#[derive(Serialize)]
+struct Forwarded<'a> {
+    address: SocketAddr,
+    task: &'a str,
+    port: u16,
+}
+
+/// Forwards connections until the task has ended.
+pub async fn port(
+    client: &Client,
+    task: &str,
+    arguments: &PortArguments,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let mut status: TaskStatus = client.get(&format!("/v1/tasks/{task}")).await?;
+    if status.ended() {
+        return Err(CliError::failed(format!(
+            "task {task} has ended, so it has no ports: it is {}",
+            status.state
+        )));
+    }
+    let mut interrupts = interrupts()?;
+    let mut listeners = Vec::new();
+    for Mapping { local, port } in arguments.ports.iter().copied() {
+        let wanted = SocketAddr::new(arguments.address, local);
+        let listener =
+            TcpListener::bind(wanted).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
+        let (address, listener) = listener.map_err(|error| {
+            CliError::io("listen at", wanted.to_string(), &error)
+                .hint(format!("`0:{port}` chooses a free local port"))
+        })?;
+        output.item(&Forwarded { address, task, port }, || {
+            format!("{address} leads to port {port} of {task}\n")
+        })?;
+        let accepted = stream::poll_fn(move |context| {
+            listener.poll_accept(context).map(|accepted| Some((accepted, port)))
+        });
+        listeners.push(accepted);
+    }
+    if status.state != "running" {
+        output.note(&format!("{task} is {}; connections fail until it runs", status.state));
+    }
+    let mut ended = core::pin::pin!(async {
+        while !status.ended() {
+            status = get_patiently(client, &format!("/v1/tasks/{task}?wait_ms=30000"), output).await?;
+        }
+        Ok::<_, CliError>(status.state)
+    });
+    let (mut accepted, mut connections) = (stream::select_all(listeners), FuturesUnordered::new());
+    // A browser tries again and again.
+    let said = RefCell::new(String::new());
+    loop {
+        tokio::select! {
+            Some((connection, port)) = accepted.next() => {
+                let (connection, _) = connection.map_err(|error| CliError::io("accept", "a connection", &error))?;
+                connections.push(carry(client, task, port, connection, output));
+            }
+            Some(carried) = connections.next() => {
+                let problem = carried.err().map(|error: CliError| harmless(&error.message)).unwrap_or_default();
+                if said.replace(problem.clone()) != problem && !problem.is_empty() {
+                    output.line_on_stderr(&format!("a connection failed: {problem}"));
+                }
+            }
+            state = &mut ended => {
+                output.note(&format!("{task} is {}", state?));
+                return Ok(0);
+            }
+            _ = interrupts.recv() => return Ok(INTERRUPTED),
+        }
+    }
+}
+
+/// Carries one connection in both directions, until the task closes it or the local program is gone.
+async fn carry(
+    client: &Client,
+    task: &str,
+    port: u16,
+    mut local: TcpStream,
+    output: &Output,
+) -> Result<(), CliError> {
+    // Without this, small messages would only wait longer.
+    drop(local.set_nodelay(true));
+    let (pieces, mut body) = open(client, task, &ExecFrame::Connect(port), output).await?;
+    let (mut reading, mut writing) = local.split();
+    let sent = async {
+        let mut buffer = vec![0; PIECE_BYTES];
+        loop {
+            let Ok(length) = reading.read(&mut buffer).await else { return Ok(()) };
+            let data = Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default());
+            let frame = if length == 0 { ExecFrame::EndOfInput } else { ExecFrame::Input(data) };
+            if pieces.send(Ok(frame.encode())).await.is_err() || length == 0 {
+                // The task's answer may still be on its way.
+                return core::future::pending().await;
+            }
+        }
+    };
+    let received = async {
+        let mut frames = ExecFrames::default();
+        loop {
+            while let Some(frame) =
+                frames.next_frame().map_err(|error| CliError::failed(error.to_string()))?
+            {
+                match frame {
+                    ExecFrame::Stdout(data) if writing.write_all(&data).await.is_err() => return Ok(()),
+                    ExecFrame::End(ExecEnd { problem, .. }) => {
+                        return problem.map_or(Ok(()), |problem| Err(CliError::failed(problem)));
+                    }
+                    _ => {}
+                }
+            }
+            frames.push(&body.next().await?.ok_or_else(|| CliError::failed("the server closed it"))?);
+        }
+    };
+    tokio::select! {
+        ended = sent => ended,
+        ended = received => ended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mapping_has_the_same_local_port_unless_it_names_one() {
+        for (text, local) in [("8888", 8888), ("9999:8888", 9999), ("0:8888", 0), (":8888", 0)] {
+            assert_eq!(mapping(text), Ok(Mapping { local, port: 8888 }));
+        }
+        for wrong in ["", "0", "80:0", "65536", "http", "1:2:3"] {
+            assert!(mapping(wrong).is_err(), "{wrong}");
+        }
+    }
+}
