@@ -193,6 +193,9 @@ func (s *EventStream) open() error {
 			return s.ctx.Err()
 		}
 		asked, isWorth := worthRetry(err, s.client.inTouch.Load())
+		if s.client.isOutage(err) {
+			s.idle = 1
+		}
 		if !isWorth || s.idle > maxIdleRetries {
 			return err
 		}

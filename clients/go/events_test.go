@@ -110,7 +110,7 @@ func quiet(t *testing.T, header http.Header) answer {
 }
 
 func TestEventsForgetEarlierRetriesAfterAQuietStream(t *testing.T) {
-	_, client := serve(t, quiet(t, nil), refusing(502, ""), answering("event: job_ended\nid: 2.1\ndata: {}\n\n"))
+	_, client := serve(t, quiet(t, nil), refusing(408, ""), answering("event: job_ended\nid: 2.1\ndata: {}\n\n"))
 	events, err := client.Events(within(t))
 	if err != nil {
 		t.Fatal(err)
@@ -125,7 +125,22 @@ func TestEventsForgetEarlierRetriesAfterAQuietStream(t *testing.T) {
 }
 
 func TestFollowLogsForgetsEarlierRetriesAfterAQuietStream(t *testing.T) {
-	_, client := serve(t, quiet(t, attempt("1")), refusing(502, ""), logging("1", "one"))
+	_, client := serve(t, quiet(t, attempt("1")), refusing(408, ""), logging("1", "one"))
+	logs := client.FollowLogs(within(t), "t1", Stdout)
+	defer logs.Close()
+	logs.idle = maxIdleRetries
+	if count, err := logs.Read(make([]byte, 10)); count != 3 {
+		t.Error(count, err)
+	}
+}
+
+func TestWaitAndFollowLogsOutlastAnOutageOfAnyLength(t *testing.T) {
+	away := refusing(503, `{"code":"unavailable","detail":"no leader","retry_after_ms":1}`)
+	server, _ := serve(t, away, refusing(502, ""), answering(`{"id":"j1","ended":true}`), away, logging("1", "one"))
+	client := connect(t, Options{Address: server.URL, Token: "secret", Retries: &RetryPolicy{Budget: 1}})
+	if job, err := client.WaitJob(within(t), "j1"); err != nil || !job.Ended {
+		t.Fatal(job, err)
+	}
 	logs := client.FollowLogs(within(t), "t1", Stdout)
 	defer logs.Close()
 	logs.idle = maxIdleRetries

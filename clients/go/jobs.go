@@ -30,14 +30,9 @@ func (c *Client) Job(ctx context.Context, id string) (*JobStatus, error) {
 	return result[JobStatus](ctx, c, get("/v1/jobs/"+url.PathEscape(id), nil))
 }
 
-// WaitJob waits until all tasks of a job have ended. Whether they succeeded is in the status.
+// WaitJob waits until all tasks of a job have ended, also through an outage. Whether they succeeded is in the status.
 func (c *Client) WaitJob(ctx context.Context, id string) (*JobStatus, error) {
-	for {
-		status, err := result[JobStatus](ctx, c, get("/v1/jobs/"+url.PathEscape(id), polling()))
-		if err != nil || status.Ended {
-			return status, err
-		}
-	}
+	return await(ctx, c, "/v1/jobs/"+url.PathEscape(id), func(status *JobStatus) bool { return status.Ended })
 }
 
 // CancelJob cancels all tasks of a job that have not ended. It can be repeated.

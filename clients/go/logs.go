@@ -14,6 +14,7 @@ import (
 const streamPause = 500 * time.Millisecond
 
 // maxIdleRetries limits successive retries of a stream that neither has new data nor stays open for heldAfter.
+// Retries during an outage do not count.
 const maxIdleRetries = 120
 
 // heldAfter is the time after which an open stream counts as working, although it is quiet. Tests shorten it.
@@ -142,6 +143,9 @@ func (r *LogReader) openRest() error {
 // pause waits before the next request, or returns the error if none is worth it.
 func (r *LogReader) pause(err error) error {
 	asked, isWorth := worthRetry(err, r.client.inTouch.Load())
+	if r.client.isOutage(err) {
+		r.idle = 0
+	}
 	if r.idle++; !isWorth || r.idle > maxIdleRetries {
 		return err
 	}

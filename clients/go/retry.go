@@ -121,6 +121,36 @@ func worthRetry(err error, inTouch bool) (time.Duration, bool) {
 	return 0, errors.As(err, &broken)
 }
 
+// isOutage reports whether servers that have responded before are away. Their tasks go on meanwhile, so waits and
+// streams do too, unless the client has no retries. The tasks of a local cluster end with it.
+func (c *Client) isOutage(err error) bool {
+	if !c.inTouch.Load() || c.addresses[0].socket != "" || c.retries.policy.Budget == 0 {
+		return false
+	}
+	var refusal *Refusal
+	if errors.As(err, &refusal) {
+		isOfProxy := refusal.Status >= http.StatusBadGateway && refusal.Status <= http.StatusGatewayTimeout
+		return refusal.Code == CodeUnavailable || refusal.Code == "" && isOfProxy
+	}
+	var unreachable *UnreachableError
+	return errors.As(err, &unreachable) || errors.Is(err, errNoAnswer)
+}
+
+// await polls a status until it has ended.
+func await[T any](ctx context.Context, c *Client, path string, hasEnded func(*T) bool) (*T, error) {
+	for {
+		status, err := result[T](ctx, c, get(path, polling()))
+		if err != nil && ctx.Err() == nil && c.isOutage(err) {
+			err = sleep(ctx, streamPause)
+		} else if err == nil && hasEnded(status) {
+			return status, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
 func sleep(ctx context.Context, pause time.Duration) error {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()

@@ -21,14 +21,9 @@ func (c *Client) Task(ctx context.Context, id string) (*TaskStatus, error) {
 	return result[TaskStatus](ctx, c, get(taskPath(id, ""), nil))
 }
 
-// WaitTask waits for the end of a task, including its retries.
+// WaitTask waits for the end of a task, including its retries, also through an outage.
 func (c *Client) WaitTask(ctx context.Context, id string) (*TaskStatus, error) {
-	for {
-		status, err := result[TaskStatus](ctx, c, get(taskPath(id, ""), polling()))
-		if err != nil || status.State.HasEnded() {
-			return status, err
-		}
-	}
+	return await(ctx, c, taskPath(id, ""), func(status *TaskStatus) bool { return status.State.HasEnded() })
 }
 
 // CancelTask cancels a task. It can be repeated.

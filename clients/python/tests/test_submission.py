@@ -129,3 +129,13 @@ def test_calls_fail_after_the_longest_outage(own, monkeypatch):
     refuse(monkeypatch, own, "submit", itertools.repeat(refused("unavailable", retry_after_ms=1)))
     with grey.Executor(own) as executor:
         assert executor.submit(abs, -1).exception(30).code == "unavailable"
+
+
+
+def test_calls_that_have_a_task_outlast_an_outage_of_any_length(own, monkeypatch):
+    monkeypatch.setattr("grey.scheduling.submission.MAX_OUTAGE_SECONDS", 0)
+    # Only the tasks of a remote cluster outlive its servers.
+    monkeypatch.setattr(own.transport, "is_outage", lambda error: error.code == "unavailable")
+    refuse(monkeypatch, own, "ended_tasks", [refused("unavailable")] * 5)
+    with grey.Executor(own, options=SINGLY) as executor:
+        assert executor.submit(abs, -1).result(30) == 1

@@ -368,6 +368,18 @@ def test_events_outlast_short_breaks_of_a_quiet_stream(server, client, monkeypat
     assert [event["kind"] for event in client.events("j1")] == ["job_ended"]
 
 
+@pytest.mark.parametrize("stream", [False, True])
+def test_waits_outlast_an_outage_of_any_length(server, client, monkeypatch, stream):
+    for module in (transport, grey.client):
+        monkeypatch.setattr(module, "RETRY_DEADLINE", 0)
+    monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.001)
+    end = b"event: job_ended\nid: 2.1\ndata: {}\n\n" if stream else {"ended": True}
+    server.answers = [None, refusal("unavailable", retry_after_ms=1), (502, {}, b"<html>"), (200, {}, end)]
+    unreachable_after_a_request(server, client, monkeypatch, 20)
+    assert list(client.events("j1")) if stream else client.wait_job("j1")
+    assert not server.answers
+
+
 def test_events_end_if_each_stream_breaks_at_once(server, client, monkeypatch):
     monkeypatch.setattr(grey.client, "RETRY_DEADLINE", 0.05)
     monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.01)

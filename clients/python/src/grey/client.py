@@ -234,12 +234,12 @@ class Client(Operations):
         return cast("JobStatus", self.request("GET", f"/v1/jobs/{job}", query=waiting(wait)))
 
     def wait_job(self, job: str, timeout: float | None = None) -> JobStatus:
-        """Wait for the end of a job. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait for the end of a job, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
         polls = cast("Iterator[JobStatus]", self._polls(f"/v1/jobs/{job}", timeout, job))
         return next(status for status in polls if status["ended"])
 
     def _polls(self, path: str, timeout: float | None, what: str) -> Iterator[object]:
-        """The responses of consecutive long polls. They outlast a restart of a cluster that was reached before."""
+        """The responses of consecutive long polls. They outlast an outage, and the restart of a local cluster."""
         failing_since: float | None = None
         for wait, deadline in waits(timeout, what):
             asked = time.monotonic()
@@ -248,11 +248,24 @@ class Client(Operations):
                 failing_since = None
             except DeadlineError:
                 continue  # `waits` raises the error.
-            except UnreachableError:
+            except GreyError as error:
                 now = time.monotonic()
                 has_been_held = self._transport.connected_at > asked and now - asked > HELD_AFTER
                 failing_since = now if has_been_held else failing_since or now
-                if not self._transport.connected_at or now - failing_since > RETRY_DEADLINE:
+                may_restart = self._transport.connected_at and now - failing_since <= RETRY_DEADLINE
+                if not (self._transport.is_outage(error) or (isinstance(error, UnreachableError) and may_restart)):
+                    raise
+                time.sleep(RECONNECT_WAIT)
+
+    def _stream(
+        self, path: str, *, query: Mapping[str, object] | None = None, headers: Mapping[str, str] | None = None
+    ) -> Response:
+        """Open a stream, after any outage."""
+        while True:
+            try:
+                return self._transport.request("GET", path, query=query, headers=headers)
+            except GreyError as error:
+                if not self._transport.is_outage(error):
                     raise
                 time.sleep(RECONNECT_WAIT)
 
@@ -275,7 +288,7 @@ class Client(Operations):
         return cast("TaskStatus", self.request("GET", f"/v1/tasks/{task}", query=waiting(wait)))
 
     def wait_task(self, task: str, timeout: float | None = None) -> TaskStatus:
-        """Wait for the end of a task. Raises `TimeoutError` after `timeout` seconds."""
+        """Wait for the end of a task, also through an outage. Raises `TimeoutError` after `timeout` seconds."""
         polls = cast("Iterator[TaskStatus]", self._polls(f"/v1/tasks/{task}", timeout, task))
         return next(status for status in polls if status["state"] in ("completed", "failed", "cancelled"))
 
@@ -319,7 +332,7 @@ class Client(Operations):
             headers = {"Last-Event-ID": after} if after else {}
             opened = None
             try:
-                response = self._transport.request("GET", path, headers=headers)
+                response = self._stream(path, headers=headers)
                 opened = time.monotonic()
                 response.wait_forever()
                 if was_open and not after and not job:
@@ -387,7 +400,7 @@ class Client(Operations):
                 is_live = not has_broken or self.task(task)["state"] in ("pending", "assigned", "running")
                 failing_since = None if has_broken else failing_since
                 has_broken = False
-                response = self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
+                response = self._stream(f"/v1/tasks/{task}/logs", query=query)
             except BrokenConnectionError:
                 # The response begins with the task, which can wait longer than a response may take.
                 if has_broken or not is_live:
@@ -407,7 +420,7 @@ class Client(Operations):
         """The stored output of an attempt that has ended. One that was lost with its worker has none."""
         query = {"stream": stream, "offset": offset, "attempt": attempt}
         try:
-            return self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query)
+            return self._stream(f"/v1/tasks/{task}/logs", query=query)
         except RefusedError as error:
             if error.code not in ("not_found", "not_retained"):
                 raise

@@ -255,6 +255,17 @@ class Transport:
         """The address that is tried first."""
         return self.cluster.addresses[self._current]
 
+    def is_outage(self, error: Exception) -> bool:
+        """Whether servers that were reached before are away. Their tasks go on meanwhile, so a wait does too.
+
+        The tasks of a local cluster end with it.
+        """
+        if not self.connected_at or self.address.scheme == "unix" or isinstance(error, BrokenBodyError):
+            return False
+        if isinstance(error, RefusedError):
+            return error.code == "unavailable"
+        return isinstance(error, (UnreachableError, BrokenConnectionError))
+
     def address_of(self, connection: http.client.HTTPConnection) -> Address:
         """The address of a connection. Another one may be tried first by now."""
         place = connection.host, connection.port

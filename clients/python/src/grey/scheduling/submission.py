@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# How long a cluster may be unreachable or unavailable before the calls fail.
+# How long a cluster may be unreachable or unavailable before calls fail that have no task yet.
 MAX_OUTAGE_SECONDS = 600.0
 RETRY_SECONDS = 0.5
 # A new leader does not know the earlier uploads of a tenant.

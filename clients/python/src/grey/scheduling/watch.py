@@ -76,10 +76,12 @@ class Watcher:
             try:
                 response = self._submitter.patiently(poll)
             except Exception as error:  # noqa: BLE001 - the callers get all of them
-                with self._state.changed:
-                    tasks = [self._state.tasks.pop(number) for number in asked if number in self._state.tasks]
-                self._state.fail(tasks, error)
-                continue
+                if not self._client.transport.is_outage(error):
+                    with self._state.changed:
+                        tasks = [self._state.tasks.pop(number) for number in asked if number in self._state.tasks]
+                    self._state.fail(tasks, error)
+                    continue
+                response = {"ended": [], "others": 0}
             with self._state.changed:
                 ended = [(self._state.tasks.pop(number_of(entry["id"]), None), entry) for entry in response["ended"]]
                 for number in asked:
