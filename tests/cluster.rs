@@ -10,6 +10,7 @@ mod copied_disks;
 mod cosign;
 mod damaged_blobs;
 mod deletion;
+mod directories;
 mod exec;
 mod expired_certificates;
 mod follow;

@@ -12,3 +12,4 @@ mod images;
 mod machine;
 mod mounts;
 mod resources;
+mod shared_inputs;

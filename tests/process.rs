@@ -14,6 +14,7 @@ mod client_only;
 mod completions;
 mod contexts;
 mod deletion;
+mod directories;
 mod fairness;
 mod faults;
 mod flows;

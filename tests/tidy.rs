@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 21] = [
+const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -20,10 +20,11 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
     ("replica", &["core", "health", "proof"]),
     ("store", &["core", "proof", "replica"]),
     ("blob", &["proof"]),
-    ("exec", &["agent", "core", "proof"]),
+    ("directory", &["proof"]),
+    ("exec", &["agent", "core", "directory", "proof"]),
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
-    ("taskfile", &["api", "proof", "request"]),
+    ("taskfile", &["api", "directory", "proof", "request"]),
     ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),
@@ -34,8 +35,23 @@ const MAY_IMPORT: [(&str, &[&str]); 21] = [
     (
         "node",
         &[
-            "proof", "core", "agent", "health", "replica", "store", "blob", "exec", "api", "request",
-            "trust", "tree", "attest", "wire", "ui", "taskfile",
+            "proof",
+            "core",
+            "agent",
+            "health",
+            "replica",
+            "store",
+            "blob",
+            "exec",
+            "api",
+            "request",
+            "trust",
+            "tree",
+            "attest",
+            "wire",
+            "ui",
+            "taskfile",
+            "directory",
         ],
     ),
     (

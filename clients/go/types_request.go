@@ -100,9 +100,13 @@ type TaskRequest struct {
 	After []string `json:"after,omitempty"`
 	// `always` runs the task again on another worker once it has ended, and compares the results.
 	Verify string `json:"verify,omitempty"`
+	// Directories of any size for the working directory.
+	Directories []DirectoryRequest `json:"directories,omitempty"`
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
 	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
+	// Patterns of files to keep that need no match.
+	OptionalOutputs []string `json:"optional_outputs,omitempty"`
 }
 
 // Content describes uploaded content, named by its digest. See [Client.Upload].
@@ -166,4 +170,18 @@ type Retries struct {
 	Failure uint32 `json:"failure"`
 	// Retries after the loss of the worker; 5 when left out.
 	Infrastructure *uint32 `json:"infrastructure,omitempty"`
+}
+
+// DirectoryRequest is a directory whose blobs were uploaded.
+type DirectoryRequest struct {
+	// Its place below the working directory. Empty for a project, which is the working directory itself.
+	Path string `json:"path"`
+	// Its SHA-256 and its length.
+	Content
+	// The number of its files and links.
+	Files uint64 `json:"files"`
+	// SHA-256 of the blob that lists its other blobs.
+	IndexDigest string `json:"index_digest"`
+	// The length of that blob.
+	IndexSizeBytes uint64 `json:"index_size_bytes"`
 }

@@ -475,8 +475,10 @@ type TaskResult struct {
 	Stdout Content `json:"stdout"`
 	// Standard error.
 	Stderr Content `json:"stderr"`
-	// Output files, sorted by path.
+	// Output files, sorted by path. More than 1,024 are in `directory` instead.
 	Files []File `json:"files"`
+	// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
+	Directory *OutputDirectory `json:"directory"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
 }
@@ -529,4 +531,12 @@ type File struct {
 	Content
 	// The path's bytes in hexadecimal, if they are not UTF-8.
 	PathHex string `json:"path_hex"`
+}
+
+// OutputDirectory describes output files that are too many to list.
+type OutputDirectory struct {
+	// Its SHA-256 and its length.
+	Content
+	// The number of its files and links.
+	Files uint64 `json:"files"`
 }

@@ -103,10 +103,10 @@ fn empty_input_directory_reaches_task() {
 }
 
 #[test]
-fn output_beside_output_directory_is_named() {
+fn output_beside_output_directory_is_kept() {
     let home = Home::new();
-    let ran = home.grey(&["run", "--out", "f.txt", "--", "sh", "-c", "echo a >f.txt"]);
-    check(&ran, 125, "`f.txt` is in the working directory, and outputs are collected from $GREY_OUT");
+    let ran = home.grey(&["run", "--out", "f.txt", "--results", "r", "--", "sh", "-c", "echo a >f.txt"]);
+    check(&ran, 0, "1 output file(s) in r");
 }
 
 #[test]

@@ -294,9 +294,17 @@ impl Agent {
 
     /// The blobs of results that are not accepted yet. No record of the cluster names them so far.
     pub fn unreported_blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
+        self.unreported_results().flat_map(AttemptResult::blobs).map(|(_, blob)| blob)
+    }
+
+    /// Those of them that list the further blobs of a directory.
+    pub fn unreported_indexes(&self) -> impl Iterator<Item = BlobReference> {
+        self.unreported_results().filter_map(|result| Some(result.directory()?.index))
+    }
+
+    fn unreported_results(&self) -> impl Iterator<Item = &AttemptResult> {
         let recorded = self.outbox.runs().map(|run| &run.finished.result);
-        let results = self.ended.values().map(|ended| &ended.result).chain(recorded);
-        results.flat_map(AttemptResult::blobs).map(|(_, blob)| blob)
+        self.ended.values().map(|ended| &ended.result).chain(recorded)
     }
 
     /// Whether nothing is held and nothing waits to be reported.

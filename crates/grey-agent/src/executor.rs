@@ -11,6 +11,8 @@ use grey_core::{
 use grey_proof::Digest;
 
 use crate::surroundings::Surroundings;
+use grey_core::DirectoryReference;
+use std::collections::BTreeMap;
 
 /// The values of a task's secrets, by name.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -44,6 +46,8 @@ pub struct Execution {
     pub stdin: Option<PathBuf>,
     /// The contents of the input files, already checked, in the order of `spec.inputs`.
     pub inputs: Vec<PathBuf>,
+    /// The checked blobs of its directories, with their indexes.
+    pub blobs: BTreeMap<Digest, PathBuf>,
     /// The secrets that `spec.options` names. An adopted attempt has received them already.
     pub secrets: SecretValues,
     pub surroundings: Surroundings,
@@ -77,6 +81,8 @@ pub enum Captured {
         /// SHA-256 of it, computed while it was written or collected.
         digest: Digest,
     },
+    /// Files that are too many to list, and the blobs with their content.
+    Directory(Box<DirectoryReference>, Vec<Captured>),
 }
 
 /// An output file that a pattern asked for.

@@ -101,6 +101,7 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
     let content = |content: &grey_core::Content| match content {
         grey_core::Content::Inline(bytes) => bytes.len(),
         grey_core::Content::Blob(_) => 0,
+        grey_core::Content::Directory(_) => 64,
     };
     let files: usize = result.files.iter().map(|file| file.path.len() + content(&file.content) + 64).sum();
     let outputs = content(&result.stdout) + content(&result.stderr) + files;

@@ -46,6 +46,7 @@ pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+pub use types::directories::{DirectoryRequest, OutputDirectory};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
 pub use types::jobs::{

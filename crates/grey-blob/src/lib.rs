@@ -1,11 +1,14 @@
 //! Content-addressed blobs: durable when written, verified when read.
 
+mod checked;
 mod damage;
 mod error;
+mod incoming;
 mod reuse;
 mod store;
 mod sweep;
 
 pub use error::BlobError;
+pub use incoming::{Received, UploadKey};
 pub use store::{BlobStore, Pieces};
 pub use sweep::{Deletion, FOLDERS, Hold, Sweep, Swept};

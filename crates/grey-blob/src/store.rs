@@ -7,7 +7,7 @@
 //! a blob, or ask for one that exists, get this promise. The time has no other meaning.
 
 use std::fs::File;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use object_store::{ObjectStoreExt, WriteMultipart};
 use tokio::io::AsyncReadExt;
 
 use crate::error::BlobError;
+use crate::incoming::{Continued, Incoming, Received, UploadKey, Waiting};
 use crate::sweep::Watch;
 
 /// How much of a file is read and written at once, in bytes.
@@ -43,6 +44,7 @@ pub struct BlobStore {
     /// The free disk space that new content leaves.
     least_free_bytes: u64,
     pub(crate) watch: Arc<Watch>,
+    pub(crate) waiting: Waiting,
 }
 
 /// The folder of incomplete content. A start removes the content of an earlier process.
@@ -83,6 +85,7 @@ impl BlobStore {
             incoming: AtomicU64::new(0),
             least_free_bytes: 0,
             watch: Arc::default(),
+            waiting: Waiting::default(),
         })
     }
 
@@ -189,48 +192,115 @@ impl BlobStore {
     /// It stores nothing if the stream does not reach its end. The blob stays at least until `counted_on_until`.
     pub async fn put_stream<E>(
         &self,
-        mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
         limit_bytes: u64,
         counted_on_until: SystemTime,
     ) -> Result<(Digest, u64), BlobError>
     where
         E: std::error::Error + Send + Sync + 'static,
     {
-        let (place, path) = self.next_incoming();
-        let upload = self.store.put_multipart(&place).await;
-        let upload = upload.map_err(BlobError::failed("write", "incoming content"))?;
-        let mut writer = WriteMultipart::new_with_chunk_size(upload, PIECE_BYTES);
-        let (mut hash, mut length) = (StreamDigest::new(), 0u64);
-        // Pieces that are not written yet do not count as used.
-        let room_bytes = self.room_bytes();
-        let received = loop {
-            match pieces.next().await {
-                None => break Ok(()),
-                Some(Err(error)) => break Err(BlobError::failed("receive", "content")(error)),
-                Some(Ok(piece)) => {
-                    length = length.saturating_add(piece.len() as u64);
-                    if length > limit_bytes {
-                        break Err(BlobError::Oversized { limit_bytes });
-                    }
-                    if length > room_bytes || self.room_bytes() == 0 {
-                        break Err(BlobError::Full { what: "incoming content".to_owned() });
-                    }
-                    hash.update(&piece);
-                    if let Err(error) = writer.wait_for_capacity(MAX_PIECES).await {
-                        break Err(BlobError::failed("write", "incoming content")(error));
-                    }
-                    writer.put(piece);
-                }
-            }
-        };
-        if let Err(error) = received {
-            drop(writer.abort().await);
-            return Err(error);
+        let mut incoming = Incoming::create(self.next_incoming().1).await?;
+        incoming.append(pieces, limit_bytes, || self.room_bytes()).await?;
+        let digest = incoming.digest();
+        self.settle(incoming.path.clone(), digest, Some(counted_on_until)).await?;
+        Ok((digest, incoming.length_bytes))
+    }
+
+    /// The bytes of an upload in parts that have arrived.
+    pub fn received_bytes(&self, key: &UploadKey) -> u64 {
+        self.waiting.received_bytes(key)
+    }
+
+    /// Adds a part to an upload of `size_bytes`. A part that begins neither at 0 nor after the bytes that have
+    /// arrived is ignored. With the last one, the blob is stored as by [`BlobStore::put_stream`].
+    pub async fn put_part<E: std::error::Error + Send + Sync + 'static>(
+        &self,
+        key: UploadKey,
+        (offset, size_bytes): (u64, u64),
+        mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        counted_on_until: SystemTime,
+    ) -> Result<Received, BlobError> {
+        let mut upload = Continued { waiting: &self.waiting, key, incoming: self.waiting.take(&key) };
+        if offset == 0 {
+            upload.incoming = Some(Incoming::create(self.next_incoming().1).await?);
         }
-        writer.finish().await.map_err(BlobError::failed("write", "incoming content"))?;
-        let (length, digest) = hash.finish();
-        self.settle(path, digest, Some(counted_on_until)).await?;
-        Ok((digest, length))
+        let Some(incoming) = upload.incoming.as_mut().filter(|incoming| incoming.length_bytes == offset)
+        else {
+            // The sender reads the answer only after its last byte.
+            while let Some(Ok(_)) = pieces.next().await {}
+            return Ok(Received::Bytes(upload.incoming.as_ref().map_or(0, |incoming| incoming.length_bytes)));
+        };
+        incoming.append(pieces, size_bytes, || self.room_bytes()).await?;
+        let received_bytes = incoming.length_bytes;
+        if let Some(whole) = upload.incoming.take_if(|_| received_bytes == size_bytes) {
+            let (digest, found) = (key.1, whole.digest());
+            if found != digest {
+                let what = "the upload".to_owned();
+                return Err(BlobError::Mismatch {
+                    what,
+                    expected_bytes: size_bytes,
+                    digest,
+                    found_bytes: size_bytes,
+                    found,
+                });
+            }
+            // A broken part of another length may have left bytes behind the end.
+            whole.file.set_len(size_bytes).map_err(BlobError::failed("write", "incoming content"))?;
+            self.settle(whole.path.clone(), digest, Some(counted_on_until)).await?;
+            return Ok(Received::Whole);
+        }
+        Ok(Received::Bytes(received_bytes))
+    }
+
+    /// Stores a file that the caller has hashed and that nobody writes any more; durable when this returns. The blob is
+    /// another name of the file where the file system allows that, and a checked copy otherwise.
+    pub async fn link_file(&self, path: &Path, digest: &Digest, size_bytes: u64) -> Result<(), BlobError> {
+        if self.is_checked(digest).await && self.count_on(digest, SystemTime::now()).await?.is_some() {
+            self.note_reuse(*digest);
+            return Ok(());
+        }
+        let (source, place) = (path.to_owned(), self.next_incoming().1);
+        let linked = tokio::task::spawn_blocking(move || {
+            std::fs::hard_link(source, &place).ok()?;
+            let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+            let is_right = |facts: std::fs::Metadata| {
+                facts.is_file()
+                    && facts.len() == size_bytes
+                    && (facts.uid() == user
+                        || std::os::unix::fs::lchown(&place, Some(user), Some(group)).is_ok())
+            };
+            if place.symlink_metadata().is_ok_and(is_right) {
+                return Some(place);
+            }
+            drop(std::fs::remove_file(place));
+            None
+        });
+        match linked.await.ok().flatten() {
+            // The task has chosen the file's time, which would be a promise here.
+            Some(place) => self.settle(place, *digest, Some(SystemTime::now())).await,
+            None => self.put_file(path, digest, size_bytes).await,
+        }
+    }
+
+    async fn look(&self, digest: &Digest) -> Option<(std::fs::Metadata, bool)> {
+        let (path, watch, digest) = (self.path_of(digest), self.watch.clone(), *digest);
+        tokio::task::spawn_blocking(move || watch.look(&path, &digest)).await.ok().flatten()
+    }
+
+    async fn is_checked(&self, digest: &Digest) -> bool {
+        self.look(digest).await.is_some_and(|(_, is_checked)| is_checked)
+    }
+
+    /// Like [`BlobStore::verified_path`], but it reads a blob only if this process has not checked it since its last
+    /// change. So it does not notice a later fault of the disk.
+    pub async fn checked_path(&self, digest: &Digest) -> Result<PathBuf, BlobError> {
+        let before = self.look(digest).await;
+        if let Some((_, true)) = before {
+            return Ok(self.path_of(digest));
+        }
+        let path = self.verified_path(digest).await?;
+        before.iter().for_each(|(facts, _)| self.watch.checked.note(*digest, facts));
+        Ok(path)
     }
 
     /// The error of a blob that a read has found damaged, until the blob is stored again.
@@ -282,7 +352,7 @@ impl BlobStore {
     ) -> Result<(), BlobError> {
         let (path, directory, watch) = (self.path_of(&digest), self.directory.clone(), self.watch.clone());
         let settle = move || -> std::io::Result<()> {
-            let file = File::options().write(true).open(&incoming)?;
+            let file = File::open(&incoming)?;
             if let Some(until) = counted_on_until {
                 file.set_modified(until)?;
             }
@@ -292,6 +362,8 @@ impl BlobStore {
                 std::fs::create_dir_all(folder)?;
             }
             watch.put_in_place(&incoming, &path, &digest, counted_on_until)?;
+            // A rename between 2 names of one file leaves both.
+            drop(std::fs::remove_file(&incoming));
             File::open(folder)?.sync_all()?;
             File::open(directory)?.sync_all()
         };

@@ -5,7 +5,7 @@
 //! not remove blobs that are held, or that were held at any time since it began.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{DirEntry, File};
+use std::fs::{DirEntry, File, Metadata};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use grey_proof::Digest;
 
+use crate::checked::Checked;
 use crate::damage::Damage;
 use crate::error::BlobError;
 use crate::reuse::Reuse;
@@ -47,6 +48,7 @@ pub(crate) struct Watch {
     held: Mutex<Held>,
     reuse: Mutex<Reuse>,
     pub(crate) damage: Damage,
+    pub(crate) checked: Checked,
 }
 
 impl Watch {
@@ -80,8 +82,9 @@ impl Watch {
         }
         let before = before.filter(|until| *until > SystemTime::now());
         if let Some(until) = before.filter(|until| Some(*until) > counted_on_until) {
-            File::options().write(true).open(incoming)?.set_modified(until)?;
+            File::open(incoming)?.set_modified(until)?;
         }
+        self.checked.note(*digest, &std::fs::metadata(incoming)?);
         std::fs::rename(incoming, path)?;
         self.damage.note(*digest, *digest);
         Ok(())
@@ -103,9 +106,22 @@ impl Watch {
             Err(error) => return Err(error),
         };
         if facts.modified()? + PROMISE_STEP < until {
-            File::options().write(true).open(path)?.set_modified(until)?;
+            // The owner of a file sets its time without the right to write it.
+            let file = File::open(path)?;
+            file.set_modified(until)?;
+            if self.checked.has(digest, &facts) {
+                self.checked.note(*digest, &file.metadata()?);
+            }
         }
         Ok(Some(facts.len()))
+    }
+
+    /// The facts about a blob's file, and whether its content is as this process has checked it.
+    pub(crate) fn look(&self, path: &Path, digest: &Digest) -> Option<(Metadata, bool)> {
+        let _place = self.place(digest);
+        let facts = std::fs::metadata(path).ok()?;
+        let is_checked = self.damage.found(digest).is_none() && self.checked.has(digest, &facts);
+        Some((facts, is_checked))
     }
 }
 
@@ -138,6 +154,17 @@ impl Hold {
     pub async fn put_file(&mut self, path: &Path, digest: &Digest, size_bytes: u64) -> Result<(), BlobError> {
         self.add(*digest);
         self.store.put_file(path, digest, size_bytes).await
+    }
+
+    /// Stores a file that the caller has hashed, as [`BlobStore::link_file`] does.
+    pub async fn link_file(
+        &mut self,
+        path: &Path,
+        digest: &Digest,
+        size_bytes: u64,
+    ) -> Result<(), BlobError> {
+        self.add(*digest);
+        self.store.link_file(path, digest, size_bytes).await
     }
 }
 
@@ -231,6 +258,7 @@ impl BlobStore {
 
     /// Begins a sweep, and records held blobs from then on.
     pub fn begin_sweep(self: &Arc<Self>) -> Sweep {
+        self.waiting.expire();
         let mut held = self.watch.held();
         held.since = Some(held.now.keys().copied().collect());
         Sweep { store: self.clone(), cutoff: None, swept: Swept::default() }

@@ -24,6 +24,7 @@ mod exec;
 #[doc(hidden)]
 pub mod fuzzing;
 mod guard;
+mod inputs;
 pub mod launcher;
 mod noop;
 mod os;

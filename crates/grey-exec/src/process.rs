@@ -23,6 +23,7 @@ use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
 use crate::error::ExecError;
 use crate::exec::{self, ExecStreams};
+use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
 use crate::output::capture::Brought;
@@ -92,6 +93,7 @@ struct Shared {
     sink: EventSink,
     shortages: Shortages,
     sampler: Sampler,
+    inputs: Inputs,
     limits: Result<Limits, Unenforceable>,
     /// Unset while the shim has an earlier version, which cannot enforce the level `full`.
     confiner: OnceLock<Result<Confiner, Unconfinable>>,
@@ -232,6 +234,7 @@ impl ProcessExecutor {
             sink,
             shortages: Shortages::default(),
             sampler: Sampler::default(),
+            inputs: Inputs::default(),
             limits,
             confiner,
             internet,
@@ -680,6 +683,7 @@ impl Shared {
             confiner: self.confiner(),
             network: &self.options.network,
             sampler: &self.sampler,
+            inputs: &self.inputs,
         };
         let Queued { execution, pending_control, found } = queued;
         let attempt = execution.attempt;

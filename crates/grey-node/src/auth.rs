@@ -432,6 +432,7 @@ mod tests {
                     "get /v1/tasks/{id}",
                     "get /v1/tasks/{id}/result",
                     "get /v1/tasks/{id}/logs",
+                    "get /v1/tasks/{id}/outputs",
                     "get /v1/tasks/{id}/outputs/{number}",
                     "get /v1/tasks/{id}/proof",
                     "get /v1/tasks/{id}/usage",

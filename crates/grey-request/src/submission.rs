@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_api::{ConstraintsRequest, ErrorCode, InputRequest, JobRequest, Problem, TaskRequest};
+use grey_api::{
+    ConstraintsRequest, DirectoryRequest, ErrorCode, InputRequest, JobRequest, Problem, TaskRequest,
+};
 use grey_core::{
-    AfterJob, BlobReference, Command, Constraints, Devices, Entry, EntryError, ExecutorKind, GroupSubmission,
-    IdempotencyKey, InputFile, JobId, JobWebhook, Resources, Retries, SandboxLevel, Submit, TaskDefaults,
-    TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, amount, limits, validate,
+    AfterJob, BlobReference, Command, Constraints, Devices, DirectoryReference, Entry, EntryError,
+    ExecutorKind, GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook, Resources,
+    Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec,
+    TenantId, Tier, amount, limits, validate,
 };
 
 use crate::parse::{named, refuse, value};
@@ -210,6 +213,13 @@ fn input(request: InputRequest) -> Result<InputFile, Problem> {
     Ok(InputFile { path: request.path, blob, executable: request.executable })
 }
 
+fn directory(request: DirectoryRequest) -> Result<InputDirectory, Problem> {
+    let index = reference("directories", &request.index_digest, request.index_size_bytes)?;
+    let BlobReference { digest, size_bytes } = reference("directories", &request.digest, request.size_bytes)?;
+    let content = DirectoryReference { digest, files: request.files, size_bytes, index };
+    Ok(InputDirectory { path: request.path, content })
+}
+
 fn constraints(request: Option<ConstraintsRequest>) -> Result<Constraints, Problem> {
     let request = request.unwrap_or_default();
     let unset = Constraints::default();
@@ -289,6 +299,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         }
     };
     let secrets = secrets(request.secrets, request.secret_files);
+    let directories = request.directories.into_iter().map(directory).collect::<Result<Vec<_>, Problem>>()?;
+    let has_outputs = !request.outputs.is_empty() || !request.optional_outputs.is_empty();
     let retries = request.retries.map_or_else(Retries::default, |retries| Retries {
         failure: retries.failure,
         infrastructure: retries.infrastructure,
@@ -316,6 +328,9 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             stop_grace_ms: request.stop_grace_ms,
             disconnect_ms: request.disconnect_ms,
             sized_pools,
+            directories: Some(directories).filter(|directories| !directories.is_empty()),
+            optional_outputs: Some(request.optional_outputs).filter(|patterns| !patterns.is_empty()),
+            large_outputs: has_outputs.then_some(()),
             limits,
             full_isolation: full.then_some(()),
             mounts,

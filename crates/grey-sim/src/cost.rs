@@ -148,7 +148,7 @@ pub fn recorded_bytes(effect: &Effect) -> u64 {
 pub fn stated_bytes(report: &Report) -> u64 {
     let length = |content: &Content| match content {
         Content::Inline(bytes) => bytes.len() as u64,
-        Content::Blob(_) => 0,
+        Content::Blob(_) | Content::Directory(_) => 0,
     };
     let runs = report.finished.iter().map(|run| {
         let outputs = length(&run.result.stdout) + length(&run.result.stderr);

@@ -242,6 +242,7 @@ mod tests {
             stdout: content.clone(),
             stderr: content,
             files: Vec::new(),
+            directory: None,
         };
         let task = EndedTask {
             id: id.to_owned(),

@@ -28,7 +28,12 @@ pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<Re
     // Processor time by run time is the mean number of processors.
     let cpu = result.and_then(|result| (result.cpu_time_us * 1_000).checked_div(result.duration_us));
     let output = result.map(|result| {
-        let files: u64 = result.files.iter().map(|file| file.size_bytes).sum();
+        let files: u64 = result
+            .files
+            .iter()
+            .map(|file| file.size_bytes)
+            .chain(result.directory.iter().map(|all| all.size_bytes))
+            .sum();
         result.stdout.size_bytes + result.stderr.size_bytes + files
     });
     vec![

@@ -49,6 +49,8 @@ struct TaskPage {
     /// The rest of the wait for a disconnected attempt.
     given_up_in: Option<String>,
     charts: Vec<Chart>,
+    /// The number and the size of output files that are too many to list.
+    directory: Option<String>,
     resources: Vec<ResourceRow>,
     facts: Vec<(&'static str, String)>,
     shown: Option<Shown>,
@@ -136,6 +138,9 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         waits,
         timeline,
         given_up_in: task.disconnected.map(|wait| duration(wait.given_up_at_ms.saturating_sub(now_ms()))),
+        directory: task.result.as_ref().and_then(|result| result.directory.as_ref()).map(|all| {
+            format!("{} files, {}", crate::text::number(all.files), crate::text::size(all.size_bytes))
+        }),
         charts: asked
             .map(|asked| chart::of_attempt(&samples, asked, task.usage.is_some()))
             .unwrap_or_default(),

@@ -1,7 +1,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use grey_core::{FromWorker, NodeVersion, Report, Stage, StatementVersion, ToWorker, WorkerMessage, limits};
+use grey_core::{
+    DirectoryReference, FromWorker, NodeVersion, Report, Stage, StatementVersion, ToWorker, WorkerMessage,
+    limits,
+};
 use grey_proof::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -138,6 +141,14 @@ pub fn decode_to_worker(reply: &WorkReply) -> Result<ToWorker, WireError> {
 
 pub fn encode_stage(stage: &Stage) -> Bytes {
     encode(stage)
+}
+
+pub fn encode_directory(directory: &DirectoryReference) -> Bytes {
+    encode(directory)
+}
+
+pub fn decode_directory(bytes: &[u8]) -> Result<DirectoryReference, WireError> {
+    decode(bytes, "directory")
 }
 
 pub fn decode_stage(bytes: &[u8]) -> Result<Stage, WireError> {

@@ -15,8 +15,9 @@ mod generated {
 }
 
 pub use convert::{
-    check_hello, decode_digest, decode_from_worker, decode_report_v2, decode_stage, decode_to_worker,
-    decode_version, encode_from_worker, encode_stage, encode_to_worker, hello,
+    check_hello, decode_digest, decode_directory, decode_from_worker, decode_report_v2, decode_stage,
+    decode_to_worker, decode_version, encode_directory, encode_from_worker, encode_stage, encode_to_worker,
+    hello,
 };
 pub use error::WireError;
 pub use generated::node_plane_client::NodePlaneClient;

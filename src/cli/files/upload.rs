@@ -1,6 +1,8 @@
 //! Uploads the inputs that the cluster does not have yet.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,37 +12,61 @@ use grey_taskfile::inputs::Inputs;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::units;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use grey_taskfile::inputs::Upload;
 
 /// Number of digests in a request.
 const MAX_DIGESTS: usize = 1_000;
 /// The most times that a submission is repeated because the leader has changed since the upload.
 const MAX_RESENDS: usize = 5;
 
+/// Blobs that are sent at the same time, so that a server syncs them together.
+const CONCURRENT_UPLOADS: usize = 4;
+/// A larger file is sent in parts of this size, and a broken upload repeats only one.
+const PART_BYTES: u64 = 64 << 20;
+
 /// The progress of an upload.
 #[derive(Default)]
 struct Sent {
-    files: Cell<u64>,
-    bytes: Cell<u64>,
-    /// Bytes of all files that the cluster needs, as far as it has said.
+    /// Bytes of all blobs that the cluster needs.
     needed_bytes: Cell<u64>,
-    /// Sent bytes of the next file.
-    current: Arc<AtomicU64>,
+    /// Bytes of the requests that have ended.
+    bytes: Cell<u64>,
+    /// Bytes of those that have not.
+    current: RefCell<Vec<Arc<AtomicU64>>>,
 }
 
 impl Sent {
     fn shown(&self) -> String {
-        let bytes = self.bytes.get() + self.current.load(Ordering::Relaxed);
-        let [bytes, needed] = [bytes, self.needed_bytes.get()].map(units::shown_size);
+        let current: u64 = self.current.borrow().iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+        let [bytes, needed] = [self.bytes.get() + current, self.needed_bytes.get()].map(units::shown_size);
         format!("sending the inputs, {bytes} of {needed}")
+    }
+
+    async fn post(
+        &self,
+        client: &Client,
+        path: &str,
+        file: File,
+        length_bytes: u64,
+    ) -> Result<BlobCreated, CliError> {
+        let counter = Arc::default();
+        self.current.borrow_mut().push(Arc::clone(&counter));
+        let created = client.post_file(path, file, length_bytes, &counter).await?;
+        self.current.borrow_mut().retain(|other| !Arc::ptr_eq(other, &counter));
+        self.bytes.set(self.bytes.get() + length_bytes);
+        Ok(created)
     }
 }
 
 /// Uploads the inputs that the cluster does not have.
 pub async fn send(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
     let sent = Sent::default();
-    output.during_changing(|| sent.shown(), send_missing(inputs, client, &sent)).await?;
-    if sent.files.get() > 0 {
-        output.note(&format!("sent {} file(s), {}", sent.files.get(), units::shown_size(sent.bytes.get())));
+    let count = output.during_changing(|| sent.shown(), send_missing(inputs, client, &sent)).await?;
+    if count > 0 {
+        // The blobs of a directory are no files of the user.
+        let files = if inputs.has_directories() { String::new() } else { format!("{count} file(s), ") };
+        output.note(&format!("sent {files}{}", units::shown_size(sent.bytes.get())));
     }
     Ok(())
 }
@@ -63,23 +89,87 @@ pub async fn resending<T>(
     submit().await
 }
 
-async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<(), CliError> {
-    let digests: Vec<String> = inputs.digests().cloned().collect();
+/// Returns the number of blobs that were missing.
+async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<usize, CliError> {
+    let (digests, mut missing): (Vec<String>, _) = (inputs.digests().cloned().collect(), Vec::new());
     for digests in digests.chunks(MAX_DIGESTS) {
         let query = BlobQuery { digests: digests.to_vec() };
         let answer: BlobsMissing = client.post_repeatable("/v1/blobs/missing", &query).await?;
-        let lengths = answer.missing.iter().filter_map(|digest| inputs.size_bytes(digest));
-        sent.needed_bytes.set(sent.needed_bytes.get() + lengths.sum::<u64>());
         for digest in answer.missing {
-            let Some((file, length)) = inputs.open(&digest)? else { continue };
-            let kept: BlobCreated = client.post_file("/v1/blobs", file, length, &sent.current).await?;
-            if kept.digest != digest {
-                return Err(CliError::failed("an input changed while it was sent").hint("run it again"));
-            }
-            sent.files.set(sent.files.get() + 1);
-            sent.bytes.set(sent.bytes.get() + length);
-            sent.current.store(0, Ordering::Relaxed);
+            let received_bytes =
+                answer.received.as_ref().map(|received| received.get(&digest).copied().unwrap_or(0));
+            let left_bytes =
+                inputs.size_bytes(&digest).unwrap_or(0).saturating_sub(received_bytes.unwrap_or(0));
+            sent.needed_bytes.set(sent.needed_bytes.get() + left_bytes);
+            missing.push((digest, received_bytes));
         }
+    }
+    let send = |(digest, received_bytes): &'_ (String, Option<u64>)| {
+        send_one(inputs, client, digest.clone(), *received_bytes, sent)
+    };
+    // Copies of objects share one file, and with it one position.
+    let at_once = if inputs.has_objects() { 1 } else { CONCURRENT_UPLOADS };
+    stream::iter(&missing).map(Ok).try_for_each_concurrent(at_once, send).await?;
+    Ok(missing.len())
+}
+
+/// `received_bytes` have arrived before; `None` if the server takes no parts.
+async fn send_one(
+    inputs: &Inputs,
+    client: &Client,
+    digest: String,
+    received_bytes: Option<u64>,
+    sent: &Sent,
+) -> Result<(), CliError> {
+    let kept: BlobCreated = match (inputs.open(&digest)?, received_bytes) {
+        (None, _) => return Ok(()),
+        (Some(Upload::Bytes(bytes)), _) => {
+            let length_bytes = bytes.len() as u64;
+            let kept = client.post_blob(bytes.into()).await?;
+            sent.bytes.set(sent.bytes.get() + length_bytes);
+            kept
+        }
+        (Some(Upload::File(file, size_bytes)), Some(offset)) if size_bytes > PART_BYTES => {
+            return send_parts(client, &digest, (file, size_bytes), offset, sent).await;
+        }
+        (Some(Upload::File(file, size_bytes)), _) => sent.post(client, "/v1/blobs", file, size_bytes).await?,
+    };
+    if kept.digest == digest { Ok(()) } else { Err(changed()) }
+}
+
+fn changed() -> CliError {
+    CliError::failed("an input changed while it was sent").hint("run it again")
+}
+
+async fn send_parts(
+    client: &Client,
+    digest: &str,
+    (mut file, size_bytes): (File, u64),
+    mut offset: u64,
+    sent: &Sent,
+) -> Result<(), CliError> {
+    let unreadable = |error| CliError::io("read", "an input", &error);
+    let (start, mut restarts) = (file.stream_position().map_err(unreadable)?, 0..MAX_RESENDS);
+    while offset < size_bytes {
+        let part =
+            file.seek(SeekFrom::Start(start + offset)).and_then(|_| file.try_clone()).map_err(unreadable)?;
+        let path = format!("/v1/blobs?digest={digest}&size_bytes={size_bytes}&offset={offset}");
+        let answer = sent.post(client, &path, part, PART_BYTES.min(size_bytes - offset)).await;
+        let received_bytes = answer
+            .map_err(|error| {
+                if error.message.contains(digest) && error.code == Some("invalid_request") {
+                    changed()
+                } else {
+                    error
+                }
+            })?
+            .size_bytes;
+        // Another server, or one that has restarted, has none of the earlier parts.
+        if received_bytes <= offset && restarts.next().is_none() {
+            return Err(CliError::failed("the cluster has lost the start of an upload again and again")
+                .hint("let only one command send this file at a time"));
+        }
+        offset = received_bytes;
     }
     Ok(())
 }

@@ -3,17 +3,24 @@
 use std::fmt;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use grey_api::{Body, Client};
 use grey_taskfile::inputs::Location;
 
+use super::local_files::{Part, create_directories};
+use super::output_directory::unpack;
 use crate::cli::connection::retry::BROKEN_RETRIES;
 use crate::cli::error::{CliError, UNREACHABLE};
 use crate::cli::files::atomic_file::write_one_of_many;
 use crate::cli::files::object_storage::Bucket;
-use crate::cli::system::make_executable;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use grey_api::OutputDirectory;
+use std::io::Read;
+
+/// Objects that are written at the same time, and the bytes of each that are read at once.
+const CONCURRENT_OBJECTS: usize = 16;
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// A directory, or a prefix.
 #[derive(Clone)]
@@ -33,29 +40,6 @@ impl fmt::Display for Destination {
 
 fn unwritable(path: &Path, error: &std::io::Error) -> CliError {
     CliError::io("write", path.display(), error)
-}
-
-/// Creates the directory of a file.
-fn make_parent(path: &Path) -> Result<(), CliError> {
-    path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(|error| unwritable(path, &error))
-}
-
-/// A file while it is written. It must neither look like the whole file nor replace an earlier copy, so it has another
-/// name, and is removed after an error or a signal.
-struct Part(PathBuf);
-
-impl Part {
-    fn beside(path: &Path) -> Part {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        Part(path.with_file_name(format!(".grey-{}-{number}.part", std::process::id())))
-    }
-}
-
-impl Drop for Part {
-    fn drop(&mut self) {
-        drop(std::fs::remove_file(&self.0));
-    }
 }
 
 /// Adds the command that saves the results later to an error.
@@ -102,10 +86,7 @@ impl Destination {
     /// Creates a directory at a relative path, which may be empty. Object storage has none.
     pub fn create(&self, path: &Path) -> Result<(), CliError> {
         match self {
-            Destination::Directory(directory) => {
-                let path = directory.join(path);
-                std::fs::create_dir_all(&path).map_err(|error| CliError::io("create", path.display(), &error))
-            }
+            Destination::Directory(directory) => create_directories(directory, path),
             Destination::Objects(..) => Ok(()),
         }
     }
@@ -148,6 +129,46 @@ impl Destination {
         }
     }
 
+    /// Saves the output files in the archive at `source`. Object storage gets no links and no empty directories.
+    pub async fn download_all(
+        &self,
+        directory: &OutputDirectory,
+        (client, source): (&Client, &str),
+    ) -> Result<(), CliError> {
+        let unpacked = async |top: &Path| {
+            let mut retries = 0..BROKEN_RETRIES;
+            loop {
+                match unpack(client.download(source).await?, directory, top).await {
+                    Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
+                    other => return other,
+                }
+            }
+        };
+        let (bucket, prefix) = match self {
+            Destination::Directory(top) => return unpacked(top).await.map(drop),
+            Destination::Objects(bucket, prefix) => (bucket, prefix),
+        };
+        let copy =
+            tempfile::tempdir().map_err(|error| CliError::io("create", "a temporary directory", &error))?;
+        let send = async |relative: PathBuf| {
+            let path = copy.path().join(&relative);
+            let unreadable = |error| CliError::io("read", path.display(), &error);
+            let file = std::fs::File::open(&path).map_err(unreadable)?;
+            let size_bytes = file.metadata().map_err(unreadable)?.len();
+            let mut upload = bucket.write(&Destination::object(prefix, &relative)?, size_bytes)?;
+            for _ in 0..size_bytes.div_ceil(PIECE_BYTES) {
+                let mut piece = Vec::new();
+                (&file).take(PIECE_BYTES).read_to_end(&mut piece).map_err(unreadable)?;
+                upload.put(piece.into()).await?;
+            }
+            upload.finish().await
+        };
+        stream::iter(unpacked(copy.path()).await?)
+            .map(Ok)
+            .try_for_each_concurrent(CONCURRENT_OBJECTS, send)
+            .await
+    }
+
     /// Writes a body of about this size as it arrives. Objects are not executable.
     pub async fn receive(
         &self,
@@ -158,18 +179,13 @@ impl Destination {
     ) -> Result<(), CliError> {
         match self {
             Destination::Directory(directory) => {
+                create_directories(directory, path.parent().unwrap_or(Path::new("")))?;
                 let path = directory.join(path);
-                make_parent(&path)?;
-                let part = Part::beside(&path);
-                let mut file = std::fs::File::create(&part.0).map_err(|error| unwritable(&path, &error))?;
+                let (part, mut file) = Part::create(&path)?;
                 while let Some(piece) = body.next().await? {
                     file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
                 }
-                if executable {
-                    make_executable(&part.0).map_err(|error| unwritable(&path, &error))?;
-                }
-                drop(file);
-                std::fs::rename(&part.0, &path).map_err(|error| unwritable(&path, &error))
+                part.finish(file, executable)
             }
             Destination::Objects(bucket, prefix) => {
                 let mut upload = bucket.write(&Destination::object(prefix, path)?, size_bytes)?;

@@ -120,7 +120,7 @@ async fn save(
             place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await,
         )?;
     }
-    if result.files.is_empty() {
+    if result.files.is_empty() && result.directory.is_none() {
         // `grey verify --results` needs the directory.
         place.create(Path::new("out"))?;
     } else if !expired.is_deleted() {

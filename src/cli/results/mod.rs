@@ -5,6 +5,8 @@ pub mod expired;
 pub mod job_results;
 pub mod junit;
 pub mod live_output;
+mod local_files;
 pub mod logs;
+mod output_directory;
 pub mod task_results;
 mod transcript;

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use grey_api::{Client, FileStatus, TaskList, TaskResult, TaskStatus};
+use grey_api::{Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus};
 use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::destination::Destination;
@@ -66,10 +66,26 @@ pub fn relative(file: &FileStatus) -> Option<PathBuf> {
     (inside && relative.components().next().is_some()).then_some(relative)
 }
 
+/// The output limit for the changes of a project. They can be the whole result of a long run.
+const PROJECT_OUTPUT_BYTES: u64 = 4 << 30;
+
+/// Lets a task with a project keep all new and changed files, unless it names outputs.
+pub fn keep_changes_of_project(task: &mut TaskRequest) {
+    let has_project = task.directories.iter().any(|directory| directory.path.is_empty());
+    if has_project && task.outputs.is_empty() && task.optional_outputs.is_empty() {
+        task.optional_outputs.push("**".to_owned());
+        task.output_limit_bytes.get_or_insert(PROJECT_OUTPUT_BYTES);
+    }
+}
+
 /// Fetches an attempt's output files.
 pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), CliError> {
     to.create(Path::new(""))?;
     let expired = Expired::default();
+    if let Some(directory) = &result.directory {
+        let source = format!("/v1/tasks/{}/outputs?attempt={}", result.task, result.attempt);
+        expired.tolerate(to.download_all(directory, (client, &source)).await)?;
+    }
     for file in &result.files {
         let path = relative(file).ok_or_else(|| {
             CliError::failed(format!("the output file `{}` would lie outside of {to}", harmless(&file.path)))

@@ -76,6 +76,11 @@ pub fn make_executable(path: &Path) -> io::Result<()> {
     std::fs::set_permissions(path, Permissions::from_mode(mode | (mode & 0o444) >> 2))
 }
 
+/// Creates a symbolic link.
+pub fn create_link(target: &Path, path: &Path) -> io::Result<()> {
+    std::os::unix::fs::symlink(target, path)
+}
+
 /// The path that a worker's bytes name.
 pub fn path_of(bytes: Vec<u8>) -> Option<PathBuf> {
     Some(PathBuf::from(OsString::from_vec(bytes)))

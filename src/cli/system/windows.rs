@@ -57,6 +57,16 @@ pub fn make_executable(_path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Creates a symbolic link.
+pub fn create_link(target: &Path, path: &Path) -> io::Result<()> {
+    let is_directory = path.parent().is_some_and(|parent| parent.join(target).is_dir());
+    if is_directory {
+        std::os::windows::fs::symlink_dir(target, path)
+    } else {
+        std::os::windows::fs::symlink_file(target, path)
+    }
+}
+
 /// The path that a worker's bytes name; `None` if they are not UTF-8 text.
 pub fn path_of(bytes: Vec<u8>) -> Option<PathBuf> {
     String::from_utf8(bytes).ok().map(PathBuf::from)

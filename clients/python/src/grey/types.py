@@ -191,7 +191,7 @@ class BlobCreated(TypedDict):
 
     # SHA-256.
     digest: str
-    # Length in bytes.
+    # Length in bytes; after a part that is not the last one, the bytes that have arrived.
     size_bytes: int
 
 
@@ -337,6 +337,23 @@ class DeviceStatus(TypedDict):
     asked_for: int
     # Number of devices.
     count: int
+
+
+class DirectoryRequest(TypedDict):
+    """A directory whose blobs were uploaded."""
+
+    # SHA-256 of its `Directory` message in the Remote Execution API.
+    digest: str
+    # The number of its files and links.
+    files: int
+    # SHA-256 of the blob that lists its other blobs.
+    index_digest: str
+    # The length of that blob.
+    index_size_bytes: int
+    # Its place below the working directory. Empty for a project, which is the working directory itself.
+    path: str
+    # The size of its files together.
+    size_bytes: int
 
 
 class DisconnectSetting(TypedDict):
@@ -990,6 +1007,17 @@ class Outlook(_Outlook, total=False):
     mean_wait_ms: int | None
 
 
+class OutputDirectory(TypedDict):
+    """Output files that are too many to list."""
+
+    # SHA-256 of its `Directory` message in the Remote Execution API.
+    digest: str
+    # The number of its files and links.
+    files: int
+    # The size of its files together.
+    size_bytes: int
+
+
 class OutputsRequest(TypedDict):
     """Output files of other tasks, put into one directory."""
 
@@ -1462,6 +1490,8 @@ class TaskRequest(TypedDict, total=False):
     cpu_millicores: int | None
     # Number of devices of each kind for exclusive use by an attempt. The workers' operators name the kinds.
     devices: dict[str, int]
+    # Directories of any size for the working directory.
+    directories: list[DirectoryRequest]
     # Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
     # out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
     disconnect_ms: int | None
@@ -1487,6 +1517,8 @@ class TaskRequest(TypedDict, total=False):
     network: NetworkName | None
     # The most open files of each process. It demands the sandbox level `limits`.
     open_files: int | None
+    # Patterns of files to keep that need no match.
+    optional_outputs: list[str]
     # The most that an attempt may write, in bytes.
     output_limit_bytes: int | None
     # Patterns of files to keep, relative to `GREY_OUT`.
@@ -1548,7 +1580,7 @@ class _TaskResult(TypedDict):
     duration_us: int
     # Exit code as in a shell: status, 124 for a timeout, 125 for a limit or Grey's failure, 126, 127, 128 + signal.
     exit_code: int
-    # Output files, sorted by path.
+    # Output files, sorted by path. More than 1,024 are in `directory` instead.
     files: list[FileStatus]
     # Its job.
     job: str
@@ -1574,6 +1606,7 @@ class _TaskResult(TypedDict):
 class TaskResult(_TaskResult, total=False):
     """The result of an attempt."""
 
+    directory: OutputDirectory | None
     # A description of the outcome for users.
     message: str
 

@@ -614,6 +614,12 @@ impl Client {
         self.observed(path, false, self.until_sent(path, file, length_bytes, sent)).await
     }
 
+    /// Uploads bytes as a blob.
+    pub async fn post_blob(&self, bytes: Bytes) -> Result<crate::BlobCreated, ClientError> {
+        let headers = [("content-type", "application/octet-stream")];
+        self.read(&self.answered(Method::POST, "/v1/blobs", &headers, bytes, Repeat::Always).await?)
+    }
+
     async fn until_sent<T: DeserializeOwned>(
         &self,
         path: &str,

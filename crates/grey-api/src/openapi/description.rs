@@ -118,7 +118,7 @@ fn content(endpoint: &Endpoint, named: &str) -> Value {
             let schema = json!({ "schema": reference("ExecutionProof") });
             json!({ PROOF: schema, PROOF_V2: schema })
         }
-        "application/octet-stream" => json!({ named: binary }),
+        "application/octet-stream" | "application/x-tar" => json!({ named: binary }),
         "application/json" => json!({ named: { "schema": { "type": "object" } } }),
         _ if named.contains('/') => json!({ named: text }),
         "TaskRequest" if endpoint.path.ends_with("/stream") => {

@@ -199,6 +199,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get("/v1/tasks/{id}/outputs/{number}", Right::ReadWork, "Download an output file, by its number in the result")
         .query(&[("offset", "first byte"), ATTEMPT])
         .gives("application/octet-stream").named("get_task_output"),
+    get("/v1/tasks/{id}/outputs", Right::ReadWork, "Read output files that are too many to list, as a tar archive")
+        .query(&[ATTEMPT])
+        .gives("application/x-tar").named("get_task_outputs"),
     get("/v1/tasks/{id}/usage", Right::ReadWork, "Get the use of resources by a running or ended attempt over time")
         .query(&[ATTEMPT])
         .gives("TaskUsage").named("get_task_usage"),
@@ -246,6 +249,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
         .takes("TimeoutRequest")
         .gives("TimeoutChanged").named("set_task_timeout"),
     post("/v1/blobs", Right::ChangeWork, "Upload the request body as a blob, which tasks refer to by its digest")
+        .query(&[
+            ("digest", "for an upload in parts: the digest of the whole blob"),
+            ("size_bytes", "for an upload in parts: the length of the whole blob"),
+            ("offset", "for an upload in parts: the position of this part"),
+        ])
         .takes("application/octet-stream")
         .gives("BlobCreated").named("upload_blob"),
     post("/v1/blobs/missing", Right::ChangeWork, "List which of the given blobs the cluster lacks")

@@ -56,7 +56,8 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         "limit" => json!({ "type": "integer", "minimum": 1, "maximum": 1_000, "default": 100 }),
         // The server shortens a longer wait.
         "wait_ms" => number(0, None),
-        "offset" => number(0, None),
+        "offset" | "size_bytes" => number(0, None),
+        "digest" => text("^[0-9a-f]{64}$"),
         "attempt" => number(1, Some(u32::MAX.into())),
         "after" if path == "/v1/usage/proofs" => text("^[0-9]+\\.[0-9]+$"),
         "after" => number(0, Some(u32::MAX.into())),

@@ -1,5 +1,7 @@
 //! Content that clients upload.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -11,7 +13,7 @@ pub struct BlobCreated {
     /// SHA-256.
     #[schema(pattern = "^[0-9a-f]{64}$")]
     pub digest: String,
-    /// Length in bytes.
+    /// Length in bytes; after a part that is not the last one, the bytes that have arrived.
     pub size_bytes: u64,
 }
 
@@ -29,4 +31,8 @@ pub struct BlobQuery {
 pub struct BlobsMissing {
     /// Digests that the cluster does not have.
     pub missing: Vec<String>,
+    /// For each of them whose upload in parts was interrupted, the bytes that have arrived. Absent if the server takes
+    /// no parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received: Option<BTreeMap<String, u64>>,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::directories::{DirectoryRequest, OutputDirectory};
 use super::disconnect::DisconnectedAttempt;
 use super::page::TaskResources;
 use super::samples::UsageSample;
@@ -146,6 +147,14 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub outputs: Vec<String>,
+    /// Patterns of files to keep that need no match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub optional_outputs: Vec<String>,
+    /// Directories of any size for the working directory.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 64)]
+    pub directories: Vec<DirectoryRequest>,
     /// Thousandths of a processor core.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 281_474_976_710_656_i64)]
@@ -599,8 +608,11 @@ pub struct TaskResult {
     pub stdout: ContentStatus,
     /// Standard error.
     pub stderr: ContentStatus,
-    /// Output files, sorted by path.
+    /// Output files, sorted by path. More than 1,024 are in `directory` instead.
     pub files: Vec<FileStatus>,
+    /// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<OutputDirectory>,
 }
 
 /// The result of a cancellation.

@@ -187,6 +187,10 @@ impl StoredBytes {
             let sum = if is_stream { &mut stored.logs } else { &mut stored.results };
             *sum = sum.saturating_add(blob.size_bytes);
         }
+        stored.results = result
+            .directories()
+            .map(|directory| directory.size_bytes)
+            .fold(stored.results, u64::saturating_add);
         stored.logs = stored.logs.min(limit_bytes);
         stored.results = stored.results.min(limit_bytes - stored.logs);
         stored

@@ -102,6 +102,16 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     for pattern in &spec.outputs {
         relative_path("outputs", pattern)?;
     }
+    let optional = spec.options.optional_outputs.as_deref().unwrap_or_default();
+    at_most("optional_outputs", optional.len(), limits::OUTPUT_PATTERNS)?;
+    for pattern in optional {
+        relative_path("optional_outputs", pattern)?;
+    }
+    let directories = spec.options.directories.as_deref().unwrap_or_default();
+    at_most("directories", directories.len(), limits::INPUT_DIRECTORIES)?;
+    for directory in directories.iter().filter(|directory| !directory.is_project()) {
+        relative_path("directories", &directory.path)?;
+    }
     at_most("inputs", spec.inputs.len(), limits::INPUT_FILES)?;
     for input in &spec.inputs {
         relative_path("inputs", &input.path)?;

@@ -4,6 +4,7 @@ use grey_proof::{Digest, ResultFile, ResultManifest};
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Epoch, TaskId, TaskRange};
+use super::task::DirectoryReference;
 use super::task::{BlobReference, SandboxLevel};
 
 /// How an attempt ended.
@@ -123,6 +124,8 @@ pub enum Content {
     Inline(Vec<u8>),
     /// A blob that was durable before the report was sent.
     Blob(BlobReference),
+    /// All output files of an attempt that has more than a result lists. Its path is [`OutputFile::WHOLE`].
+    Directory(Box<DirectoryReference>),
 }
 
 impl Content {
@@ -134,14 +137,16 @@ impl Content {
         match self {
             Content::Inline(bytes) => bytes.len() as u64,
             Content::Blob(blob) => blob.size_bytes,
+            Content::Directory(directory) => directory.size_bytes,
         }
     }
 
-    /// SHA-256 of the bytes.
+    /// SHA-256 of the bytes, or the digest of the directory.
     pub fn digest(&self) -> Digest {
         match self {
             Content::Inline(bytes) => Digest::of(bytes),
             Content::Blob(blob) => blob.digest,
+            Content::Directory(directory) => directory.digest,
         }
     }
 }
@@ -154,6 +159,11 @@ pub struct OutputFile {
     /// Whether the owner may execute it.
     pub executable: bool,
     pub content: Content,
+}
+
+impl OutputFile {
+    /// The path of the output directory itself.
+    pub const WHOLE: &[u8] = b".";
 }
 
 /// The common result of equal attempts: everything except their times and usage.
@@ -184,13 +194,29 @@ impl AttemptResult {
         self.outcome == Outcome::Infrastructure && self.message.starts_with(AttemptResult::LEASE_EXPIRED)
     }
 
-    /// The blobs among its streams and its files, streams first; `true` for a stream.
+    /// The blobs among its streams and its files, streams first; `true` for a stream. Of a directory, it has
+    /// only the index.
     pub fn blobs(&self) -> impl Iterator<Item = (bool, BlobReference)> + '_ {
         let streams = [&self.stdout, &self.stderr].into_iter().map(|content| (true, content));
         let files = self.files.iter().map(|file| (false, &file.content));
         streams.chain(files).filter_map(|(is_stream, content)| match content {
             Content::Blob(blob) => Some((is_stream, *blob)),
+            Content::Directory(directory) => Some((is_stream, directory.index)),
             Content::Inline(_) => None,
+        })
+    }
+
+    /// The directory with its output files, if they are too many to list.
+    pub fn directory(&self) -> Option<&DirectoryReference> {
+        self.directories().next()
+    }
+
+    /// Every directory that it names. A faulty worker can name one in any place.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = &DirectoryReference> {
+        let files = self.files.iter().map(|file| &file.content);
+        files.chain([&self.stdout, &self.stderr]).filter_map(|content| match content {
+            Content::Directory(directory) => Some(&**directory),
+            Content::Inline(_) | Content::Blob(_) => None,
         })
     }
 

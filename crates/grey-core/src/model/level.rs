@@ -116,3 +116,6 @@ pub const TOLERANCE_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces series of the resources that attempts use, and thread pools of the size of their task.
 pub const USAGE_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces directories of any size, and optional outputs.
+pub const DIRECTORY_LEVEL: u16 = OPEN_LEVEL;

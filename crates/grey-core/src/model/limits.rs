@@ -60,6 +60,9 @@ pub const OUTPUT_PATTERNS: usize = 64;
 /// Output files that an attempt may leave.
 pub const OUTPUT_FILES: usize = 1_024;
 
+/// Directories among the inputs of a task.
+pub const INPUT_DIRECTORIES: usize = 64;
+
 /// Bytes of a name, a label's key or its value.
 pub const NAME_BYTES: usize = 128;
 

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, AttemptResult, Effect, Event, EventKind, ExecutorKind,
-    FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome, Rejection,
-    ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion,
-    TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits, report_digest,
+    Answer, AttemptId, AttemptPointer, AttemptResult, DIRECTORY_LEVEL, Effect, Event, EventKind,
+    ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome,
+    Rejection, ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot,
+    StatementVersion, TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -48,7 +48,9 @@ impl Report {
             SandboxLevel::Limits => TASK_LIMITS_LEVEL,
             SandboxLevel::Full => FULL_ISOLATION_LEVEL,
         });
-        isolation.fold(statements, u16::max)
+        let directories =
+            self.finished.iter().filter_map(|run| run.result.directory().map(|_| DIRECTORY_LEVEL));
+        isolation.chain(directories).fold(statements, u16::max)
     }
 
     /// The version of its statements. A report without results has none, and counts as version 1.

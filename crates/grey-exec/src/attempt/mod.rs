@@ -22,6 +22,7 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
 use crate::directory::{AttemptDirectory, STDERR, STDOUT, WorkDirectory};
+use crate::inputs::{Inputs, NotPlaced, Placement};
 use crate::noop::wall_clock_ms;
 use crate::os::clock::{in_ns, monotonic_ns, timespec};
 use crate::os::fence::Fence;
@@ -95,6 +96,7 @@ pub(crate) struct Ground<'a> {
     pub(crate) confiner: Option<&'a Confiner>,
     pub(crate) network: &'a NetworkOptions,
     pub(crate) sampler: &'a Sampler,
+    pub(crate) inputs: &'a Inputs,
 }
 
 /// The result of [`run`] and [`resume`].
@@ -175,6 +177,21 @@ pub(crate) fn run(
             return never(Outcome::Infrastructure, message);
         }
     };
+    let placement = Placement {
+        user: plan.confinement.as_ref().and_then(|confinement| confinement.user),
+        may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
+        is_stopped: &|| pending_control.stop_reason().is_some(),
+    };
+    match ground.inputs.place(execution, &directory, &placement) {
+        // A stopped attempt ends below, before the shim gets it.
+        Ok(()) | Err(NotPlaced::Stopped) => {}
+        Err(NotPlaced::Refused(message)) => return never(Outcome::InputRefused, &message),
+        Err(NotPlaced::Failed(None, error)) => return failed("the inputs cannot be placed", error),
+        Err(NotPlaced::Failed(Some(path), error)) => {
+            let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
+            return failed(&format!("the input `{path}` cannot be placed in the working directory"), error);
+        }
+    }
     let level = level_of(capped.as_ref(), confined.as_ref(), level);
     let made = record::write(&plan, &execution.record).and_then(|file| {
         let (stdout, stderr, mailbox) = (pipe()?, pipe()?, Arc::new(Mailbox::new()?));
@@ -335,7 +352,7 @@ impl<'a> Running<'a> {
             is_started,
             is_over,
             lacks_room,
-            output_watch: OutputWatch::new(&execution.spec.outputs),
+            output_watch: OutputWatch::new(&execution.spec),
             usage_source: UsageSource::ResourceUsage,
             trouble,
         }
@@ -476,7 +493,7 @@ impl<'a> Running<'a> {
     /// Stops the attempt if its output files are larger than the rest of its output limit.
     fn check_files(&mut self) {
         let left_bytes = self.left_bytes();
-        if self.output_watch.is_over(self.directory, &self.execution.spec.outputs, left_bytes) {
+        if self.output_watch.is_over(self.directory, &self.execution.spec, left_bytes) {
             self.output_watch.end();
             self.halt(Halted::OutputLimit, Outcome::OutputLimit, over_limit(self.execution));
         }
@@ -618,14 +635,15 @@ impl<'a> Running<'a> {
 
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
     fn collect_rest(&self, message: &mut String) -> Vec<CapturedFile> {
-        let why = match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
-            Ok(Collected { files, left_out, .. }) => {
-                message.extend((!left_out.is_empty()).then(|| format!("; {left_out}")));
-                return files;
-            }
-            Err(Refusal::Refused(why)) => why,
-            Err(Refusal::Failed(error)) => error.to_string(),
-        };
+        let why =
+            match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
+                Ok(Collected { files, left_out, .. }) => {
+                    message.extend((!left_out.is_empty()).then(|| format!("; {left_out}")));
+                    return files;
+                }
+                Err(Refusal::Refused(why)) => why,
+                Err(Refusal::Failed(error)) => error.to_string(),
+            };
         message.push_str("; its output files are lost: ");
         message.push_str(&why);
         Vec::new()
@@ -633,14 +651,23 @@ impl<'a> Running<'a> {
 
     /// The output files of a program that exited, and the outcome and message to report instead of the program's.
     fn collect(&self, status: u8) -> (Vec<CapturedFile>, Option<(Outcome, String)>) {
-        match collect(self.directory, &self.execution.spec.outputs, self.left_bytes()) {
+        match collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again) {
             Ok(Collected { files, left_out, is_over_limit: true, .. }) => {
                 (files, Some((Outcome::OutputLimit, format!("{}; {left_out}", over_limit(self.execution)))))
             }
             Ok(Collected { files, missing: Some(why), .. }) if status == 0 => {
                 (files, Some((Outcome::OutputRefused, why)))
             }
-            Ok(Collected { files, left_out, .. }) => (files, Some((Outcome::Exited(status), left_out))),
+            Ok(Collected { files, left_out, dropped, .. }) => {
+                let notes = [Some(left_out).filter(|text| !text.is_empty()), dropped.filter(|_| status == 0)];
+                (
+                    files,
+                    Some((
+                        Outcome::Exited(status),
+                        notes.into_iter().flatten().collect::<Vec<_>>().join("; "),
+                    )),
+                )
+            }
             Err(Refusal::Refused(message)) => (Vec::new(), Some((Outcome::OutputRefused, message))),
             Err(Refusal::Failed(error)) => {
                 let message = format!("the outputs cannot be read: {error}");

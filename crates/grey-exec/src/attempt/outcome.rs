@@ -114,14 +114,8 @@ impl Running<'_> {
             Stage::Process => "the first process cannot be prepared",
             Stage::Descendants => "the attempt's processes cannot be found",
             Stage::Input if position == SECRETS_REFUSED => "the secrets cannot be placed in memory",
-            Stage::Input => {
-                let input = usize::try_from(position)
-                    .ok()
-                    .and_then(|position| self.execution.spec.inputs.get(position));
-                let path = input.map_or("", |input| input.path.as_str());
-                let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
-                return format!("the input `{path}` cannot be placed in the working directory: {error}");
-            }
+            // The guard has done this for a worker of an earlier version.
+            Stage::Input => "an input cannot be placed in the working directory",
         };
         format!("{what}: {error}")
     }

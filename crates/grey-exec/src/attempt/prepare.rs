@@ -5,12 +5,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
 use grey_agent::Execution;
-use grey_core::limits::{GATHERED_FILES, INPUT_FILES};
 
 use crate::directory::{AttemptDirectory, OUT, SECRETS, TEMPORARY, WORK};
 use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
-use crate::protocol::plan::{Plan, PlannedInput, PlannedSecret};
+use crate::output::collect::has_project;
+use crate::protocol::plan::{Plan, PlannedSecret};
 use grey_core::TaskSpec;
 
 /// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.
@@ -25,31 +25,15 @@ pub(crate) fn plan(
     directory: &AttemptDirectory,
 ) -> Result<Plan, String> {
     let spec = &execution.spec;
-    if spec.inputs.len() != execution.inputs.len() || spec.inputs.len() > INPUT_FILES + GATHERED_FILES {
-        return Err("the input files do not match the task".to_owned());
-    }
     let absolute = |path: &Path| {
         std::path::absolute(path).map_err(|error| format!("{} has no absolute path: {error}", path.display()))
     };
-    let mut inputs = Vec::with_capacity(spec.inputs.len());
-    for (input, source) in spec.inputs.iter().zip(&execution.inputs) {
-        let path = Path::new(&input.path);
-        let stays_below = path.components().all(|part| matches!(part, Component::Normal(_)));
-        if input.path.is_empty() || !stays_below {
-            return Err(format!("the input path `{}` leads out of the working directory", input.path));
-        }
-        inputs.push(PlannedInput {
-            source: absolute(source)?,
-            path: path.to_path_buf(),
-            executable: input.executable,
-        });
-    }
     Ok(Plan {
         fence,
         probe: false,
         directory: directory.path.clone(),
         stdin: execution.stdin.as_deref().map(absolute).transpose()?,
-        inputs,
+        inputs: Vec::new(),
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
         environment: environment(execution, &directory.path),
         secrets: secrets(execution)?,
@@ -91,7 +75,8 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
     let mut variables: BTreeMap<&str, Vec<u8>> = BTreeMap::from([
         ("PATH", SEARCH_PATH.as_bytes().to_vec()),
-        ("HOME", below(WORK)),
+        // Caches and settings of programs are no changes of a project.
+        ("HOME", below(if has_project(&execution.spec) { TEMPORARY } else { WORK })),
         ("TMPDIR", below(TEMPORARY)),
         ("LANG", b"C.UTF-8".to_vec()),
         // A task that was taken from an array keeps the position that it had there.

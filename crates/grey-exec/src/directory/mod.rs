@@ -33,6 +33,12 @@ pub(crate) const OUT: &str = "out";
 pub(crate) const TEMPORARY: &str = "tmp";
 /// Below an attempt's directory: the files with its secrets. Only tasks with such files have it.
 pub(crate) const SECRETS: &str = "secrets";
+/// File in an attempt's directory: its inputs as they were placed.
+pub(crate) const BASELINE: &str = "baseline";
+/// Below an attempt's directory: the packs of its output files, if it has many.
+pub(crate) const PACKS: &str = "packs";
+/// After the name of an attempt's directory: the directory with the other layers of its overlay.
+pub(crate) const LAYERS_SUFFIX: &str = ".layers";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
 pub(crate) const HANDED_OVER: u32 = 0o711;
 /// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
@@ -66,7 +72,8 @@ fn is_ours(name: &[u8]) -> bool {
     if name.strip_prefix(REMOVING).is_some_and(|number| number.parse::<u64>().is_ok()) {
         return true;
     }
-    name.split_once('-')
+    name.trim_end_matches(LAYERS_SUFFIX)
+        .split_once('-')
         .is_some_and(|(task, epoch)| task.parse::<TaskId>().is_ok() && epoch.parse::<Epoch>().is_ok())
 }
 
@@ -92,7 +99,10 @@ impl WorkDirectory {
 
     /// Removes what earlier workers left, except for attempts that go on. Entries whose names are not Grey's stay.
     pub(crate) fn sweep(&self, going_on: &[AttemptId]) -> Result<(), ExecError> {
-        let kept: BTreeSet<Vec<u8>> = going_on.iter().map(|attempt| name_of(*attempt).into_bytes()).collect();
+        let kept: BTreeSet<Vec<u8>> = going_on
+            .iter()
+            .flat_map(|attempt| ["", LAYERS_SUFFIX].map(|end| (name_of(*attempt) + end).into_bytes()))
+            .collect();
         let unusable = |source: io::Error| ExecError::WorkDirectory { path: self.path.clone(), source };
         self.remove_all_but(&kept).map_err(unusable)
     }
@@ -141,6 +151,10 @@ impl WorkDirectory {
     /// Removes an attempt's directory, or keeps it for reuse. A missing one is no error.
     pub(crate) fn remove(&self, attempt: AttemptId) -> io::Result<()> {
         let (name, tenant) = (CString::new(name_of(attempt))?, self.spares.ended(attempt));
+        match self.remove_entry(&CString::new(name_of(attempt) + LAYERS_SUFFIX)?) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
         if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
             for stream in [STDOUT, STDERR] {
                 let _ = rustix::fs::unlinkat(&directory, stream, AtFlags::empty());

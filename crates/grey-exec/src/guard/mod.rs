@@ -24,6 +24,7 @@ use rustix::process::{Gid, Pid, Signal, Uid};
 use rustix::thread::UnshareFlags;
 
 use crate::cgroup::handles::CgroupHandles;
+use crate::inputs::overlay::Layers;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, PlannedInput, Report, Stage};
@@ -147,6 +148,9 @@ fn guard(
     let _lock =
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
     lay_inputs(channel, &plan)?;
+    if fence == Fence::Namespaces && !plan.probe {
+        Layers::of(&plan.directory).mount(thread).map_err(Failure::at(Stage::Process))?;
+    }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
     let (stdin, gateway) = match &plan.confinement {
@@ -218,8 +222,7 @@ fn open_stdin(plan: &Plan) -> io::Result<File> {
     File::open(plan.stdin.as_deref().unwrap_or(Path::new("/dev/null")))
 }
 
-/// Copies the input files. The guard does it instead of the worker: if the worker forks while it writes an executable
-/// file, the child keeps that file busy for exec.
+/// Copies the input files of a plan. Only workers of 0.2.0 and before name any; later ones place them by themselves.
 fn lay_inputs(channel: &OwnedFd, plan: &Plan) -> Result<(), Failure> {
     let work = plan.work();
     for (input, position) in plan.inputs.iter().zip(0..) {

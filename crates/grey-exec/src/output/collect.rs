@@ -1,51 +1,31 @@
 //! Collects an attempt's output files after its last process is gone.
 //!
-//! The task may have put anything there, and only regular files are taken. Anything else is left out and named, so that
-//! it costs no other result.
+//! The task may have put anything there, and only regular files and harmless links are taken. Anything else is left out
+//! and named, so that it costs no other result.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
+use std::collections::BTreeSet;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
+use grey_core::{InputDirectory, TaskSpec};
+use grey_directory::{MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
 use grey_proof::DIRECTORY_MARK;
-use rustix::fs::{AtFlags, Dir, FileType, OFlags};
+use rustix::fs::{AtFlags, FileType, OFlags};
 
-use super::file::{Base, PATH_BYTES, kind, open, shown, take, too_long, unreadable};
-use super::pattern::{OutOfBudget, Pattern};
+pub(crate) use super::file::Refusal;
+use super::file::{Base, open, shown, take};
+use super::packing::Packer;
+use super::search::{Search, Wanted};
 use crate::directory::{AttemptDirectory, OUT, WORK};
+use crate::inputs::baseline::Baseline;
+use crate::inputs::overlay::Layers;
 
-/// The maximum of entries below the output directory that are read.
+/// The entries of a directory that are read, unless the cluster takes more output files than a result lists.
 const ENTRIES: usize = 65_536;
-/// The most steps that matching all paths with all patterns may take: about a second.
-const MATCHING_STEPS: u64 = 200_000_000;
-/// The most names of the working directory that are compared with a pattern without a file.
-const NAMES_BESIDE: usize = 1_000;
-/// How many entries that were left out a message names.
+/// How many entries a message names.
 const NAMED: usize = 3;
-
-/// Why the outputs of an attempt were not taken.
-#[derive(Debug)]
-pub(crate) enum Refusal {
-    /// The file is of a forbidden kind, or there is too much; with a message for users.
-    Refused(String),
-    /// The worker could not read them.
-    Failed(io::Error),
-}
-
-impl From<io::Error> for Refusal {
-    fn from(error: io::Error) -> Refusal {
-        Refusal::Failed(error)
-    }
-}
-
-impl From<OutOfBudget> for Refusal {
-    fn from(_: OutOfBudget) -> Refusal {
-        Refusal::Refused("the output patterns take too long to match".to_owned())
-    }
-}
 
 /// The output files of an attempt.
 #[derive(Default)]
@@ -55,68 +35,207 @@ pub(crate) struct Collected {
     pub(crate) missing: Option<String>,
     /// The entries that match and cannot be taken; empty if there are none.
     pub(crate) left_out: String,
+    /// The new files that no pattern keeps.
+    pub(crate) dropped: Option<String>,
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
 }
 
-/// Takes the files that match a pattern, sorted by path, at most `left_bytes` together.
+/// The patterns of a task: those that need a match, and then the optional ones.
+pub(super) fn patterns(spec: &TaskSpec) -> Vec<&str> {
+    spec.outputs.iter().chain(spec.options.optional_outputs.iter().flatten()).map(String::as_str).collect()
+}
+
+pub(crate) fn has_project(spec: &TaskSpec) -> bool {
+    spec.options.directories.iter().flatten().any(InputDirectory::is_project)
+}
+
+/// The matches in `$GREY_OUT` or in the working directory.
+struct Place<'a> {
+    name: &'static str,
+    search: Search<'a>,
+    /// The position of each of its patterns among those of the task.
+    numbers: Vec<usize>,
+    is_complete: bool,
+}
+
+impl Place<'_> {
+    /// Whether a pattern of the task has matched anything, even if that cannot be taken.
+    fn has_match(&self, number: usize) -> bool {
+        let Some(own) = self.numbers.iter().position(|other| *other == number) else { return false };
+        self.search.found.get(own) == Some(&true)
+            || self.search.wanted.iter().any(|one| one.patterns.contains(&own))
+    }
+
+    fn of_task(&self, own: &[usize]) -> Vec<usize> {
+        own.iter().filter_map(|own| self.numbers.get(*own).copied()).collect()
+    }
+}
+
+/// Searches `$GREY_OUT`. Patterns without a match there, and all patterns of a project, are looked up among the new and
+/// changed files of the working directory.
+fn search<'a>(
+    directory: &AttemptDirectory,
+    spec: &TaskSpec,
+    baseline: &'a Baseline,
+    max_entries: usize,
+) -> Result<Vec<Place<'a>>, Refusal> {
+    let (patterns, mut places) = (patterns(spec), Vec::<Place<'_>>::new());
+    for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
+        let is_open =
+            |number: &usize| has_project(spec) || !places.iter().any(|place| place.has_match(*number));
+        let numbers: Vec<usize> = (0..patterns.len()).filter(is_open).collect();
+        if numbers.is_empty() {
+            break;
+        }
+        let root = match open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) {
+            Ok(root) => root,
+            Err(_) if name == WORK => break,
+            Err(error) => {
+                let error = io::Error::from(error);
+                return Err(Refusal::Refused(format!("the output directory cannot be opened: {error}")));
+            }
+        };
+        let own: Vec<&str> = numbers.iter().filter_map(|number| patterns.get(*number).copied()).collect();
+        let mut search = Search::new(root, &own, baseline);
+        let is_complete = search.walk(max_entries)?;
+        places.push(Place { name, search, numbers, is_complete });
+    }
+    Ok(places)
+}
+
+/// A match at its path in the result.
+struct Chosen<'a> {
+    path: &'a [u8],
+    /// The position of its place, and the entry. An empty directory has none.
+    source: Option<(usize, &'a Wanted)>,
+}
+
+fn is_below(path: &[u8], directory: &[u8]) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/"))
+}
+
+/// The matches of all places in the order of a walk. Of two that exclude each other, the first one stays, and of two
+/// with the same path that of `$GREY_OUT`.
+fn choose<'a>(places: &'a [Place<'_>]) -> Vec<Chosen<'a>> {
+    let mut chosen = Vec::new();
+    for (number, place) in places.iter().enumerate() {
+        chosen.extend(
+            place.search.wanted.iter().map(|one| Chosen { path: &one.path, source: Some((number, one)) }),
+        );
+        chosen.extend(place.search.empty.iter().map(|path| Chosen { path, source: None }));
+    }
+    chosen.sort_by(|left, right| walk_order(left.path, right.path));
+    chosen.dedup_by(|next, kept| {
+        next.path == kept.path || (kept.source.is_some() && is_below(next.path, kept.path))
+    });
+    chosen
+}
+
+/// Takes the files that match a pattern, at most `left_bytes` together. `is_resumed` tells that an earlier worker may
+/// have stored them already.
 pub(crate) fn collect(
     directory: &AttemptDirectory,
-    patterns: &[String],
-    left_bytes: u64,
+    spec: &TaskSpec,
+    mut left_bytes: u64,
+    is_resumed: bool,
 ) -> Result<Collected, Refusal> {
-    if patterns.is_empty() {
-        return Ok(Collected::default());
-    }
-    let root = open(directory.descriptor(), OUT.as_bytes(), OFlags::DIRECTORY).map_err(|error| {
-        Refusal::Refused(format!("the output directory cannot be opened: {}", io::Error::from(error)))
-    })?;
-    let mut search = Search::new(root, patterns);
-    let mut cut = search.walk()?;
-    search.wanted.sort_unstable_by(|left, right| left.path.cmp(&right.path));
-    if search.wanted.len().saturating_add(search.empty.len()) > OUTPUT_FILES {
-        search.keep_the_first();
+    let (max_files, max_entries) = match spec.options.large_outputs {
+        Some(()) => (MAX_FILES as usize, MAX_ENTRIES as usize),
+        None => (OUTPUT_FILES, ENTRIES),
+    };
+    let baseline = Baseline::read(directory);
+    let places = search(directory, spec, &baseline, max_entries)?;
+    let mut chosen = choose(&places);
+    let mut cut = places.iter().any(|place| !place.is_complete).then(|| {
+        format!("the output patterns cover more than {max_entries} entries, and only these are searched")
+    });
+    if chosen.len() > max_files {
+        // Files of earlier patterns go first, so a large directory costs no named file.
+        chosen.sort_by_key(|one| {
+            one.source.map_or((usize::MAX, None), |(at, one)| (at, one.patterns.iter().min()))
+        });
+        chosen.truncate(max_files);
+        chosen.sort_by(|left, right| walk_order(left.path, right.path));
         cut = Some(format!(
-            "more than {OUTPUT_FILES} files match the output patterns, and only {OUTPUT_FILES} are kept; a task can \
-             pack them into an archive"
+            "more than {max_files} files match the output patterns, and only {max_files} are kept; a task can pack \
+             them into an archive"
         ));
     }
-    let base = Base { root: search.root.as_fd(), path: directory.path.join(OUT), names: &search.names };
-    let (mut left_bytes, mut files) = (left_bytes, Vec::with_capacity(search.wanted.len()));
-    let mut too_large = Vec::new();
-    for Wanted { path, kind, patterns } in &search.wanted {
-        match take(&base, path, *kind, &mut left_bytes) {
+    let layers = Layers::of(&directory.path);
+    let mut packer = (chosen.len() > OUTPUT_FILES).then(|| Packer::new(directory)).transpose()?;
+    let (mut files, mut too_large, mut left_out, mut found) =
+        (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
+    for place in &places {
+        left_out.extend(place.search.left_out.iter().map(|(why, own)| (why.clone(), place.of_task(own))));
+        found.extend(
+            place.numbers.iter().zip(&place.search.found).filter(|(_, is)| **is).map(|(number, _)| *number),
+        );
+    }
+    for Chosen { path, source } in &chosen {
+        let Some((place, wanted)) = source.and_then(|(at, wanted)| Some((places.get(at)?, wanted))) else {
+            match &mut packer {
+                Some(packer) => packer.directory(path)?,
+                None => files.push(directory_mark(path)),
+            }
+            continue;
+        };
+        let (root, names, patterns) =
+            (place.search.root.as_fd(), &place.search.names, place.of_task(&wanted.patterns));
+        if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
+            && let Ok(target) = rustix::fs::readlinkat(root, *path, Vec::new())
+            && link_stays_inside(path, target.as_bytes())
+        {
+            packer.link(path, target.as_bytes())?;
+            found.extend(patterns);
+            continue;
+        }
+        let path_of_place = directory.path.join(place.name);
+        let base = Base {
+            root,
+            path: path_of_place,
+            names,
+            layers: &layers,
+            is_packed: packer.is_some(),
+            is_resumed,
+        };
+        match take(&base, path, wanted.kind, &mut left_bytes) {
             Ok(Some(file)) => {
-                for number in patterns {
-                    search.found.get_mut(*number).into_iter().for_each(|found| *found = true);
+                found.extend(patterns);
+                match &mut packer {
+                    Some(packer) => packer.file(file)?,
+                    None => files.push(file),
                 }
-                files.push(file);
             }
-            Err(Refusal::Refused(why)) => search.left_out.push((why, patterns.clone())),
-            Ok(None) => {
-                too_large.push((format!("the output `{}` does not fit", shown(path)), patterns.clone()));
-            }
+            Ok(None) => too_large.push((format!("the output `{}` does not fit", shown(path)), patterns)),
+            Err(Refusal::Refused(why)) => left_out.push((why, patterns)),
             Err(other) => return Err(other),
         }
     }
-    let is_over_limit = !too_large.is_empty();
-    search.left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
-    files.extend(search.empty.iter().map(|path| directory_mark(path)));
+    files.extend(packer.map(Packer::finish).transpose()?);
     files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
-    let without_file = search.found.iter().position(|found| !found);
-    let missing = cut.or_else(|| without_file.map(|number| search.missing(number, directory)));
-    Ok(Collected { files, missing, left_out: left_out(&search.left_out), is_over_limit })
+    let is_over_limit = !too_large.is_empty();
+    left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
+    let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
+    let missing =
+        cut.or_else(|| without_file.map(|(number, text)| missing(number, text, &left_out, directory)));
+    let left_out = match &left_out[..] {
+        [] => String::new(),
+        all => format!("left out: {}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
+    };
+    Ok(Collected { files, missing, left_out, dropped: dropped(directory, &baseline, &chosen), is_over_limit })
 }
 
-/// The size of the files that match a pattern, while the task may still change them; `None` if it is unknown.
-pub(crate) fn size_bytes(directory: &AttemptDirectory, patterns: &[String]) -> Option<u64> {
+/// The size of the files in `$GREY_OUT` that match a pattern, while the task may still change them; `None` if it is
+/// unknown.
+pub(crate) fn size_bytes(directory: &AttemptDirectory, spec: &TaskSpec) -> Option<u64> {
     let root = open(directory.descriptor(), OUT.as_bytes(), OFlags::DIRECTORY).ok()?;
-    let mut search = Search::new(root, patterns);
-    search.walk().ok()?;
+    let mut search = Search::new(root, &patterns(spec), None);
+    search.walk(ENTRIES).ok()?;
     let sizes =
         search.wanted.iter().filter(|wanted| wanted.kind == FileType::RegularFile).filter_map(|wanted| {
-            let path = wanted.path.as_slice();
-            let stat = rustix::fs::statat(&search.root, path, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+            let stat =
+                rustix::fs::statat(&search.root, wanted.path.as_slice(), AtFlags::SYMLINK_NOFOLLOW).ok()?;
             u64::try_from(stat.st_size).ok()
         });
     Some(sizes.fold(0, u64::saturating_add))
@@ -127,240 +246,56 @@ fn directory_mark(path: &[u8]) -> CapturedFile {
     CapturedFile { path, executable: false, content: Captured::Inline(Vec::new()) }
 }
 
-fn left_out(entries: &[(String, Vec<usize>)]) -> String {
-    let mut text: Vec<&str> = entries.iter().take(NAMED).map(|(why, _)| why.as_str()).collect();
-    let more = format!("{} more", entries.len().saturating_sub(NAMED));
-    if entries.len() > NAMED {
-        text.push(&more);
-    }
-    if text.is_empty() { String::new() } else { format!("left out: {}", text.join("; ")) }
+/// The first texts, and the number of the others.
+fn some_of(texts: impl ExactSizeIterator<Item = String>, separator: &str) -> String {
+    let more = texts.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!("{more} more"));
+    texts.take(NAMED).chain(more).collect::<Vec<_>>().join(separator)
 }
 
-/// An entry that matches patterns.
-struct Wanted {
-    path: Vec<u8>,
-    kind: FileType,
-    /// The positions of the patterns.
-    patterns: Vec<usize>,
-}
-
-struct Search {
-    root: OwnedFd,
-    patterns: Vec<Pattern>,
-    /// Which patterns have a file or a directory.
-    found: Vec<bool>,
-    wanted: Vec<Wanted>,
-    /// Empty directories that match.
-    empty: Vec<Vec<u8>>,
-    /// Entries that cannot be taken: the reason, and the positions of their patterns.
-    left_out: Vec<(String, Vec<usize>)>,
-    /// How many names each file has below the output directory, by inode.
-    names: BTreeMap<u64, u64>,
-    entries: usize,
-    steps_left: u64,
-}
-
-/// A directory whose entries are still to be read.
-struct Waiting {
-    path: Vec<u8>,
-    /// The position of the first pattern that names it or a directory above it. Everything below it is taken then.
-    named_by: Option<usize>,
-    /// Whether a pattern can match below it. Other directories are read last, only to count the names of files.
-    may_match: bool,
-}
-
-impl Search {
-    fn new(root: OwnedFd, patterns: &[String]) -> Search {
-        Search {
-            root,
-            patterns: patterns.iter().map(|text| Pattern::new(text)).collect(),
-            found: vec![false; patterns.len()],
-            wanted: Vec::new(),
-            empty: Vec::new(),
-            left_out: Vec::new(),
-            names: BTreeMap::new(),
-            entries: 0,
-            steps_left: MATCHING_STEPS,
-        }
+/// Why a pattern has no file, as far as it is known.
+fn missing(
+    number: usize,
+    text: &str,
+    left_out: &[(String, Vec<usize>)],
+    directory: &AttemptDirectory,
+) -> String {
+    if let Some((why, _)) = left_out.iter().find(|(_, patterns)| patterns.contains(&number)) {
+        return why.clone();
     }
-
-    /// Returns the reason if it ends before it has seen every entry that can match.
-    fn walk(&mut self) -> Result<Option<String>, Refusal> {
-        let mut waiting = VecDeque::from([Waiting { path: Vec::new(), named_by: None, may_match: true }]);
-        let mut last = Vec::new();
-        while let Some(Waiting { path, named_by, may_match }) = waiting.pop_front().or_else(|| last.pop()) {
-            let name = if path.is_empty() { b"." } else { path.as_slice() };
-            let opened = open(self.root.as_fd(), name, OFlags::DIRECTORY).and_then(|directory| {
-                let entries = Dir::read_from(&directory)?;
-                Ok((directory, entries))
-            });
-            let (directory, entries) = match opened {
-                Ok(opened) => opened,
-                Err(error) if path.is_empty() => return Err(unreadable(&path, error)),
-                Err(error) => {
-                    self.leave_out(unreadable(&path, error), Vec::new())?;
-                    continue;
-                }
-            };
-            let mut is_empty = true;
-            for entry in entries {
-                let entry = entry.map_err(|error| unreadable(&path, error))?;
-                let name = entry.file_name().to_bytes();
-                if name == b"." || name == b".." {
-                    continue;
-                }
-                is_empty = false;
-                self.entries = self.entries.saturating_add(1);
-                if self.entries > ENTRIES {
-                    return Ok(may_match.then(|| {
-                        format!(
-                            "the output patterns cover more than {ENTRIES} entries of $GREY_OUT, and only these are \
-                             searched; write other files to the working directory"
-                        )
-                    }));
-                }
-                let mut below = path.clone();
-                if !below.is_empty() {
-                    below.push(b'/');
-                }
-                below.extend_from_slice(name);
-                if below.len() > PATH_BYTES {
-                    self.leave_out(too_long(&below, PATH_BYTES), Vec::new())?;
-                    continue;
-                }
-                // Some file systems do not list the kind.
-                let kind = match entry.file_type() {
-                    FileType::Unknown => {
-                        kind(&directory, entry.file_name()).map_err(|error| unreadable(&below, error))?
-                    }
-                    kind => kind,
-                };
-                if kind == FileType::Directory {
-                    let named_by = self.named_by(&below).into_iter().chain(named_by).min();
-                    let may_match = named_by.is_some() || self.may_match_below(&below)?;
-                    let directory = Waiting { path: below, named_by, may_match };
-                    if may_match {
-                        waiting.push_back(directory)
-                    } else {
-                        last.push(directory)
-                    }
-                    continue;
-                }
-                let names = self.names.entry(entry.ino()).or_insert(0);
-                *names = names.saturating_add(1);
-                let mut patterns = self.matching(&below)?;
-                patterns.extend(named_by);
-                if !patterns.is_empty() {
-                    self.wanted.push(Wanted { path: below, kind, patterns });
-                }
-            }
-            if is_empty && !path.is_empty() && (named_by.is_some() || self.takes_directories(&path)?) {
-                self.empty.push(path);
-            }
+    let none =
+        format!("no file matches the pattern `{text}` in $GREY_OUT, and no new one in the working directory");
+    // A directory that cannot be read belongs to no pattern, and may have the file.
+    match left_out.iter().find(|(_, patterns)| patterns.is_empty()) {
+        Some((why, _)) => format!("{none}; {why}"),
+        None if open(directory.descriptor(), format!("{WORK}/{text}").as_bytes(), OFlags::empty())
+            .is_ok() =>
+        {
+            format!("{none}: the input of that name has not changed")
         }
-        Ok(None)
-    }
-
-    fn may_match_below(&mut self, directory: &[u8]) -> Result<bool, Refusal> {
-        let start = [directory, b"/"].concat();
-        for pattern in &self.patterns {
-            if pattern.text().as_bytes().starts_with(&start)
-                || pattern.may_begin_with(&start, &mut self.steps_left)?
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The position of the first pattern that is the path of this directory. The directory itself is then an output.
-    fn named_by(&mut self, path: &[u8]) -> Option<usize> {
-        let mut named = None;
-        for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
-            if pattern.text().as_bytes() == path {
-                (named, *found) = (named.or(Some(number)), true);
-            }
-        }
-        named
-    }
-
-    /// Whether a pattern takes everything at this depth, such as `**`, and so also an empty directory.
-    fn takes_directories(&mut self, path: &[u8]) -> Result<bool, Refusal> {
-        let matching = self.matching(path)?;
-        let mut taken = false;
-        for number in matching {
-            if self.patterns.get(number).is_some_and(|pattern| pattern.text().ends_with("**")) {
-                taken = true;
-                if let Some(found) = self.found.get_mut(number) {
-                    *found = true;
-                }
-            }
-        }
-        Ok(taken)
-    }
-
-    /// The positions of the patterns that match. Tries every pattern, because each must have a file in the end.
-    fn matching(&mut self, path: &[u8]) -> Result<Vec<usize>, Refusal> {
-        let mut matching = Vec::new();
-        for (number, pattern) in self.patterns.iter().enumerate() {
-            // A name may contain the characters of patterns.
-            let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;
-            if matched {
-                matching.push(number);
-            }
-        }
-        Ok(matching)
-    }
-
-    /// Keeps [`OUTPUT_FILES`] entries. Files of earlier patterns go first, so a large directory costs no named file.
-    fn keep_the_first(&mut self) {
-        self.wanted.sort_by_key(|wanted| wanted.patterns.iter().min().copied());
-        self.wanted.truncate(OUTPUT_FILES);
-        self.empty.truncate(OUTPUT_FILES.saturating_sub(self.wanted.len()));
-    }
-
-    /// Notes an entry that cannot be taken. Other errors remain errors.
-    fn leave_out(&mut self, refusal: Refusal, patterns: Vec<usize>) -> Result<(), Refusal> {
-        match refusal {
-            Refusal::Refused(why) => {
-                self.left_out.push((why, patterns));
-                Ok(())
-            }
-            other => Err(other),
-        }
-    }
-
-    /// Why a pattern has no file, as far as it is known.
-    fn missing(&self, number: usize, directory: &AttemptDirectory) -> String {
-        let Some(pattern) = self.patterns.get(number) else { return String::new() };
-        if let Some((why, _)) = self.left_out.iter().find(|(_, patterns)| patterns.contains(&number)) {
-            return why.clone();
-        }
-        let text = pattern.text();
-        match beside(pattern, directory) {
-            Some(name) => format!(
-                "no file matches the pattern `{text}`: `{}` is in the working directory, and outputs are collected \
-                 from $GREY_OUT",
-                shown(&name)
-            ),
-            // A directory that cannot be read belongs to no pattern, and may have the file.
-            None => match self.left_out.iter().find(|(_, patterns)| patterns.is_empty()) {
-                Some((why, _)) => format!("no file matches the pattern `{text}` in $GREY_OUT; {why}"),
-                None => format!("no file matches the pattern `{text}` in $GREY_OUT"),
-            },
-        }
+        None => none,
     }
 }
 
-/// A file or directory in the working directory that the pattern would match in the output directory.
-fn beside(pattern: &Pattern, directory: &AttemptDirectory) -> Option<Vec<u8>> {
-    let work = open(directory.descriptor(), WORK.as_bytes(), OFlags::DIRECTORY).ok()?;
-    let named = pattern.text().as_bytes();
-    if open(work.as_fd(), named, OFlags::empty()).map(File::from).is_ok() {
-        return Some(named.to_vec());
+/// Names the new and changed files that are not kept. Hidden files and Python's caches are nobody's results.
+fn dropped(directory: &AttemptDirectory, baseline: &Baseline, kept: &[Chosen<'_>]) -> Option<String> {
+    let is_cache = |path: &[u8]| {
+        path.split(|byte| *byte == b'/').any(|name| name.starts_with(b".") || name == b"__pycache__")
+    };
+    let mut paths = BTreeSet::new();
+    for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
+        let Ok(root) = open(directory.descriptor(), name.as_bytes(), OFlags::DIRECTORY) else { continue };
+        let mut search = Search::new(root, &["**"], baseline);
+        // A part of the files is enough for a note.
+        drop(search.walk(ENTRIES));
+        let files =
+            search.wanted.into_iter().filter(|one| one.kind == FileType::RegularFile && !is_cache(&one.path));
+        paths.extend(
+            files
+                .map(|one| one.path)
+                .filter(|path| kept.binary_search_by(|one| walk_order(one.path, path)).is_err()),
+        );
     }
-    let mut steps_left = MATCHING_STEPS;
-    let names = Dir::read_from(&work).ok()?.filter_map(Result::ok).take(NAMES_BESIDE);
-    let mut names = names.map(|entry| entry.file_name().to_bytes().to_vec());
-    names.find(|name| !name.starts_with(b".") && pattern.matches(name, &mut steps_left) == Ok(true))
+    let names =
+        some_of(paths.iter().map(|path| format!("`{}`", shown(path.get(..80).unwrap_or(path)))), ", ");
+    (!paths.is_empty()).then(|| format!("new files were dropped: {names}; `--out` or `outputs` keeps them"))
 }

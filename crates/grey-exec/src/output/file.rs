@@ -12,25 +12,52 @@ use std::path::{Path, PathBuf};
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::INLINE_OUTPUT_BYTES;
-use grey_proof::Digest;
+use grey_directory::LARGE_FILE_BYTES;
+use grey_proof::{Digest, StreamDigest};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
-use sha2::{Digest as _, Sha256};
 
-use super::collect::Refusal;
+use super::pattern::OutOfBudget;
+use crate::inputs::overlay::Layers;
 
 /// Bytes read from a file at once.
 const READ_BYTES: usize = 256 * 1024;
 /// The most bytes of a path that Linux opens.
 pub(crate) const PATH_BYTES: usize = 4_095;
 
-/// The output directory.
+/// Why the outputs of an attempt were not taken.
+#[derive(Debug)]
+pub(crate) enum Refusal {
+    /// The file is of a forbidden kind, or there is too much; with a message for users.
+    Refused(String),
+    /// The worker could not read them.
+    Failed(io::Error),
+}
+
+impl From<io::Error> for Refusal {
+    fn from(error: io::Error) -> Refusal {
+        Refusal::Failed(error)
+    }
+}
+
+impl From<OutOfBudget> for Refusal {
+    fn from(_: OutOfBudget) -> Refusal {
+        Refusal::Refused("the output patterns take too long to match".to_owned())
+    }
+}
+
+/// The directory in which files are taken.
 pub(crate) struct Base<'a> {
     pub(crate) root: BorrowedFd<'a>,
-    /// Its absolute path, as the task has it in `GREY_OUT`.
+    /// Its absolute path, as the task knows it.
     pub(crate) path: PathBuf,
     /// How many names each file has below it, by inode.
     pub(crate) names: &'a BTreeMap<u64, u64>,
+    pub(crate) layers: &'a Layers,
+    /// Whether the files go into packs, which take larger ones than a report.
+    pub(crate) is_packed: bool,
+    /// Whether a file may have another name as a blob, which an earlier worker has stored.
+    pub(crate) is_resumed: bool,
 }
 
 pub(crate) fn kind(directory: &OwnedFd, name: &std::ffi::CStr) -> rustix::io::Result<FileType> {
@@ -130,20 +157,29 @@ pub(crate) fn take(
     let stat: Stat = rustix::fs::fstat(&descriptor).map_err(|error| unreadable(path, error))?;
     check_kind(path, FileType::from_raw_mode(stat.st_mode))?;
     let names = base.names.get(&stat.st_ino).copied().unwrap_or(0);
-    if stat.st_nlink != 1 && u128::from(stat.st_nlink) != u128::from(names) {
+    if stat.st_nlink != 1
+        && u128::from(stat.st_nlink) > u128::from(names).saturating_add(base.is_resumed.into())
+    {
         return Err(refused(
             path,
             "is a hard link, and has another name outside of $GREY_OUT (`cp` makes a copy)",
         ));
     }
-    if u64::try_from(stat.st_size).unwrap_or(u64::MAX) > *left_bytes {
+    let size_bytes = u64::try_from(stat.st_size).unwrap_or(u64::MAX);
+    if size_bytes > *left_bytes {
         return Ok(None);
     }
-    let Some((size_bytes, digest, inline)) = read(File::from(descriptor), *left_bytes)? else {
-        return Ok(None);
-    };
-    let content = match inline {
-        Some(bytes) => Captured::Inline(bytes),
+    let inline_bytes =
+        if base.is_packed { LARGE_FILE_BYTES.saturating_sub(1) } else { INLINE_OUTPUT_BYTES as u64 };
+    let shared = if size_bytes >= LARGE_FILE_BYTES { base.layers.shown_by(&descriptor)? } else { None };
+    let mut file = File::from(descriptor).take(size_bytes);
+    let content = match shared {
+        Some((digest, path)) => Captured::File { path, size_bytes, digest },
+        None if size_bytes <= inline_bytes => {
+            let mut bytes = Vec::with_capacity(size_bytes as usize);
+            file.read_to_end(&mut bytes)?;
+            Captured::Inline(bytes)
+        }
         // The worker reads the file again by its absolute path.
         None if real.as_os_str().len() > PATH_BYTES => {
             return Err(too_long(
@@ -151,41 +187,24 @@ pub(crate) fn take(
                 PATH_BYTES.saturating_sub(base.path.as_os_str().len().saturating_add(1)),
             ));
         }
-        None => Captured::File { path: real, size_bytes, digest },
+        None => {
+            let (size_bytes, digest) = digest_of(file)?;
+            Captured::File { path: real, size_bytes, digest }
+        }
     };
     *left_bytes = left_bytes.saturating_sub(size_bytes);
     let executable = Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR);
     Ok(Some(CapturedFile { path: path.to_vec(), executable, content }))
 }
 
-/// Size and digest, and the bytes of a small file.
-type Content = (u64, Digest, Option<Vec<u8>>);
-
-/// `None` if the file is larger than `limit_bytes`.
-fn read(mut file: File, limit_bytes: u64) -> Result<Option<Content>, Refusal> {
-    let mut hasher = Sha256::new();
-    let mut size_bytes: u64 = 0;
-    let mut inline = Some(Vec::new());
-    let mut buffer = vec![0; READ_BYTES];
+fn digest_of(mut file: impl Read) -> io::Result<(u64, Digest)> {
+    let (mut hash, mut buffer) = (StreamDigest::new(), vec![0; READ_BYTES]);
     loop {
-        let count = match file.read(&mut buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            result => result?,
-        };
-        let bytes = buffer.get(..count).unwrap_or_default();
-        if bytes.is_empty() {
-            return Ok(Some((size_bytes, Digest(hasher.finalize().into()), inline)));
+        match file.read(&mut buffer) {
+            Ok(0) => return Ok(hash.finish()),
+            Ok(count) => hash.update(buffer.get(..count).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
-        size_bytes = size_bytes.saturating_add(bytes.len() as u64);
-        if size_bytes > limit_bytes {
-            return Ok(None);
-        }
-        hasher.update(bytes);
-        inline = inline.filter(|kept| kept.len().saturating_add(bytes.len()) <= INLINE_OUTPUT_BYTES).map(
-            |mut kept: Vec<u8>| {
-                kept.extend_from_slice(bytes);
-                kept
-            },
-        );
     }
 }

@@ -3,5 +3,7 @@
 pub(crate) mod capture;
 pub(crate) mod collect;
 mod file;
+mod packing;
 pub(crate) mod pattern;
+mod search;
 pub(crate) mod watch;

@@ -7,6 +7,7 @@ use rustix::event::Timespec;
 use super::collect;
 use crate::directory::AttemptDirectory;
 use crate::os::clock::timespec;
+use grey_core::TaskSpec;
 
 /// Time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -20,7 +21,8 @@ pub(crate) struct OutputWatch {
 }
 
 impl OutputWatch {
-    pub(crate) fn new(patterns: &[String]) -> OutputWatch {
+    pub(crate) fn new(spec: &TaskSpec) -> OutputWatch {
+        let patterns = collect::patterns(spec);
         OutputWatch { due: (!patterns.is_empty()).then(|| Instant::now() + INTERVAL) }
     }
 
@@ -36,18 +38,13 @@ impl OutputWatch {
     }
 
     /// Whether the files are larger than `left_bytes`. Measures them only when it is time.
-    pub(crate) fn is_over(
-        &mut self,
-        directory: &AttemptDirectory,
-        patterns: &[String],
-        left_bytes: u64,
-    ) -> bool {
+    pub(crate) fn is_over(&mut self, directory: &AttemptDirectory, spec: &TaskSpec, left_bytes: u64) -> bool {
         let begun = Instant::now();
         if self.due.is_none_or(|due| begun < due) {
             return false;
         }
         // The task may change its files meanwhile. Files that cannot be measured are checked when they are collected.
-        let is_over = collect::size_bytes(directory, patterns).is_some_and(|bytes| bytes > left_bytes);
+        let is_over = collect::size_bytes(directory, spec).is_some_and(|bytes| bytes > left_bytes);
         self.due = Some(Instant::now() + INTERVAL.max(begun.elapsed().saturating_mul(TIMES_ITS_COST)));
         is_over
     }

@@ -167,6 +167,8 @@ pub(crate) const IMAGES_TAG: u8 = b'i';
 pub(crate) const DEVICES_TAG: u8 = b'd';
 /// Not a message: a shim that lists this tag has guards that enter a root file system which the worker has prepared.
 pub(crate) const PREPARED_TAG: u8 = b'p';
+/// Listed by a shim whose guards mount the layers of an attempt's directory.
+pub(crate) const LAYERS_TAG: u8 = b'y';
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
 pub(crate) const ADDED_TAGS: &[u8] = &[
@@ -182,6 +184,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     PREPARED_TAG,
     TOLERATE_TAG,
     SOCKETS_TAG,
+    LAYERS_TAG,
 ];
 
 struct Writer(Vec<u8>);

@@ -25,8 +25,8 @@ use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, DEVICES_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG, HELD_DESCRIPTORS, IMAGES_TAG,
-    LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG,
-    TOLERATE_TAG, ToShim,
+    LAYERS_TAG, LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG,
+    SOCKETS_TAG, TOLERATE_TAG, ToShim,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -140,6 +140,11 @@ impl ShimClient {
     /// Whether the shim's guards give tasks device nodes.
     pub(crate) fn takes_devices(&self) -> bool {
         self.added_tags().contains(&DEVICES_TAG)
+    }
+
+    /// Whether the shim's guards mount an overlay with shared inputs.
+    pub(crate) fn takes_layers(&self) -> bool {
+        self.added_tags().contains(&LAYERS_TAG)
     }
 
     /// Whether the shim's guards enter a prepared root file system.

@@ -90,6 +90,10 @@ impl PendingControl {
         }
     }
 
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
+        self.state().stop
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.state().stop == Some(StopReason::Cancelled)
     }

@@ -94,7 +94,7 @@ fn output_must_be_regular_file() {
         (r#"echo x >x; ln x "$GREY_OUT/o""#, "`o` is a hard link"),
         (r#"rmdir "$GREY_OUT"; ln -s /etc "$GREY_OUT""#, "the output directory cannot be opened"),
         (r#"ln -s /etc "$GREY_OUT/d"; echo"#, "no file matches the pattern `o`"),
-        (r#"echo x >o"#, "`o` is in the working directory"),
+        ("mkfifo o", "`o` is a named pipe"),
     ] {
         let mut wanted = script(text);
         wanted.outputs = vec!["o".to_owned()];

@@ -56,6 +56,7 @@ pub(crate) fn execution(attempt: AttemptId, spec: TaskSpec) -> Execution {
         spec: Arc::new(spec),
         stdin: None,
         inputs: Vec::new(),
+        blobs: Default::default(),
         secrets: Default::default(),
         surroundings: Surroundings::default(),
         held: Vec::new(),
@@ -193,6 +194,7 @@ pub(crate) fn options(work_dir: &Path, max_running: usize) -> ProcessOptions {
 pub(crate) fn bytes(captured: &Captured) -> Vec<u8> {
     match captured {
         Captured::Inline(bytes) => bytes.clone(),
+        Captured::Directory(..) => panic!("{captured:?}"),
         Captured::File { path, size_bytes, digest } => {
             let bytes = std::fs::read(path).unwrap();
             assert_eq!(bytes.len() as u64, *size_bytes);

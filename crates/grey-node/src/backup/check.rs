@@ -15,7 +15,7 @@ use crate::clock::wall_ms;
 use crate::credentials::Signing;
 use crate::error::NodeError;
 use crate::history::applied_retention::RetentionView;
-use crate::retention::{Gathered, Needed, Role, required_blobs};
+use crate::retention::{Gathered, Needed, required_blobs};
 
 /// The only supported version of the header.
 const VERSION: u8 = 1;
@@ -100,7 +100,7 @@ pub(crate) struct Inventory {
 impl Inventory {
     fn begin_content(&mut self, digest: Digest) {
         let listed = self.listed.get_or_insert_with(|| {
-            let recorded = self.records.blobs().filter(|named| named.role == Role::List);
+            let recorded = self.records.blobs().filter(|named| named.role.is_list());
             let lists = recorded.map(|named| named.blob.digest).chain(self.live.lists.iter().copied());
             lists.map(|list| (list, Vec::new())).collect()
         });

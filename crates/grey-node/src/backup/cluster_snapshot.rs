@@ -17,7 +17,7 @@ use crate::blobs::{Blobs, item_lists};
 use crate::clock::wall_ms;
 use crate::history::records::Records;
 use crate::proofs::{Prover, issuers};
-use crate::retention::{Gathered, Needed, RetentionState, Role, required_blobs};
+use crate::retention::{Gathered, Needed, RetentionState, required_blobs};
 use crate::server::{Pieces, SnapshotSource, stream};
 
 /// This server's copy of the cluster's data.
@@ -113,7 +113,7 @@ fn named(
     let view = snapshots.retention.applied.view();
     for kept in gathered.blobs().filter(|kept| kept.is_wanted(&cutoffs, &view, &needed)) {
         named.insert(kept.blob.digest);
-        lists.extend((kept.role == Role::List).then_some(kept.blob.digest));
+        lists.extend(kept.role.is_list().then_some(kept.blob.digest));
     }
     for list in lists {
         if is_fetched(snapshots, &list, runtime)? {

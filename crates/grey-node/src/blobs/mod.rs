@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster_blobs;
+pub(crate) mod directories;
 pub(crate) mod item_lists;
 mod replication;
 mod shown_outputs;

@@ -5,14 +5,15 @@ use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{Extension, Request, State};
+use axum::extract::{Extension, Query, Request, State};
 use axum::response::Response;
 use grey_api::{BlobCreated, BlobQuery, BlobsMissing, ErrorCode, Problem};
-use grey_blob::BlobStore;
+use grey_blob::{BlobError, BlobStore, Received, UploadKey};
 use grey_core::limits;
 use grey_proof::Digest;
 
 use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
+use super::query::Parameters;
 use super::reply::{Refusal, json, parse, value, whole};
 use crate::auth::{Principal, Scope};
 use crate::node::Node;
@@ -36,15 +37,49 @@ async fn received(
     kept.map_err(|error| Refusal(blob_refused(&error)))
 }
 
+fn upload_key(scope: Scope, digest: Digest) -> UploadKey {
+    match scope {
+        Scope::Only(tenant) => (tenant.0.into(), digest),
+        Scope::All | Scope::Nothing => (u64::MAX, digest),
+    }
+}
+
 /// `POST /v1/blobs`.
 pub(crate) async fn create(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
+    Query(query): Query<Parameters>,
     request: Request,
 ) -> Result<Response, Refusal> {
     let _place = node.admit_upload(principal.scope()).await?;
     let until = node.retention.promised_until();
-    let (digest, size_bytes) = received(&node.blobs.local, request.into_body(), NEXT_PIECE, until).await?;
+    let (digest, size_bytes) = match query.get("digest") {
+        None => received(&node.blobs.local, request.into_body(), NEXT_PIECE, until).await?,
+        Some(digest) => {
+            let number = |name| value::<u64>(name, query.get(name).map_or("", String::as_str));
+            let (digest, offset, size_bytes) =
+                (value("digest", digest)?, number("offset")?, number("size_bytes")?);
+            if size_bytes > limits::OUTPUT_LIMIT_BYTES {
+                return Err(Refusal(blob_refused(&BlobError::Oversized {
+                    limit_bytes: limits::OUTPUT_LIMIT_BYTES,
+                })));
+            }
+            let pieces = steady(request.into_body(), NEXT_PIECE, MIN_UPLOAD_RATE);
+            let key = upload_key(principal.scope(), digest);
+            match node.blobs.local.put_part(key, (offset, size_bytes), pieces, until).await {
+                Ok(Received::Whole) => (digest, size_bytes),
+                Ok(Received::Bytes(size_bytes)) => {
+                    return json(&BlobCreated { digest: digest.to_string(), size_bytes });
+                }
+                Err(error @ BlobError::Mismatch { .. }) => {
+                    return Err(Refusal(
+                        Problem::new(ErrorCode::InvalidRequest, error.to_string()).field("digest"),
+                    ));
+                }
+                Err(error) => return Err(Refusal(blob_refused(&error))),
+            }
+        }
+    };
     // A majority of the servers stores the blob before the response, so the loss of any one is harmless.
     node.blobs.spread(&digest).await.map_err(|error| {
         Refusal(
@@ -96,7 +131,15 @@ pub(crate) async fn missing(
             missing.push(digest);
         }
     }
-    json(&BlobsMissing { missing: missing.iter().map(Digest::to_string).collect() })
+    let received = missing
+        .iter()
+        .map(|digest| (digest, node.blobs.local.received_bytes(&upload_key(principal.scope(), *digest))));
+    let received =
+        received.filter(|(_, bytes)| *bytes > 0).map(|(digest, bytes)| (digest.to_string(), bytes));
+    json(&BlobsMissing {
+        received: Some(received.collect()),
+        missing: missing.iter().map(Digest::to_string).collect(),
+    })
 }
 
 #[cfg(test)]

@@ -59,6 +59,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tasks/{id}/explain", get(tasks::explain))
         .route("/v1/tasks/{id}/result", get(tasks::result))
         .route("/v1/tasks/{id}/logs", get(logs::logs))
+        .route("/v1/tasks/{id}/outputs", get(tasks::outputs::archive))
         .route("/v1/tasks/{id}/outputs/{number}", get(tasks::output))
         .route("/v1/tasks/{id}/proof", get(tasks::proof))
         .route("/v1/tasks/{id}/usage", get(tasks::usage::series))

@@ -29,6 +29,7 @@ use super::dial::{Dialler, root_of};
 use super::responsive::Responsive;
 use crate::error::GatherError;
 use crate::membership::{RenewalCall, ServerPlace};
+use grey_core::InputDirectory;
 
 /// Timeout for answers that need no transfer of content.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,6 +69,13 @@ impl TransferTimeouts {
         let at_once = if replicate { self.spread } else { self.kept };
         at_once.saturating_add(Duration::from_secs(bytes / self.least_bytes_a_second.max(1)))
     }
+}
+
+/// The outputs of other tasks that an attempt gets.
+#[derive(Debug, Default)]
+pub(crate) struct Gathered {
+    pub(crate) files: Vec<InputFile>,
+    pub(crate) directories: Vec<InputDirectory>,
 }
 
 /// Connections to the servers.
@@ -379,7 +387,7 @@ impl Servers {
         stage: &Stage,
         index: u64,
         taken: &[String],
-    ) -> Result<Vec<InputFile>, GatherError> {
+    ) -> Result<Gathered, GatherError> {
         let mut last = "no server is known".to_owned();
         let mut untried = self.places();
         while let Some(place) = self.next_to_try(&mut untried).await {
@@ -407,13 +415,21 @@ impl Servers {
             if !answer.refused.is_empty() {
                 return Err(GatherError::Refused(answer.refused));
             }
-            let file = |file: grey_wire::GatheredFile| {
-                let digest =
-                    decode_digest(&file.digest).map_err(|error| GatherError::Failed(error.to_string()))?;
-                let blob = BlobReference { digest, size_bytes: file.size_bytes };
-                Ok(InputFile { path: file.path, blob, executable: file.executable })
-            };
-            return answer.files.into_iter().map(file).collect();
+            let (mut gathered, failed) =
+                (Gathered::default(), |error: grey_wire::WireError| GatherError::Failed(error.to_string()));
+            for file in answer.files {
+                if file.directory.is_empty() {
+                    let blob = BlobReference {
+                        digest: decode_digest(&file.digest).map_err(failed)?,
+                        size_bytes: file.size_bytes,
+                    };
+                    gathered.files.push(InputFile { path: file.path, blob, executable: file.executable });
+                } else {
+                    let content = grey_wire::decode_directory(&file.directory).map_err(failed)?;
+                    gathered.directories.push(InputDirectory { path: file.path, content });
+                }
+            }
+            return Ok(gathered);
         }
         Err(GatherError::Failed(last))
     }

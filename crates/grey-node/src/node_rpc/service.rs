@@ -678,14 +678,23 @@ impl NodePlane for Served {
         let GatherRequest { stage, index, taken } = request.into_inner();
         let stage = decode_stage(&stage).map_err(|error| Status::invalid_argument(error.to_string()))?;
         match self.0.gatherer.gather(&Arc::new(stage), index, taken.into_iter().collect()).await {
-            Ok(files) => {
-                let files = files.into_iter().map(|file| GatheredFile {
+            Ok(gathered) => {
+                let directories = gathered.directories.into_iter().map(|directory| GatheredFile {
+                    directory: grey_wire::encode_directory(&directory.content),
+                    path: directory.path,
+                    ..GatheredFile::default()
+                });
+                let files = gathered.files.into_iter().map(|file| GatheredFile {
                     path: file.path,
                     digest: Bytes::copy_from_slice(&file.blob.digest.0),
                     size_bytes: file.blob.size_bytes,
                     executable: file.executable,
+                    directory: Bytes::new(),
                 });
-                Ok(Response::new(GatherReply { files: files.collect(), refused: String::new() }))
+                Ok(Response::new(GatherReply {
+                    files: files.chain(directories).collect(),
+                    refused: String::new(),
+                }))
             }
             Err(GatherError::Refused(refused)) => {
                 Ok(Response::new(GatherReply { files: Vec::new(), refused }))

@@ -395,18 +395,26 @@ impl Collector {
             // A small log was never a blob, so a blob with its content is the input of another job.
             let is_output = |named: &&Named| match named.role {
                 Role::Log => named.blob.size_bytes > limits::INLINE_OUTPUT_BYTES as u64,
-                role => role == Role::Result,
+                role => matches!(role, Role::Result | Role::ResultList),
             };
             for named in note.named.iter().filter(is_output) {
                 if let Some(deleted_at) = applied.deleted_at.get(&JobId(named.job)) {
-                    let latest = self.deleted_blobs.entry(named.blob.digest).or_insert(*deleted_at);
-                    *latest = (*latest).max(*deleted_at);
+                    let mut digests = vec![named.blob.digest];
+                    if named.role.is_list() {
+                        // The list is missing once this deletion has been carried out.
+                        let list = self.wiring.blobs.path_of(&named.blob.digest);
+                        drop(item_lists::files(&list, |digest| digests.push(digest)));
+                    }
+                    for digest in digests {
+                        let latest = self.deleted_blobs.entry(digest).or_insert(*deleted_at);
+                        *latest = (*latest).max(*deleted_at);
+                    }
                 }
             }
             for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
                 marks.insert(&named.blob.digest);
                 self.copy_here(&named.blob.digest)?;
-                if named.role == Role::List {
+                if named.role.is_list() {
                     self.mark_list(named.blob.digest, marks, lists)?;
                 }
             }

@@ -41,7 +41,7 @@ struct Part {
 pub(crate) struct Needed {
     /// Inputs, and lists of items.
     pub(crate) blobs: BTreeSet<Digest>,
-    /// The lists of items, which may refer to further inputs.
+    /// The lists of items and the indexes of directories, which may refer to further inputs.
     pub(crate) lists: BTreeSet<Digest>,
     /// The first task and the length of each range of earlier jobs' tasks whose output files are used.
     pub(crate) tasks: BTreeSet<(TaskId, u32)>,
@@ -53,7 +53,7 @@ impl Needed {
     /// Adds the references of a row.
     pub(crate) fn add(&mut self, row: &WorkRow) -> Result<(), String> {
         match row {
-            WorkRow::Spec(spec) => self.blobs.extend(spec.blobs().map(|blob| blob.digest)),
+            WorkRow::Spec(spec) => self.add_spec(spec),
             WorkRow::Flow(flow) => {
                 let own = flow.stages.first().map_or(TaskId(0), |stage| stage.tasks.first);
                 for stage in &flow.stages {
@@ -66,11 +66,16 @@ impl Needed {
             }
             WorkRow::Schedule(schedule) => {
                 let job = schedule.definition.submission().ok_or("a schedule does not decode")?;
-                self.blobs.extend(job.blobs().map(|blob| blob.digest));
+                job.groups.iter().for_each(|group| self.add_spec(&group.spec));
                 job.flow.stages.iter().for_each(|stage| self.add_items(stage.items));
             }
         }
         Ok(())
+    }
+
+    fn add_spec(&mut self, spec: &TaskSpec) {
+        self.blobs.extend(spec.blobs().map(|blob| blob.digest));
+        self.lists.extend(spec.indexes().map(|index| index.digest));
     }
 
     fn add_items(&mut self, items: Option<Items>) {

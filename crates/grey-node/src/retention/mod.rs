@@ -29,7 +29,7 @@ use crate::history::records::Records;
 pub(crate) use agreement::Agreement;
 pub(crate) use collector::{CollectorWiring, collector_thread};
 pub(crate) use live::{LiveReferences, Needed};
-pub(crate) use note::{Gathered, Role};
+pub(crate) use note::Gathered;
 pub(crate) use required::required_blobs;
 
 /// The scan interval is the shortest retention time divided by this. An open segment is sealed when its

@@ -23,8 +23,16 @@ pub(crate) enum Role {
     Log,
     Result,
     Input,
-    /// A list of items, which may refer to further inputs.
+    /// A list of items, or the index of a directory. It may refer to further inputs.
     List,
+    /// The index of an output directory, which refers to further results.
+    ResultList,
+}
+
+impl Role {
+    pub(crate) fn is_list(self) -> bool {
+        matches!(self, Role::List | Role::ResultList)
+    }
 }
 
 /// A blob that a record refers to.
@@ -42,7 +50,7 @@ impl Named {
     pub(crate) fn is_kept(&self, cutoffs: &Cutoffs) -> bool {
         let cutoff_ms = match self.role {
             Role::Log => cutoffs.horizons.logs_ms,
-            Role::Result => cutoffs.horizons.results_ms,
+            Role::Result | Role::ResultList => cutoffs.horizons.results_ms,
             Role::Input | Role::List => cutoffs.inputs_ms,
         };
         self.ended_at_ms.is_none_or(|ended_at_ms| ended_at_ms > cutoff_ms)
@@ -133,7 +141,10 @@ impl Gathered {
             let job = context.job.0;
             self.jobs.entry(job).or_insert(None);
             for (is_stream, blob) in run.finished.result.blobs() {
-                self.named.push((blob, if is_stream { Role::Log } else { Role::Result }, job));
+                let is_index =
+                    run.finished.result.directory().is_some_and(|directory| directory.index == blob);
+                let of_file = if is_index { Role::ResultList } else { Role::Result };
+                self.named.push((blob, if is_stream { Role::Log } else { of_file }, job));
             }
         }
     }
@@ -142,6 +153,9 @@ impl Gathered {
         self.jobs.insert(job, Some(record.ended_at_ms));
         for blob in record.groups.iter().flat_map(|(_, spec)| spec.blobs()) {
             self.named.push((blob, Role::Input, job));
+        }
+        for index in record.groups.iter().flat_map(|(_, spec)| spec.indexes()) {
+            self.named.push((index, Role::List, job));
         }
     }
 

@@ -16,6 +16,7 @@ use crate::blobs::item_lists::{self, ListProblem, UsedLines};
 use crate::node::Node;
 use crate::problems::blob_refused;
 use crate::retention::Class;
+use grey_directory::MAX_INDEX_BYTES;
 
 /// Checks that enough workers could run a task besides the one on `except`.
 pub(crate) async fn must_have_workers(
@@ -96,7 +97,8 @@ pub(crate) async fn validate_and_measure(
     webhook::check(node, submission).await
 }
 
-/// Checks the lists of items of a submission's arrays. Returns the size of the files that only they name.
+/// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the size of the
+/// blobs that only they name.
 async fn check_item_lists(
     node: &Node,
     scope: Scope,
@@ -104,14 +106,27 @@ async fn check_item_lists(
     at: impl Fn(usize) -> usize,
     again: Option<JobId>,
 ) -> Result<u64, Problem> {
-    let (mut group, mut listed) = (0, BTreeMap::new());
+    let (mut group, mut lists, mut indexes, mut listed) = (0, Vec::new(), BTreeSet::new(), BTreeMap::new());
     for stage in &submission.flow.stages {
         let first = group;
         group += stage.groups as usize;
         let Some(Items::Listed(list)) = stage.items else { continue };
-        let field = format!("tasks[{}].items", at(first));
-        check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
         let used = UsedLines::of(submission.groups.get(first..group).unwrap_or_default());
+        lists.push((format!("tasks[{}].items", at(first)), list, used));
+    }
+    for (number, group) in submission.groups.iter().enumerate() {
+        for index in group.spec.indexes().filter(|index| indexes.insert((index.digest, index.size_bytes))) {
+            let field = format!("tasks[{}].directories", at(number));
+            if index.size_bytes > MAX_INDEX_BYTES {
+                let problem =
+                    Problem::new(ErrorCode::OutOfBounds, format!("`{field}` has an index that is too large"));
+                return Err(problem.field(field).limit(MAX_INDEX_BYTES));
+            }
+            lists.push((field, index, UsedLines::Parts(core::iter::once(0..u32::MAX).collect())));
+        }
+    }
+    for (field, list, used) in lists {
+        check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
         let until = node.retention.promised_until();
         if again.is_some() {
             // Only a majority of the servers has each file, and nobody can send it again.

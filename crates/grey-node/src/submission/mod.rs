@@ -78,9 +78,12 @@ pub(crate) async fn prepared(
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
     submission.submitter = submitter.name.clone();
     if node.directory.borrow().feature_level < grey_core::USAGE_LEVEL {
-        // The hint is no reason to refuse a task during an upgrade.
-        let hinted = submission.groups.iter_mut().filter(|group| group.spec.options.sized_pools.is_some());
-        hinted.for_each(|group| group.spec.options.sized_pools = None);
+        // Hints are no reason to refuse a task during an upgrade.
+        for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {
+            if options.sized_pools.or(options.large_outputs).is_some() {
+                (options.sized_pools, options.large_outputs) = (None, None);
+            }
+        }
     }
     check_source_tasks(node, submitter.scope, &submission).await?;
     for (number, group) in submission.groups.iter().enumerate() {

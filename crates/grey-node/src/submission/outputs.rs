@@ -46,7 +46,7 @@ pub(crate) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
             })?;
         }
         Some(Content::Blob(_)) => {}
-        None => return Ok(false),
+        Some(Content::Directory(_)) | None => return Ok(false),
     }
     node.claims.sent(scope, *digest);
     Ok(true)

@@ -102,7 +102,7 @@ async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem
     for task in tasks.tasks() {
         let (_, attempt) = views::ended_attempt(node, task, None).await?;
         let mut files = attempt.run().into_iter().flat_map(|(run, _)| &run.finished.result.files);
-        if files.any(|file| matches!(file.content, Content::Blob(_))) {
+        if files.any(|file| !matches!(file.content, Content::Inline(_))) {
             return Ok(false);
         }
     }

@@ -1,6 +1,6 @@
 //! The status of a task, and the results of its attempts.
 
-use grey_api::{ContentStatus, ErrorCode, FileStatus, Problem, TaskResult, TaskStatus};
+use grey_api::{ContentStatus, ErrorCode, FileStatus, OutputDirectory, Problem, TaskResult, TaskStatus};
 use grey_core::{AttemptId, Content, Epoch, JobId, TaskId, Usage};
 
 use super::jobs::no_such;
@@ -148,7 +148,9 @@ pub(crate) fn task_result(task: TaskId, job: JobId, attempt: &Attempt) -> Option
     let (run, offset) = attempt.run()?;
     let usage: &Usage = run.finished.usage.get(offset as usize)?;
     let result = &run.finished.result;
-    let files = result.files.iter().zip(0u32..).map(|(file, number)| {
+    let listed =
+        result.files.iter().zip(0u32..).filter(|(file, _)| !matches!(file.content, Content::Directory(_)));
+    let files = listed.map(|(file, number)| {
         let text = core::str::from_utf8(&file.path).is_ok();
         let hex = || file.path.iter().map(|byte| format!("{byte:02x}")).collect();
         FileStatus {
@@ -176,5 +178,10 @@ pub(crate) fn task_result(task: TaskId, job: JobId, attempt: &Attempt) -> Option
         stdout: content_status(&result.stdout),
         stderr: content_status(&result.stderr),
         files: files.collect(),
+        directory: result.directory().map(|directory| OutputDirectory {
+            digest: directory.digest.to_string(),
+            files: directory.files,
+            size_bytes: directory.size_bytes,
+        }),
     })
 }

@@ -17,11 +17,15 @@ use super::mounts::Mounts;
 use super::room_wait::{RoomWait, could_hold, waits_for_room};
 use super::trees::Trees;
 use crate::blobs::Blobs;
+use crate::blobs::directories;
 use crate::blobs::item_lists::Item;
 use crate::error::GatherError;
 use crate::history::records::Records;
 use crate::history::reports::LastReport;
+use crate::node_client::Gathered;
 use crate::secrets::{Vault, forbid_core_dumps};
+use grey_core::{DirectoryReference, InputDirectory};
+use grey_directory::Blob;
 
 /// How often a worker asks for secrets that no server can decrypt.
 const SECRETS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,9 +68,9 @@ impl Inputs {
         stage: &Arc<Stage>,
         index: u64,
         given: &[InputFile],
-    ) -> Result<Vec<InputFile>, GatherError> {
+    ) -> Result<Gathered, GatherError> {
         if stage.inputs.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Gathered::default());
         }
         let taken = given.iter().map(|input| input.path.clone());
         match (&self.gatherer, self.blobs.servers()) {
@@ -112,23 +116,44 @@ impl Inputs {
         files: &[InputFile],
         hold: &mut Hold,
     ) -> Result<Vec<PathBuf>, GatherError> {
-        let blobs: BTreeMap<Digest, BlobReference> =
-            files.iter().map(|file| (file.blob.digest, file.blob)).collect();
+        let paths = self
+            .paths_by_digest(files.iter().map(|file| (file.blob.digest, file.blob)).collect(), hold)
+            .await?;
+        Ok(files.iter().filter_map(|file| paths.get(&file.blob.digest).cloned()).collect())
+    }
+
+    /// Like [`Inputs::path`], for all blobs of a directory.
+    pub(crate) async fn directory(
+        &self,
+        directory: &DirectoryReference,
+        hold: &mut Hold,
+    ) -> Result<BTreeMap<Digest, PathBuf>, GatherError> {
+        hold.add(directory.index.digest);
+        self.fetch(&directory.index).await?;
+        let index = directories::index(&self.blobs, directory).await?;
+        let blobs = index.blobs().map(|Blob { digest, size_bytes }| BlobReference { digest, size_bytes });
+        self.paths_by_digest(blobs.chain([directory.index]).map(|blob| (blob.digest, blob)).collect(), hold)
+            .await
+    }
+
+    async fn paths_by_digest(
+        &self,
+        blobs: BTreeMap<Digest, BlobReference>,
+        hold: &mut Hold,
+    ) -> Result<BTreeMap<Digest, PathBuf>, GatherError> {
         blobs.keys().for_each(|digest| hold.add(*digest));
         let fetching = stream::iter(blobs)
             .map(|(digest, blob)| async move { self.path_of_held(&blob).await.map(|path| (digest, path)) });
-        let paths: BTreeMap<Digest, PathBuf> =
-            fetching.buffer_unordered(CONCURRENT_FETCHES).try_collect().await?;
-        Ok(files.iter().filter_map(|file| paths.get(&file.blob.digest).cloned()).collect())
+        fetching.buffer_unordered(CONCURRENT_FETCHES).try_collect().await
     }
 
     async fn path_of_held(&self, blob: &BlobReference) -> Result<PathBuf, GatherError> {
         self.fetch(blob).await?;
-        let mut path = self.blobs.local.verified_path(&blob.digest).await;
+        let mut path = self.blobs.local.checked_path(&blob.digest).await;
         if matches!(path, Err(BlobError::Damaged { .. })) {
             // The store now reports the blob as absent, so this gets another copy.
             self.fetch(blob).await?;
-            path = self.blobs.local.verified_path(&blob.digest).await;
+            path = self.blobs.local.checked_path(&blob.digest).await;
         }
         path.map_err(|error| GatherError::Failed(error.to_string()))
     }
@@ -167,20 +192,24 @@ impl Gatherer {
         stage: &Arc<Stage>,
         index: u64,
         taken: BTreeSet<String>,
-    ) -> Result<Vec<InputFile>, GatherError> {
+    ) -> Result<Gathered, GatherError> {
         let mut kept = self.kept.clone();
         let caught_up = kept.wait_for(|kept| *kept >= index).await;
         caught_up.map_err(|_| GatherError::Failed("the node is stopping".to_owned()))?;
         let (records, wanted) = (self.records.clone(), stage.clone());
         let found = tokio::task::spawn_blocking(move || find(&records, &wanted, taken)).await;
         let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
-        let (mut inputs, mut small) = (Vec::with_capacity(found.len()), BTreeMap::new());
+        let (mut inputs, mut small) = (Gathered::default(), BTreeMap::new());
         for (path, file) in found {
+            if let Content::Directory(content) = file.content {
+                inputs.directories.push(InputDirectory { path, content: *content });
+                continue;
+            }
             let blob = BlobReference { digest: file.content.digest(), size_bytes: file.content.size_bytes() };
             if let Content::Inline(bytes) = file.content {
                 small.insert(blob.digest, bytes);
             }
-            inputs.push(InputFile { path, blob, executable: file.executable });
+            inputs.files.push(InputFile { path, blob, executable: file.executable });
         }
         // No record will name these blobs, which are needed only until the attempt has started.
         let until = SystemTime::now() + GATHERED_FOR;
@@ -209,6 +238,11 @@ fn find(
     for outputs in &stage.inputs {
         for task in outputs.tasks.iter().flat_map(|range| range.tasks()) {
             for file in files_of(records, task, &mut reports)? {
+                // The worker finds the paths that such a directory shares with other inputs.
+                if matches!(file.content, Content::Directory(_)) && found.len() < limits::GATHERED_FILES {
+                    found.push((outputs.path.clone(), file));
+                    continue;
+                }
                 let name = core::str::from_utf8(&file.path).map_err(|_| {
                     GatherError::Refused(format!("{task} has an output file whose name is not UTF-8"))
                 })?;

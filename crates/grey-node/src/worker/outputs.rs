@@ -24,7 +24,7 @@ const INLINE_FILES_BYTES: usize = 64 * 1024;
 pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>> {
     let small = |captured: &Captured| match captured {
         Captured::Inline(bytes) => (bytes.len() <= limits::INLINE_OUTPUT_BYTES).then_some(bytes.len()),
-        Captured::File { .. } => None,
+        Captured::File { .. } | Captured::Directory(..) => None,
     };
     let files: Option<usize> = executed.files.iter().map(|file| small(&file.content)).sum();
     let streams = small(&executed.stdout).is_some() && small(&executed.stderr).is_some();
@@ -33,7 +33,7 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
     }
     let content = |captured| match captured {
         Captured::Inline(bytes) => Content::Inline(bytes),
-        Captured::File { .. } => Content::EMPTY,
+        Captured::File { .. } | Captured::Directory(..) => Content::EMPTY,
     };
     let file = |file: CapturedFile| OutputFile {
         path: file.path,
@@ -59,7 +59,17 @@ pub(super) async fn keep(
     executed: Executed,
     is_cancelled: &AtomicBool,
 ) -> AttemptResult {
-    let mut result = spread(blobs, contact, store(hold, executed, is_cancelled).await, is_cancelled).await;
+    let parts = executed.files.iter().flat_map(|file| match &file.content {
+        Captured::Directory(_, blobs) => blobs.as_slice(),
+        _ => &[],
+    });
+    let parts =
+        parts.filter_map(|part| if let Captured::File { digest, .. } = part { Some(*digest) } else { None });
+    let mut named: Vec<Digest> = parts.collect();
+    let result = store(hold, executed, is_cancelled).await;
+    named.retain(|_| result.directory().is_some());
+    named.extend(result.blobs().map(|(_, blob)| blob.digest));
+    let mut result = spread(blobs, contact, (result, named), is_cancelled).await;
     if result.outcome == Outcome::Infrastructure && is_cancelled.load(Ordering::Relaxed) {
         result.outcome = Outcome::Cancelled;
     }
@@ -71,10 +81,9 @@ pub(super) async fn keep(
 async fn spread(
     blobs: &Blobs,
     mut contact: Contact,
-    result: AttemptResult,
+    (result, named): (AttemptResult, Vec<Digest>),
     is_cancelled: &AtomicBool,
 ) -> AttemptResult {
-    let named: Vec<Digest> = result.blobs().map(|(_, blob)| blob.digest).collect();
     for digest in named {
         let (mut begun, mut session) = (Instant::now(), contact.session());
         while let Err(error) = blobs.spread(&digest).await {
@@ -147,13 +156,12 @@ async fn store_contents(
     executed: Executed,
     is_cancelled: &AtomicBool,
 ) -> Result<(Content, Content, Vec<OutputFile>), grey_blob::BlobError> {
-    let stdout = store_one(hold, executed.stdout, limits::INLINE_OUTPUT_BYTES, is_cancelled).await?;
-    let stderr = store_one(hold, executed.stderr, limits::INLINE_OUTPUT_BYTES, is_cancelled).await?;
+    let stdout = store_one(hold, executed.stdout, Part::Stream, is_cancelled).await?;
+    let stderr = store_one(hold, executed.stderr, Part::Stream, is_cancelled).await?;
     let mut files = Vec::with_capacity(executed.files.len());
     let mut room = INLINE_FILES_BYTES;
     for file in executed.files {
-        let content =
-            store_one(hold, file.content, room.min(limits::INLINE_OUTPUT_BYTES), is_cancelled).await?;
+        let content = store_one(hold, file.content, Part::File { room_bytes: room }, is_cancelled).await?;
         if let Content::Inline(bytes) = &content {
             room = room.saturating_sub(bytes.len());
         }
@@ -184,14 +192,32 @@ async fn wait_for_room(
     Ok(())
 }
 
+#[derive(Clone, Copy)]
+enum Part {
+    /// It was hashed while the task ran and could change it, so it is checked again.
+    Stream,
+    /// It was hashed after the task's end. So many bytes still fit into the report.
+    File { room_bytes: usize },
+}
+
 async fn store_one(
     hold: &mut Hold,
     captured: Captured,
-    inline_bytes: usize,
+    part: Part,
     is_cancelled: &AtomicBool,
 ) -> Result<Content, BlobError> {
     let mut room = RoomWait::new();
+    let inline_bytes = match part {
+        Part::Stream => limits::INLINE_OUTPUT_BYTES,
+        Part::File { room_bytes } => room_bytes.min(limits::INLINE_OUTPUT_BYTES),
+    };
     match captured {
+        Captured::Directory(directory, blobs) => {
+            for blob in blobs {
+                Box::pin(store_one(hold, blob, Part::File { room_bytes: 0 }, is_cancelled)).await?;
+            }
+            Ok(Content::Directory(directory))
+        }
         Captured::Inline(bytes) if bytes.len() <= inline_bytes => Ok(Content::Inline(bytes)),
         Captured::Inline(bytes) => {
             let size_bytes = bytes.len() as u64;
@@ -205,7 +231,10 @@ async fn store_one(
             Ok(Content::Blob(BlobReference { digest, size_bytes }))
         }
         Captured::File { path, size_bytes, digest } => {
-            while let Err(error) = hold.put_file(&path, &digest, size_bytes).await {
+            while let Err(error) = match part {
+                Part::Stream => hold.put_file(&path, &digest, size_bytes).await,
+                Part::File { .. } => hold.link_file(&path, &digest, size_bytes).await,
+            } {
                 wait_for_room(error, Some((&path, size_bytes)), &mut room, is_cancelled).await?;
             }
             Ok(Content::Blob(BlobReference { digest, size_bytes }))

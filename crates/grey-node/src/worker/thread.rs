@@ -27,11 +27,13 @@ use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
 use super::outputs::{inline, keep};
+use crate::blobs::item_lists;
 use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
+use grey_proof::Digest;
 
 /// Attempts that the worker gives to its executors at once; their resources bound them further.
 pub(crate) const MAX_ATTEMPTS: u32 = 1_024;
@@ -251,8 +253,22 @@ impl Worker {
             WorkerMessage::Persisted => self.agent.persisted(),
             WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, tier),
             WorkerMessage::Unreported(reply) => {
-                // A requester that has disconnected needs no answer.
-                drop(reply.send(self.agent.unreported_blobs().map(|blob| blob.digest).collect()));
+                let mut digests: Vec<Digest> =
+                    self.agent.unreported_blobs().map(|blob| blob.digest).collect();
+                let blobs = &self.wiring.inputs.blobs.local;
+                let indexes: Vec<PathBuf> =
+                    self.agent.unreported_indexes().map(|index| blobs.path_of(&index.digest)).collect();
+                self.wiring.runtime.spawn_blocking(move || {
+                    let listed =
+                        indexes.iter().map(|index| item_lists::files(index, |digest| digests.push(digest)));
+                    // Without an answer, no blob is removed. A requester that has disconnected needs none.
+                    if listed
+                        .filter_map(Result::err)
+                        .all(|error| error.kind() == std::io::ErrorKind::NotFound)
+                    {
+                        drop(reply.send(digests));
+                    }
+                });
             }
             WorkerMessage::CollectMetrics(reply) => {
                 drop(reply.send(WorkerSample::of(&self.agent, &self.ended)))
@@ -535,6 +551,7 @@ fn execution(start: Start) -> Execution {
         spec,
         stdin: None,
         inputs: Vec::new(),
+        blobs: BTreeMap::new(),
         secrets,
         surroundings,
         held,
@@ -545,7 +562,7 @@ fn execution(start: Start) -> Execution {
 /// Whether a task needs files or directories before its start.
 fn needs_preparation(spec: &TaskSpec) -> bool {
     let has_surroundings = spec.options.mounts.is_some() || spec.options.trees.is_some();
-    let has_files = spec.stdin.is_some() || !spec.inputs.is_empty();
+    let has_files = spec.blobs().next().is_some();
     has_files || has_surroundings || spec.options.secrets.is_some()
 }
 
@@ -561,7 +578,10 @@ async fn prepare(
     if let Some(stage) = stage {
         let gathered = inputs.gather(&stage, assigned_index, &execution.spec.inputs).await?;
         let spec = Arc::make_mut(&mut execution.spec);
-        spec.inputs.extend(gathered);
+        spec.inputs.extend(gathered.files);
+        if !gathered.directories.is_empty() {
+            spec.options.directories.get_or_insert_default().extend(gathered.directories);
+        }
         let item = match stage.items {
             None => None,
             Some(Items::Numbers(first)) => Some(first.saturating_add(i64::from(execution.index)).to_string()),
@@ -577,6 +597,9 @@ async fn prepare(
         execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
     }
     execution.inputs.extend(inputs.paths(&execution.spec.inputs, &mut hold).await?);
+    for directory in execution.spec.options.directories.iter().flatten() {
+        execution.blobs.extend(inputs.directory(&directory.content, &mut hold).await?);
+    }
     execution.held.push(Arc::new(hold));
     let mounts = execution.spec.options.mounts.as_ref();
     execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;

@@ -156,7 +156,7 @@ fn complete(execution: &mut Execution, image: Option<&ImageSettings>) -> Result<
             spec.command.clone_from(&image.command);
         }
         // A task with files expects them where it starts.
-        if spec.inputs.is_empty() {
+        if spec.inputs.is_empty() && spec.options.directories.is_none() {
             execution.surroundings.start = image.directory.as_ref().map(PathBuf::from);
         }
     }

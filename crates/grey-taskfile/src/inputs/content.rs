@@ -9,23 +9,30 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use grey_api::{BlobRequest, InputRequest};
-use grey_proof::{DIRECTORY_MARK, Digest, StreamDigest};
+use grey_proof::{DIRECTORY_MARK, Digest};
 
 use super::archives;
+use super::directories::{PackPlan, Part, blob_of, scan};
+use super::memory::Memory;
 use super::objects::{Location, Objects};
 use super::platform::{is_executable, is_pipe, private};
+use super::reading::digest_of;
 use super::reading::unreadable;
+use super::walk::Purpose;
 use crate::error::Error;
+use grey_api::DirectoryRequest;
+use grey_directory::{Blob, Index, Merkle, Summary};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
-const PIECE_BYTES: usize = 1 << 20;
 
 /// Inputs by digest, with their sources.
 #[derive(Default)]
 pub struct Inputs {
     /// Files for the request.
     pub(crate) files: Vec<InputRequest>,
+    /// Directories for the request.
+    pub(crate) directories: Vec<DirectoryRequest>,
     /// Standard input for the request.
     pub(crate) stdin: Option<BlobRequest>,
     sources: BTreeMap<String, (Source, u64)>,
@@ -35,6 +42,9 @@ pub struct Inputs {
     objects: Option<Rc<RefCell<dyn Objects>>>,
     /// Size and digest of the files that any of them has, so that each is read once.
     digests: Rc<RefCell<BTreeMap<PathBuf, (u64, String)>>>,
+    /// The same for directories.
+    scanned: Rc<RefCell<BTreeMap<(PathBuf, Purpose), DirectoryRequest>>>,
+    memory: Rc<Memory>,
 }
 
 enum Source {
@@ -45,6 +55,38 @@ enum Source {
     Spooled(File),
     /// The copy of an object, by its place among all copies.
     Object(u64),
+    Pack(PackPlan),
+}
+
+/// Content to upload.
+pub enum Upload {
+    Bytes(Vec<u8>),
+    /// A file that is positioned at the content, and the content's size.
+    File(File, u64),
+}
+
+/// The number of files of a directory, if it is at most `room` and a request can list all its entries.
+fn listed_files(directory: &Path, room: usize) -> Option<usize> {
+    let mut count = 0;
+    for entry in std::fs::read_dir(directory).ok()? {
+        let entry = entry.ok()?;
+        entry.file_name().to_str()?;
+        let kind = entry.file_type().ok()?;
+        count += match kind.is_dir() {
+            true => listed_files(&entry.path(), room - count)?,
+            false if kind.is_symlink() && !entry.path().is_file() => return None,
+            false => 1,
+        };
+        room.checked_sub(count)?;
+    }
+    // An empty directory has a mark.
+    Some(count.max(1)).filter(|count| *count <= room)
+}
+
+fn text_of(place: &Path) -> Result<&str, Error> {
+    place
+        .to_str()
+        .ok_or_else(|| Error::usage(format!("the name of the input {} is not UTF-8 text", place.display())))
 }
 
 /// Refuses a pipe: a file is read for its digest, and again for its upload.
@@ -54,24 +96,6 @@ fn must_be_no_pipe(path: &Path) -> Result<(), Error> {
     }
     let error = Error::usage(format!("{} is a pipe, which can be read only once", path.display()));
     Err(error.hint("save its content to a file; only `grey run --stdin` reads a pipe"))
-}
-
-/// Length and digest of a reader's content. Calls `pass_on` with each piece.
-fn digest_of(
-    reader: &mut impl Read,
-    mut pass_on: impl FnMut(&[u8]) -> std::io::Result<()>,
-) -> std::io::Result<(u64, String)> {
-    let (mut digest, mut piece) = (StreamDigest::new(), vec![0; PIECE_BYTES]);
-    loop {
-        let read = reader.read(&mut piece)?;
-        let found = piece.get(..read).unwrap_or_default();
-        if found.is_empty() {
-            let (length, digest) = digest.finish();
-            return Ok((length, digest.to_string()));
-        }
-        digest.update(found);
-        pass_on(found)?;
-    }
 }
 
 /// An unlinked file with the content that `write` writes, positioned at its beginning.
@@ -94,6 +118,48 @@ impl Inputs {
     /// Empty inputs that read objects from this source. The default ones take only local files.
     pub fn with_objects(objects: impl Objects + 'static) -> Inputs {
         Inputs { objects: Some(Rc::new(RefCell::new(objects))), ..Inputs::default() }
+    }
+
+    /// Remembers the digests of files in a directory, and reads those only once that do not change.
+    #[must_use]
+    pub fn remembering_in(self, directory: PathBuf) -> Inputs {
+        Inputs { memory: Rc::new(Memory::open(directory)), ..self }
+    }
+
+    /// Adds a directory as the working directory.
+    pub(crate) fn add_project(&mut self, path: &Path) -> Result<(), Error> {
+        if !path.metadata().map_err(|error| unreadable(path, &error))?.is_dir() {
+            return Err(Error::usage(format!("the project {} is no directory", path.display()))
+                .hint("name the directory around it, or send the file as an input"));
+        }
+        self.add_directory(path, Path::new(""), Purpose::Project)
+    }
+
+    fn add_directory(&mut self, path: &Path, place: &Path, purpose: Purpose) -> Result<(), Error> {
+        let known = self.scanned.borrow().get(&(path.to_owned(), purpose)).cloned();
+        let directory = match known {
+            Some(known) => known,
+            None => {
+                let mut keep = |blob: Blob, part| {
+                    let source = match part {
+                        Part::Pack(plan) => Source::Pack(plan),
+                        Part::File(path) => Source::Path(path),
+                    };
+                    self.sources.insert(blob.digest.to_string(), (source, blob.size_bytes));
+                };
+                let (Summary { digest, files, size_bytes }, index) = match self.is_without_content {
+                    true => (Merkle::default().finish(), Index::default()),
+                    false => scan(path, purpose, &self.memory, &mut keep)?,
+                };
+                let BlobRequest { digest: index_digest, size_bytes: index_size_bytes } =
+                    self.add_bytes(index.encode());
+                let (path, digest) = (String::new(), digest.to_string());
+                DirectoryRequest { path, digest, files, size_bytes, index_digest, index_size_bytes }
+            }
+        };
+        self.scanned.borrow_mut().insert((path.to_owned(), purpose), directory.clone());
+        self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory });
+        Ok(())
     }
 
     /// Gathers files and directories, each under its own name, and standard input, `-` for this process's.
@@ -156,7 +222,8 @@ impl Inputs {
     /// Empty inputs of the same kind.
     pub(crate) fn another(&self) -> Inputs {
         let (is_without_content, objects) = (self.is_without_content, self.objects.clone());
-        Inputs { is_without_content, objects, digests: self.digests.clone(), ..Inputs::default() }
+        let (digests, scanned, memory) = (self.digests.clone(), self.scanned.clone(), self.memory.clone());
+        Inputs { is_without_content, objects, digests, scanned, memory, ..Inputs::default() }
     }
 
     /// Takes a file as standard input.
@@ -215,6 +282,14 @@ impl Inputs {
         if let Some(location) = Location::of(path)? {
             return self.add_objects(&location, place);
         }
+        // Every version takes a list of files, and proofs of earlier runs name the same files.
+        if path.is_dir() && listed_files(path, MAX_FILES.saturating_sub(self.files.len())).is_none() {
+            return self.add_directory(path, place, Purpose::Input);
+        }
+        self.add_listed(path, place)
+    }
+
+    fn add_listed(&mut self, path: &Path, place: &Path) -> Result<(), Error> {
         let facts = path.metadata().map_err(|error| match path.read_link() {
             Ok(target) if error.kind() == std::io::ErrorKind::NotFound => {
                 let (path, target) = (path.display(), target.display());
@@ -231,13 +306,7 @@ impl Inputs {
                 return self.add_file(&mark, false, |inputs| Ok(inputs.add_bytes(Vec::new())));
             }
             for entry in entries {
-                let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
-                if is_link && entry.path().is_dir() {
-                    let shown = entry.path().display().to_string();
-                    return Err(Error::usage(format!("{shown} is a link to a directory"))
-                        .hint("name the entries beside it as inputs, or send the directory as a tree, which keeps links"));
-                }
-                self.add(&entry.path(), &place.join(entry.file_name()))?;
+                self.add_listed(&entry.path(), &place.join(entry.file_name()))?;
             }
             return Ok(());
         }
@@ -259,11 +328,9 @@ impl Inputs {
     ) -> Result<(), Error> {
         if self.files.len() >= MAX_FILES {
             return Err(Error::usage(format!("the task has more than {MAX_FILES} input files"))
-                .hint("pack them into an archive"));
+                .hint("send the directory around them"));
         }
-        let path = place.to_str().ok_or_else(|| {
-            Error::usage(format!("the name of the input {} is not UTF-8 text", place.display()))
-        })?;
+        let path = text_of(place)?;
         let BlobRequest { digest, size_bytes } = content(self)?;
         self.files.push(InputRequest { path: path.to_owned(), digest, size_bytes, executable });
         Ok(())
@@ -286,13 +353,15 @@ impl Inputs {
 
     fn add_source(&mut self, path: &Path) -> Result<(u64, String), Error> {
         must_be_no_pipe(path)?;
-        let mut file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        let facts =
+            File::open(path).and_then(|file| file.metadata()).map_err(|error| unreadable(path, &error))?;
         let (length, digest) = match self.digests.borrow_mut().entry(path.to_owned()) {
             _ if self.is_without_content => (0, Digest::of(path.as_os_str().as_encoded_bytes()).to_string()),
             Entry::Occupied(known) => known.get().clone(),
-            Entry::Vacant(new) => new
-                .insert(digest_of(&mut file, |_| Ok(())).map_err(|error| unreadable(path, &error))?)
-                .clone(),
+            Entry::Vacant(new) => {
+                let Blob { digest, size_bytes } = blob_of(path, &facts, &self.memory)?;
+                new.insert((size_bytes, digest.to_string())).clone()
+            }
         };
         self.sources.insert(digest.clone(), (Source::Path(path.to_path_buf()), length));
         Ok((length, digest))
@@ -302,7 +371,9 @@ impl Inputs {
     pub(crate) fn differ(&self, left: &InputRequest, right: &InputRequest) -> bool {
         let content = |file: &InputRequest| match self.sources.get(&file.digest) {
             _ if !self.is_without_content => Some(file.digest.clone()),
-            Some((Source::Path(path), _)) => Some(digest_of(&mut File::open(path).ok()?, |_| Ok(())).ok()?.1),
+            Some((Source::Path(path), _)) => {
+                Some(digest_of(&mut File::open(path).ok()?, |_| Ok(())).ok()?.1.to_string())
+            }
             _ => None,
         };
         left.digest != right.digest
@@ -326,6 +397,7 @@ impl Inputs {
             .and_then(|()| digest_of(&mut file, |_| Ok(())))
             .and_then(|read| file.rewind().map(|()| read))
             .map_err(|error| Error::io("read the temporary archive of", path.display(), &error))?;
+        let digest = digest.to_string();
         self.sources.insert(digest.clone(), (Source::Spooled(file), size_bytes));
         Ok(BlobRequest { digest, size_bytes })
     }
@@ -341,12 +413,12 @@ impl Inputs {
 
     /// Copies standard input to an unlinked file: it can be read only once, and the request needs its digest first.
     fn spool(&mut self, mut stdin: impl Read) -> Result<(), Error> {
-        let mut copied = (0, String::new());
+        let mut copied = (0, Digest::ZERO);
         let file = unnamed(|file| {
             copied = digest_of(&mut stdin, |piece| file.write_all(piece))?;
             Ok(())
         })?;
-        let (length, digest) = copied;
+        let (length, digest) = (copied.0, copied.1.to_string());
         self.stdin = Some(BlobRequest { digest: digest.clone(), size_bytes: length });
         self.sources.insert(digest, (Source::Spooled(file), length));
         Ok(())
@@ -361,6 +433,16 @@ impl Inputs {
         }
     }
 
+    /// Whether any task has a directory that is not a list of files.
+    pub fn has_directories(&self) -> bool {
+        !self.scanned.borrow().is_empty()
+    }
+
+    /// Whether any content is the copy of an object.
+    pub fn has_objects(&self) -> bool {
+        self.sources.values().any(|(source, _)| matches!(source, Source::Object(_)))
+    }
+
     /// The digests of all content.
     pub fn digests(&self) -> impl Iterator<Item = &String> {
         self.sources.keys()
@@ -371,11 +453,12 @@ impl Inputs {
         Some(self.sources.get(digest)?.1)
     }
 
-    /// A file that is positioned at the content with this digest, and the size of the content.
-    pub fn open(&self, digest: &str) -> Result<Option<(File, u64)>, Error> {
+    /// The content with this digest.
+    pub fn open(&self, digest: &str) -> Result<Option<Upload>, Error> {
         let Some((source, size_bytes)) = self.sources.get(digest) else { return Ok(None) };
         let file = match source {
-            Source::Bytes(bytes) => unnamed(|file| file.write_all(bytes))?,
+            Source::Bytes(bytes) => return Ok(Some(Upload::Bytes(bytes.clone()))),
+            Source::Pack(plan) => return Ok(Some(Upload::Bytes(plan.read(|_| {})?))),
             Source::Path(path) => File::open(path).map_err(|error| unreadable(path, &error))?,
             Source::Object(offset) => {
                 let file = self.objects()?.at(*offset);
@@ -386,7 +469,7 @@ impl Inputs {
                 copy.map_err(|error| Error::io("read", "standard input", &error))?
             }
         };
-        Ok(Some((file, *size_bytes)))
+        Ok(Some(Upload::File(file, *size_bytes)))
     }
 
     fn objects(&self) -> Result<RefMut<'_, dyn Objects + 'static>, Error> {

@@ -2,11 +2,15 @@
 
 mod archives;
 mod content;
+mod directories;
+mod memory;
 pub(crate) mod objects;
 pub(crate) mod platform;
 pub(crate) mod reading;
+mod walk;
 
-pub use content::Inputs;
+pub use content::{Inputs, Upload};
+pub use directories::summary_of_results;
 pub use objects::{Location, ObjectCopy, Objects, is_object};
 pub use platform::{identity, is_executable, is_pipe, private};
 pub use reading::{read_all, read_bounded};

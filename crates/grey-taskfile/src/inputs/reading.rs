@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use crate::error::{Error, Fault};
+use grey_proof::{Digest, StreamDigest};
 
 pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error { fault: Fault::Usage, ..Error::io("read", path.display(), error) }
@@ -24,4 +25,23 @@ pub fn read_all(path: &Path, opened: io::Result<impl Read>, limit_bytes: u64) ->
         return Err(Error::usage(format!("{} is larger than {limit_bytes} bytes", path.display())));
     }
     Ok(bytes)
+}
+
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Length and digest of a reader's content. Calls `pass_on` with each piece.
+pub(super) fn digest_of(
+    reader: &mut impl Read,
+    mut pass_on: impl FnMut(&[u8]) -> std::io::Result<()>,
+) -> std::io::Result<(u64, Digest)> {
+    let (mut digest, mut piece) = (StreamDigest::new(), vec![0; PIECE_BYTES]);
+    loop {
+        let read = reader.read(&mut piece)?;
+        let found = piece.get(..read).unwrap_or_default();
+        if found.is_empty() {
+            return Ok(digest.finish());
+        }
+        digest.update(found);
+        pass_on(found)?;
+    }
 }

@@ -75,6 +75,8 @@ struct Entry {
     stdin: Option<String>,
     #[serde(default)]
     outputs: Vec<String>,
+    #[serde(default)]
+    optional_outputs: Vec<String>,
     #[serde(flatten)]
     options: Options,
 }
@@ -272,6 +274,11 @@ impl<'a> Builder<'a> {
             }
         }
         let mut options = options::with_defaults(entry.options, defaults);
+        if let Some(project) = options.remove("project").as_ref().and_then(Value::as_str)
+            && let Err(error) = inputs.add_project(&self.directory.join(project))
+        {
+            self.problems.note(&at(position, &["project".into()]), said(error));
+        }
         let (image, trees) = (options.remove("image"), options.remove("trees"));
         let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
         let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
@@ -279,7 +286,8 @@ impl<'a> Builder<'a> {
             Some(TreeRequest { path: path.clone(), digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
-        if entry.each.is_none() && inputs_from.is_empty() && trees.is_empty() {
+        if entry.each.is_none() && inputs_from.is_empty() && trees.is_empty() && inputs.directories.is_empty()
+        {
             self.note_unsent_program(&entry.command, &inputs);
         }
         let notes = &mut self.prepared.notes;
@@ -294,6 +302,8 @@ impl<'a> Builder<'a> {
             count: entry.count,
             after: entry.after,
             outputs: entry.outputs,
+            optional_outputs: entry.optional_outputs,
+            directories: inputs.directories.clone(),
             stdin: inputs.stdin.clone(),
             inputs: inputs.files.clone(),
             inputs_from,

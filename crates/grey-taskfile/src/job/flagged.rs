@@ -83,6 +83,8 @@ impl FlaggedTask {
         let mut task = options::request(keys).map_err(Error::usage)?;
         inputs.gather(self.paths("inputs"), self.paths("stdin").next())?;
         (task.inputs, task.stdin) = (inputs.files.clone(), inputs.stdin.clone());
+        self.paths("project").try_for_each(|project| inputs.add_project(project))?;
+        task.directories.clone_from(&inputs.directories);
         let image = self.paths("image").next();
         task.image = image.map(|image| inputs.add_image(image, &image.display().to_string())).transpose()?;
         for (path, file) in trees.iter().filter_map(Json::as_object).flatten() {
@@ -158,6 +160,7 @@ mod tests {
     /// A valid value of a flag. A new flag of a plain form needs no line here.
     fn example(flag: &TaskFlag, file: &str) -> String {
         match (flag.long(), &flag.field.shape) {
+            ("project", _) => format!("{file}.d"),
             _ if flag.takes_path() => file.to_owned(),
             ("tree", _) => format!("/opt/env={file}"),
             ("executor", _) => "process".to_owned(),
@@ -174,6 +177,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (file, saved) = (directory.path().join("data.tar"), directory.path().join("job.toml"));
         std::fs::write(&file, "content").unwrap();
+        std::fs::create_dir(directory.path().join("data.tar.d")).unwrap();
         let command = ["echo".to_owned(), "a \"b\"\n\u{7f}".to_owned()];
         for flag in task_flags() {
             let task = flagged(&[(flag.long(), &example(&flag, file.to_str().unwrap()))]);

@@ -76,7 +76,7 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
 pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
     let mut without: BTreeSet<&str> =
         tasks.iter().flat_map(|task| &task.inputs_from).map(|input| input.task.as_str()).collect();
-    for task in tasks.iter().filter(|task| !task.outputs.is_empty()) {
+    for task in tasks.iter().filter(|task| !task.outputs.is_empty() || !task.optional_outputs.is_empty()) {
         without.remove(task.name.as_deref().unwrap_or_default());
     }
     let outputs = written(format, "outputs", &json!(["*"]));

@@ -69,7 +69,7 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
                 request.remove(name);
                 request.extend(range(&mut reader, node, field).into_iter().flatten());
             }
-            Some(_) if ["inputs", "stdin", "image", "trees"].contains(&name) => {}
+            Some(_) if ["inputs", "stdin", "image", "trees", "project"].contains(&name) => {}
             Some(field) => {
                 request.remove(name);
                 let value = reader.read_key(name, node, &field.shape);
@@ -139,9 +139,9 @@ mod tests {
 
     #[test]
     fn line_of_the_api_stays_as_it_is() {
-        let renamed = TASK.fields().filter(|field| field.api != field.name);
+        let renamed = TASK.fields().filter(|field| field.api != field.name && field.name != "project");
         let keys: String = renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
-        let keys = keys + r#""first_item":null,"inputs_from":[]"#;
+        let keys = keys + r#""first_item":null,"inputs_from":[],"directories":[]"#;
         for line in [r#"{ "command": ["x"], "timeout_ms": 10 }"#, &format!("{{{keys}}}"), ""] {
             assert_eq!(translated(line), Ok(None), "{line}");
         }

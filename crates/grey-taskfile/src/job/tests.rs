@@ -504,12 +504,17 @@ fn text_from_a_word_processor_is_refused_with_the_cause() {
 }
 
 #[test]
-fn broken_link_below_an_input_is_named() {
+fn broken_link_is_refused_as_an_input_and_stays_a_link_below_one() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("data")).unwrap();
     std::os::unix::fs::symlink("gone.csv", directory.path().join("data/link.csv")).unwrap();
     let text = "version: 1\ntask: { command: [x], inputs: data }\n";
-    let message = prepared(directory.path(), "job.yaml", text).err().unwrap().message;
+    assert_eq!(
+        prepared(directory.path(), "job.yaml", text).unwrap().request.tasks[0].directories[0].files,
+        1
+    );
+    let message =
+        prepared(directory.path(), "job.yaml", &text.replace("data", "data/link.csv")).err().unwrap().message;
     assert!(message.contains("link.csv is a link to gone.csv, which does not exist"), "{message}");
 }
 

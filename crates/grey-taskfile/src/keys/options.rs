@@ -147,6 +147,14 @@ pub static OPTIONS: &[Field] = &[
              operator declares it. It demands the sandbox level `full`",
     )),
     field(
+        "project",
+        "A directory whose files fill the working directory, without `.git` and what `.gitignore` and \
+         `.greyignore` name.",
+        Shape::Text(&ANY),
+    )
+    .api("directories")
+    .flag(flag("project", "DIR", FILES).form(Form::Path)),
+    field(
         "image",
         "File with a container image, as `docker save` writes it. The task sees its files instead of the \
          worker's programs.",

@@ -173,13 +173,24 @@ pub static TASK: Table = Table {
             ),
             field(
                 "outputs",
-                "Patterns of files below `$GREY_OUT` to keep.",
+                "Patterns of files to keep: below `$GREY_OUT`, or else new and changed ones of the working \
+                 directory.",
                 Shape::List(&RELATIVE_PATH, 0, limits::OUTPUT_PATTERNS),
             )
             .flag(
                 flag("out", "PATTERN", RESULTS)
                     .form(Form::Own(output_pattern))
-                    .help("Files to keep, relative to $GREY_OUT"),
+                    .help("Files to keep, relative to $GREY_OUT or to the working directory"),
+            ),
+            field(
+                "optional_outputs",
+                "Patterns like those of `outputs` that need no match.",
+                Shape::List(&RELATIVE_PATH, 0, limits::OUTPUT_PATTERNS),
+            )
+            .flag(
+                flag("optional-out", "PATTERN", RESULTS)
+                    .form(Form::Own(output_pattern))
+                    .help("Files to keep if there are any"),
             ),
         ],
         OPTIONS,

@@ -18,6 +18,7 @@ use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
 use crate::cli::system::{bytes_of, is_executable, path_of_descriptor, private};
 use crate::cli::units;
+use grey_directory::Summary;
 
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;
@@ -66,8 +67,20 @@ fn own_path(proof: &Path, results: Option<&Path>) -> Option<Vec<u8>> {
     proof.strip_prefix(results).ok().map(bytes_of)
 }
 
+/// The path of the only signed file of a result with more files than it lists.
+const WHOLE_DIRECTORY: &[u8] = b".";
+
 /// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
 fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, CliError> {
+    if signed.contains(WHOLE_DIRECTORY) {
+        let Summary { digest, size_bytes, .. } = grey_taskfile::inputs::summary_of_results(directory)?;
+        return Ok(vec![EvidenceFile {
+            path: WHOLE_DIRECTORY.to_vec(),
+            executable: false,
+            size_bytes,
+            digest,
+        }]);
+    }
     let mut files = Vec::new();
     let mut folders = vec![directory.to_path_buf()];
     let relative = |path: &Path| bytes_of(path.strip_prefix(directory).unwrap_or(path));

@@ -26,6 +26,7 @@ use crate::cli::output::{Output, harmless, is_stopping};
 use crate::cli::random::fresh_key;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::live_output::LiveOutput;
+use crate::cli::results::task_results::keep_changes_of_project;
 use crate::cli::results::task_results::{save_outputs, save_proof};
 use crate::cli::system::{has_unread_input, runtime};
 
@@ -52,7 +53,10 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     let mut gather = || flags.request(&arguments.command, &mut inputs);
     // Progress would overwrite the text that a person types.
     let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
-    let asked = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    let mut asked = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
+    if results.is_some() {
+        keep_changes_of_project(&mut asked);
+    }
     let runtime = runtime()?;
     let ran = runtime.block_on(async {
         let client = connect(target, output).await?;
@@ -310,13 +314,14 @@ async fn finish(
     // A failure here must not cost the summary and the proof.
     let mut saved = Ok(());
     if let Some(results) = results {
+        let count = result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files);
         let fetching = output.during("fetching the output files", save_outputs(client, result, results));
-        saved = fetching
-            .await
-            .map(|()| output.note(&format!("{} output file(s) in {results}", result.files.len())));
+        saved = fetching.await.map(|()| output.note(&format!("{count} output file(s) in {results}")));
     }
     summarise(result, output);
-    if let Some(advice) = advice(&arguments.command, &asked.inputs, result) {
+    if let Some(advice) =
+        advice(&arguments.command, &asked.inputs, result).filter(|_| asked.directories.is_empty())
+    {
         output.note(&harmless(&advice));
     }
     if asked.stdin.is_none()

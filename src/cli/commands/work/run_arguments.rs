@@ -17,6 +17,7 @@ Examples:
   grey run echo hello
   grey run --timeout 30s --cpu 500m --memory 256MiB -- ./simulate --steps 1000
   grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
+  grey run --project . --results out -- python3 train.py
   grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
   grey run --in s3://bucket/data.csv -- wc -l data.csv
   grey run --image app.tar -- python3 -c 'print(1)'
@@ -35,11 +36,12 @@ output that was already printed is skipped. If the new output differs, a termina
 pipe or file ends with status 125. `--buffered` prints only the output of the last attempt, at its end.
 
 Ctrl-C and SIGTERM cancel the task.")]
+#[command(group = clap::ArgGroup::new("kept").args(["out", "optional-out", "project"]).multiple(true))]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,
-    /// Directory or s3:// prefix for the kept files
-    #[arg(long, value_name = "DIR", requires = "out", help_heading = RESULTS_SUBJECT)]
+    /// Directory or s3:// prefix for the kept files; with --project and no --out, for all new and changed files
+    #[arg(long, value_name = "DIR", requires = "kept", help_heading = RESULTS_SUBJECT)]
     pub results: Option<PathBuf>,
     /// File for the signed proof
     #[arg(long, value_name = "FILE", help_heading = RESULTS_SUBJECT)]

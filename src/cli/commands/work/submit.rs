@@ -20,6 +20,7 @@ use crate::cli::output::Output;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
+use crate::cli::results::task_results::keep_changes_of_project;
 use crate::cli::system::{interrupts, runtime};
 use crate::cli::units;
 
@@ -190,6 +191,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     prepared.notes.iter().for_each(|note| output.note(note));
     if prepared.request.tasks.is_empty() {
         return nothing(arguments, output);
+    }
+    if arguments.results.is_some() {
+        prepared.request.tasks.iter_mut().for_each(keep_changes_of_project);
     }
     let tenant = &mut prepared.request.tenant;
     *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());

@@ -184,6 +184,10 @@ pub fn result_text(result: &TaskResult) -> String {
     if !result.message.is_empty() {
         text.push_str(&format!("message   {}\n", harmless(&result.message)));
     }
+    if let Some(directory) = &result.directory {
+        let (files, size) = (directory.files, units::shown_size(directory.size_bytes));
+        text.push_str(&format!("files     {files} ({size}, directory {})\n", directory.digest));
+    }
     for file in &result.files {
         let size = units::shown_size(file.size_bytes);
         text.push_str(&format!("file      {} ({size}, sha256 {})\n", harmless(&file.path), file.digest));

@@ -11,11 +11,19 @@ use tokio::runtime::Runtime;
 
 use super::bucket::Bucket;
 use crate::cli::error::CliError;
+use crate::cli::system::home;
 use crate::cli::system::runtime;
+use std::path::PathBuf;
 
 /// Empty inputs that can take objects.
 pub fn with_objects() -> Inputs {
-    Inputs::with_objects(ObjectInputs::default())
+    let inputs = Inputs::with_objects(ObjectInputs::default());
+    let given =
+        std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|directory| directory.is_absolute());
+    match given.or_else(|| Some(home()?.join(".cache"))) {
+        Some(cache) => inputs.remembering_in(cache.join("grey/digests")),
+        None => inputs,
+    }
 }
 
 /// Objects that a command has read.

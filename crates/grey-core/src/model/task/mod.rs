@@ -2,6 +2,7 @@
 
 mod array_part;
 mod constraint;
+mod directories;
 mod flow;
 mod job_options;
 mod mounts;
@@ -14,6 +15,7 @@ mod trees;
 
 pub use array_part::*;
 pub use constraint::*;
+pub use directories::*;
 pub use flow::*;
 pub use job_options::*;
 pub use mounts::*;

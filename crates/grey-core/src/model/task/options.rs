@@ -9,6 +9,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::array_part::ArrayPart;
+use super::directories::InputDirectory;
 use super::job_options::{AfterJob, JobWebhook};
 use super::mounts::TaskMounts;
 use super::sandbox::TaskLimits;
@@ -17,9 +18,9 @@ use super::spec::TaskSpec;
 use super::trees::TaskTree;
 use crate::model::ids::JobId;
 use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
-    NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL,
-    USAGE_LEVEL, VERIFICATION_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL,
+    MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL,
+    TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -91,10 +92,16 @@ task_options! {
         host_network: () = 14, since NETWORK_LEVEL;
         /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
         array_part: ArrayPart = 20, since ARRAY_PART_LEVEL;
+        /// Directories for the working directory.
+        directories: Vec<InputDirectory> = 22, since DIRECTORY_LEVEL;
+        /// Patterns of output files that need no match.
+        optional_outputs: Vec<String> = 23, since DIRECTORY_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
         sized_pools: () = 256, since USAGE_LEVEL;
+        /// The cluster takes a directory in place of more output files than a result lists.
+        large_outputs: () = 257, since DIRECTORY_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
@@ -215,7 +222,12 @@ impl TaskOptions {
             // No environment variable can have this name, so nothing else leads to the same key.
             (format!("GREY_MOUNT={}", mount.name), format!("{mode} {place}"))
         });
-        stated.chain(self.trees.iter().flatten().map(TaskTree::stated)).collect()
+        let optional = self.optional_outputs.iter().flatten();
+        stated
+            .chain(self.trees.iter().flatten().map(TaskTree::stated))
+            .chain(self.directories.iter().flatten().map(InputDirectory::stated))
+            .chain(optional.map(|pattern| (format!("GREY_OPTIONAL_OUTPUT={pattern}"), String::new())))
+            .collect()
     }
 }
 

@@ -179,10 +179,16 @@ impl TaskSpec {
         self.resources.fits(&other.resources) && self.is_of_same_kind(other)
     }
 
-    /// The blobs of its standard input, its input files and its trees.
+    /// The blobs of its standard input, its input files and its trees, and the indexes of its directories.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
-        self.stdin.into_iter().chain(self.inputs.iter().map(|input| input.blob)).chain(trees)
+        let files = self.inputs.iter().map(|input| input.blob);
+        self.stdin.into_iter().chain(files).chain(trees).chain(self.indexes())
+    }
+
+    /// The blobs that list the content of its directories.
+    pub fn indexes(&self) -> impl Iterator<Item = BlobReference> + '_ {
+        self.options.directories.iter().flatten().map(|directory| directory.content.index)
     }
 
     /// The position of a task in its array. `group` is the first task of its group.

@@ -136,7 +136,7 @@ fn small(attempt: &Attempt, bytes: &mut usize) -> Option<SmallContent> {
             *bytes = bytes.saturating_add(inline.len());
             Some(STANDARD.encode(inline))
         }
-        Content::Blob(_) => None,
+        Content::Blob(_) | Content::Directory(_) => None,
     };
     let (stdout, stderr) = (text(&result.stdout), text(&result.stderr));
     // Paths that are not UTF-8 can have the same text, and 1 key would stand for different files.

@@ -3,6 +3,7 @@
 pub(crate) mod ended;
 pub(crate) mod exec;
 pub(crate) mod logs;
+pub(crate) mod outputs;
 pub(crate) mod usage;
 pub(crate) mod verification;
 
@@ -168,6 +169,13 @@ pub(super) async fn serve(
         Content::Inline(bytes) => {
             let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
             Ok(typed(MEDIA_TYPE, Bytes::copy_from_slice(bytes.get(from..).unwrap_or_default())))
+        }
+        Content::Directory(_) => {
+            let problem = Problem::new(
+                ErrorCode::NotFound,
+                format!("the output files of task {} are too many to list", facts.task),
+            );
+            Err(Refusal(problem.hint("GET /v1/tasks/{id}/outputs has them as an archive")))
         }
         // The file may stay for longer, for example if an upload has promised it to another client.
         Content::Blob(_) if has_expired(node, facts, class) => {

@@ -1,0 +1,177 @@
+//! Places the inputs of an attempt into its working directory.
+
+pub(crate) mod baseline;
+pub(crate) mod overlay;
+mod placer;
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+use grey_agent::Execution;
+use grey_core::{DirectoryReference, InputDirectory};
+use grey_directory::{Blob, DirectoryError, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of};
+
+use crate::directory::AttemptDirectory;
+use overlay::Layers;
+use placer::Placer;
+
+/// An overlay costs a mount, and slows the task's own file operations a little. Fewer bytes are copied.
+const SHARED_FROM_BYTES: u64 = 32 << 20;
+/// Directories whose digest is remembered as right.
+const MAX_CHECKED: usize = 1_024;
+
+/// The reason why an attempt's inputs are not in place.
+#[derive(Debug)]
+pub(crate) enum NotPlaced {
+    /// The inputs are at fault, so another attempt would fail, too.
+    Refused(String),
+    /// The worker has failed, at the input with this path if there is one.
+    Failed(Option<String>, io::Error),
+    /// The attempt was stopped meanwhile.
+    Stopped,
+}
+
+impl From<io::Error> for NotPlaced {
+    fn from(error: io::Error) -> NotPlaced {
+        NotPlaced::Failed(None, error)
+    }
+}
+
+impl NotPlaced {
+    fn at(self, path: &str) -> NotPlaced {
+        match self {
+            NotPlaced::Failed(_, error) => NotPlaced::Failed(Some(path.to_owned()), error),
+            other => other,
+        }
+    }
+}
+
+/// The facts about an attempt that decide how its inputs are placed.
+pub(crate) struct Placement<'a> {
+    /// The owner of the files, unless it is Grey's user.
+    pub(crate) user: Option<u32>,
+    /// Whether its guard can mount an overlay, if the file system supports one.
+    pub(crate) may_mount: bool,
+    pub(crate) is_stopped: &'a dyn Fn() -> bool,
+}
+
+/// The knowledge about inputs that all attempts share.
+#[derive(Default)]
+pub(crate) struct Inputs {
+    has_overlays: OnceLock<bool>,
+    checked: Mutex<VecDeque<DirectoryReference>>,
+}
+
+fn source(execution: &Execution, blob: Blob) -> Result<&Path, NotPlaced> {
+    let refusal = || NotPlaced::Refused(format!("the index of a directory lacks its blob {}", blob.digest));
+    let path = execution.blobs.get(&blob.digest).ok_or_else(refusal)?;
+    if path.metadata()?.len() == blob.size_bytes { Ok(path) } else { Err(refusal()) }
+}
+
+fn index_of(execution: &Execution, directory: &InputDirectory) -> Result<Index, NotPlaced> {
+    let index = directory.content.index;
+    let bytes =
+        std::fs::read(source(execution, Blob { digest: index.digest, size_bytes: index.size_bytes })?)?;
+    Index::decode(&bytes).map_err(refused(directory))
+}
+
+fn refused(directory: &InputDirectory) -> impl Fn(DirectoryError) -> NotPlaced {
+    let name = if directory.is_project() {
+        "the project".to_owned()
+    } else {
+        format!("the input `{}`", directory.path)
+    };
+    move |error| NotPlaced::Refused(format!("{name} cannot be used: {error}"))
+}
+
+impl Inputs {
+    /// Places all files and directories. Two inputs cannot have the same path, but each replaces a file of the project.
+    pub(crate) fn place(
+        &self,
+        execution: &Execution,
+        attempt: &AttemptDirectory,
+        placement: &Placement<'_>,
+    ) -> Result<(), NotPlaced> {
+        let files = &execution.spec.inputs;
+        let directories = execution.spec.options.directories.iter().flatten();
+        let directories = directories.map(|directory| Ok((directory, index_of(execution, directory)?)));
+        let mut directories = directories.collect::<Result<Vec<_>, NotPlaced>>()?;
+        if files.is_empty() && directories.is_empty() {
+            return Ok(());
+        }
+        if files.len() != execution.inputs.len() {
+            return Err(io::Error::other("the input files do not match the task").into());
+        }
+        directories.sort_by_key(|(directory, _)| directory.is_project());
+        let sizes = directories.iter().flat_map(|(_, index)| &index.files).map(|blob| blob.size_bytes);
+        let sizes = sizes.chain(files.iter().map(|file| file.blob.size_bytes));
+        let large_bytes =
+            sizes.filter(|size_bytes| *size_bytes >= LARGE_FILE_BYTES).fold(0, u64::saturating_add);
+        let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
+        let mut placer = Placer::new(attempt, placement, shares.then(|| Layers::of(&attempt.path)), files)?;
+        for (file, source) in files.iter().zip(&execution.inputs) {
+            placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
+        }
+        for (directory, index) in &directories {
+            self.place_directory(execution, directory, index, &mut placer)?;
+        }
+        Ok(placer.finish()?)
+    }
+
+    fn has_overlays(&self, attempt: &AttemptDirectory) -> bool {
+        if let Some(known) = self.has_overlays.get() {
+            return *known;
+        }
+        match overlay::probe(&attempt.path) {
+            Ok(()) => *self.has_overlays.get_or_init(|| true),
+            // The next attempt tries again.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => false,
+            Err(error) => *self.has_overlays.get_or_init(|| {
+                tracing::info!(%error, "this machine has no overlays, so each attempt gets copies of large inputs");
+                false
+            }),
+        }
+    }
+
+    fn place_directory(
+        &self,
+        execution: &Execution,
+        directory: &InputDirectory,
+        index: &Index,
+        placer: &mut Placer<'_>,
+    ) -> Result<(), NotPlaced> {
+        let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let (content, refused) = (directory.content, refused(directory));
+        // Proofs name the directory by this digest, and only its sender has computed it so far.
+        let mut merkle = (!checked().contains(&content)).then(Merkle::default);
+        let mut order = Order::default();
+        let wrong = || refused(DirectoryError::Malformed("digest or size"));
+        placer.begin(directory)?;
+        for pack in &index.packs {
+            for entry in entries_of(&std::fs::read(source(execution, *pack)?)?) {
+                let entry = entry.map_err(&refused)?;
+                order.add(&entry).map_err(&refused)?;
+                merkle.iter_mut().try_for_each(|merkle| merkle.add(&entry)).map_err(&refused)?;
+                if order.size_bytes() > content.size_bytes {
+                    return Err(wrong());
+                }
+                placer.entry(directory, &entry, |blob| match index.files.contains(&blob) {
+                    true => source(execution, blob),
+                    false => Err(refused(DirectoryError::Malformed("index"))),
+                })?;
+            }
+        }
+        if let Some(merkle) = merkle {
+            let DirectoryReference { digest, files, size_bytes, .. } = content;
+            if merkle.finish() != (Summary { digest, files, size_bytes }) {
+                return Err(wrong());
+            }
+            let mut checked = checked();
+            checked.push_front(content);
+            checked.truncate(MAX_CHECKED);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,208 @@
+//! Creates the files, directories and links of inputs. No path passes through a link.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use grey_core::{InputDirectory, InputFile};
+use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
+use grey_proof::{DIRECTORY_MARK, Digest};
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid};
+use rustix::io::Errno;
+
+use super::baseline::Baseline;
+use super::overlay::Layers;
+use super::{NotPlaced, Placement};
+use crate::directory::{AttemptDirectory, OPEN_DIRECTORY, WORK};
+
+/// Bytes that are copied between 2 checks for a stop.
+const COPY_BYTES: u64 = 16 << 20;
+
+/// The content of a file.
+#[derive(Clone, Copy)]
+enum Content<'a> {
+    Bytes(&'a [u8]),
+    /// A blob, and its place on this machine.
+    Stored(Blob, &'a Path),
+}
+
+pub(super) struct Placer<'a> {
+    attempt: &'a AttemptDirectory,
+    work: OwnedFd,
+    placement: &'a Placement<'a>,
+    /// The place of shared files; `None` if all are copied.
+    layers: Option<Layers>,
+    listed: BTreeMap<&'a [u8], Digest>,
+    baseline: Baseline,
+    /// A directory of the project that another input has replaced, with its final `/`.
+    replaced: Option<Vec<u8>>,
+}
+
+fn failure(path: &[u8], error: Errno) -> NotPlaced {
+    let path = String::from_utf8_lossy(path);
+    match error {
+        Errno::EXIST => NotPlaced::Refused(format!("two inputs have the path `{path}`")),
+        Errno::NAMETOOLONG => {
+            NotPlaced::Refused(format!("the input `{path}` cannot be placed: {}", io::Error::from(error)))
+        }
+        _ => io::Error::from(error).into(),
+    }
+}
+
+impl<'a> Placer<'a> {
+    pub(super) fn new(
+        attempt: &'a AttemptDirectory,
+        placement: &'a Placement<'a>,
+        layers: Option<Layers>,
+        listed: &'a [InputFile],
+    ) -> io::Result<Placer<'a>> {
+        Ok(Placer {
+            attempt,
+            work: rustix::fs::openat(attempt.descriptor(), WORK, OPEN_DIRECTORY, Mode::empty())?,
+            placement,
+            layers,
+            listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
+            baseline: Baseline::new(),
+            replaced: None,
+        })
+    }
+
+    pub(super) fn listed(&mut self, file: &InputFile, source: &Path) -> Result<(), NotPlaced> {
+        let (parent, name) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
+        if file.path.split('/').any(|name| matches!(name, "" | "." | "..")) {
+            return Err(io::Error::other("its path leads out of the working directory").into());
+        }
+        self.directories(parent)?;
+        if name == DIRECTORY_MARK && file.blob.size_bytes == 0 {
+            return Ok(());
+        }
+        let blob = Blob { digest: file.blob.digest, size_bytes: file.blob.size_bytes };
+        self.file(file.path.as_bytes(), file.executable, Content::Stored(blob, source))?
+            .map_err(|error| failure(file.path.as_bytes(), error))
+    }
+
+    pub(super) fn begin(&mut self, directory: &InputDirectory) -> Result<(), NotPlaced> {
+        self.directories(&directory.path)
+    }
+
+    /// Places an entry whose directory is in place.
+    pub(super) fn entry<'s>(
+        &mut self,
+        of: &InputDirectory,
+        entry: &Entry<'_>,
+        source: impl FnOnce(Blob) -> Result<&'s Path, NotPlaced>,
+    ) -> Result<(), NotPlaced> {
+        let separator: &[u8] = if of.is_project() { b"" } else { b"/" };
+        let path = [of.path.as_bytes(), separator, entry.path].concat();
+        if self.replaced.as_ref().is_some_and(|replaced| path.starts_with(replaced)) {
+            return Ok(());
+        }
+        let placed = match entry.kind {
+            Kind::Directory => self.directory(&path),
+            Kind::Link(target) => {
+                rustix::fs::symlinkat(target, &self.work, &path).and_then(|()| self.adopt(&path))
+            }
+            Kind::Small { executable, bytes } => self.file(&path, executable, Content::Bytes(bytes))?,
+            Kind::Named { executable, blob } => {
+                self.file(&path, executable, Content::Stored(blob, source(blob)?))?
+            }
+        };
+        // The item of an array can be a file of a directory that the task also gets.
+        let is_listed = |digest: Digest| self.listed.get(&path[..]) == Some(&digest);
+        match (placed, entry.kind) {
+            (Err(Errno::EXIST), _) if of.is_project() => self.replaced = Some([&path[..], b"/"].concat()),
+            (Err(Errno::EXIST), Kind::Small { bytes, .. }) if is_listed(Digest::of(bytes)) => {}
+            (Err(Errno::EXIST), Kind::Named { blob, .. }) if is_listed(blob.digest) => {}
+            (placed, _) => placed.map_err(|error| failure(&path, error))?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> io::Result<()> {
+        self.baseline.write(self.attempt)
+    }
+
+    /// Creates a directory with those above it.
+    fn directories(&mut self, path: &str) -> Result<(), NotPlaced> {
+        let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
+        for above in ends.filter_map(|end| path.get(..end)).filter(|above| !above.is_empty()) {
+            self.directory(above.as_bytes()).map_err(|error| failure(above.as_bytes(), error))?;
+        }
+        Ok(())
+    }
+
+    /// Creates a directory, unless it is there.
+    fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
+        match rustix::fs::mkdirat(&self.work, path, Mode::RWXU) {
+            Err(Errno::EXIST) => {
+                let found = rustix::fs::statat(&self.work, path, AtFlags::SYMLINK_NOFOLLOW)?;
+                if FileType::from_raw_mode(found.st_mode).is_dir() { Ok(()) } else { Err(Errno::EXIST) }
+            }
+            created => created.and_then(|()| self.adopt(path)),
+        }
+    }
+
+    fn owner(&self) -> Option<(Option<Uid>, Option<Gid>)> {
+        self.placement.user.map(|user| (Some(Uid::from_raw(user)), Some(Gid::from_raw(user))))
+    }
+
+    /// Gives a new directory or link to the task's user, and notes it.
+    fn adopt(&mut self, path: &[u8]) -> rustix::io::Result<()> {
+        if let Some((user, group)) = self.owner() {
+            rustix::fs::chownat(&self.work, path, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        self.baseline.add(path, &rustix::fs::statat(&self.work, path, AtFlags::SYMLINK_NOFOLLOW)?);
+        Ok(())
+    }
+
+    /// The inner error is that of the file's name.
+    fn file(
+        &mut self,
+        path: &[u8],
+        executable: bool,
+        content: Content<'_>,
+    ) -> Result<rustix::io::Result<()>, NotPlaced> {
+        if (self.placement.is_stopped)() {
+            return Err(NotPlaced::Stopped);
+        }
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mode = if executable { Mode::RWXU } else { Mode::RUSR | Mode::WUSR };
+        let mut file = match rustix::fs::openat(&self.work, path, flags, mode) {
+            Ok(file) => File::from(file),
+            Err(error) => return Ok(Err(error)),
+        };
+        match content {
+            Content::Bytes(bytes) => file.write_all(bytes)?,
+            Content::Stored(blob, source) => self.fill(&mut file, blob, source)?,
+        }
+        if let Some((user, group)) = self.owner() {
+            rustix::fs::fchown(&file, user, group).map_err(io::Error::from)?;
+        }
+        file.set_modified(self.baseline.time())?;
+        self.baseline.add(path, &rustix::fs::fstat(&file).map_err(io::Error::from)?);
+        Ok(Ok(()))
+    }
+
+    /// Gives a file the content of a blob, in the cheapest way with which no change of the file reaches the blob.
+    fn fill(&mut self, file: &mut File, blob: Blob, source: &Path) -> Result<(), NotPlaced> {
+        let stored = File::open(source)?;
+        if blob.size_bytes >= LARGE_FILE_BYTES {
+            if rustix::fs::ioctl_ficlone(&*file, &stored).is_ok() {
+                return Ok(());
+            }
+            if let Some(layers) = &self.layers
+                && layers.share(blob, source, file)?
+            {
+                return Ok(());
+            }
+        }
+        while io::copy(&mut (&stored).take(COPY_BYTES), file)? == COPY_BYTES {
+            if (self.placement.is_stopped)() {
+                return Err(NotPlaced::Stopped);
+            }
+        }
+        Ok(())
+    }
+}

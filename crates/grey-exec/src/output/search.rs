@@ -1,0 +1,212 @@
+//! The search of a directory of an attempt for entries that match patterns.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::os::fd::{AsFd, OwnedFd};
+
+use rustix::fs::{AtFlags, Dir, FileType, OFlags};
+
+use super::file::{PATH_BYTES, Refusal, kind, open, too_long, unreadable};
+use super::pattern::Pattern;
+use crate::inputs::baseline::Baseline;
+
+/// The most steps that matching all paths with all patterns may take: about a second, and more for each entry.
+pub(super) const MATCHING_STEPS: u64 = 200_000_000;
+const STEPS_PER_ENTRY: u64 = 1_000;
+
+/// An entry that matches patterns.
+pub(super) struct Wanted {
+    pub(super) path: Vec<u8>,
+    pub(super) kind: FileType,
+    /// The positions of the patterns.
+    pub(super) patterns: Vec<usize>,
+}
+
+pub(super) struct Search<'a> {
+    pub(super) root: OwnedFd,
+    /// The inputs, which no pattern matches unless they have changed.
+    baseline: Option<&'a Baseline>,
+    patterns: Vec<Pattern>,
+    /// Which patterns have a file or a directory.
+    pub(super) found: Vec<bool>,
+    pub(super) wanted: Vec<Wanted>,
+    /// Empty directories that match.
+    pub(super) empty: Vec<Vec<u8>>,
+    /// Entries that cannot be taken: the reason, and the positions of their patterns.
+    pub(super) left_out: Vec<(String, Vec<usize>)>,
+    /// How many names each file has below the output directory, by inode.
+    pub(super) names: BTreeMap<u64, u64>,
+    entries: usize,
+    steps_left: u64,
+}
+
+/// A directory whose entries are still to be read.
+struct Waiting {
+    path: Vec<u8>,
+    /// The position of the first pattern that names it or a directory above it. Everything below it is taken then.
+    named_by: Option<usize>,
+    /// Whether a pattern can match below it. Other directories are read last, only to count the names of files.
+    may_match: bool,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(root: OwnedFd, patterns: &[&str], baseline: Option<&'a Baseline>) -> Search<'a> {
+        Search {
+            root,
+            baseline: baseline.filter(|baseline| !baseline.is_empty()),
+            patterns: patterns.iter().map(|text| Pattern::new(text)).collect(),
+            found: vec![false; patterns.len()],
+            wanted: Vec::new(),
+            empty: Vec::new(),
+            left_out: Vec::new(),
+            names: BTreeMap::new(),
+            entries: 0,
+            steps_left: MATCHING_STEPS,
+        }
+    }
+
+    fn is_input(&self, path: &[u8]) -> bool {
+        self.baseline.is_some_and(|baseline| {
+            rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)
+                .is_ok_and(|stat| baseline.has(path, &stat))
+        })
+    }
+
+    /// Reads at most this many entries. Returns whether it has seen every entry that can match.
+    pub(super) fn walk(&mut self, max_entries: usize) -> Result<bool, Refusal> {
+        let mut waiting = VecDeque::from([Waiting { path: Vec::new(), named_by: None, may_match: true }]);
+        let mut last = Vec::new();
+        while let Some(Waiting { path, named_by, may_match }) = waiting.pop_front().or_else(|| last.pop()) {
+            let name = if path.is_empty() { b"." } else { path.as_slice() };
+            let opened = open(self.root.as_fd(), name, OFlags::DIRECTORY).and_then(|directory| {
+                let entries = Dir::read_from(&directory)?;
+                Ok((directory, entries))
+            });
+            let (directory, entries) = match opened {
+                Ok(opened) => opened,
+                Err(error) if path.is_empty() => return Err(unreadable(&path, error)),
+                Err(error) => {
+                    self.leave_out(unreadable(&path, error), Vec::new())?;
+                    continue;
+                }
+            };
+            let mut is_empty = true;
+            for entry in entries {
+                let entry = entry.map_err(|error| unreadable(&path, error))?;
+                let name = entry.file_name().to_bytes();
+                if name == b"." || name == b".." {
+                    continue;
+                }
+                is_empty = false;
+                self.entries = self.entries.saturating_add(1);
+                self.steps_left = self.steps_left.saturating_add(STEPS_PER_ENTRY);
+                if self.entries > max_entries {
+                    return Ok(!may_match);
+                }
+                let mut below = path.clone();
+                if !below.is_empty() {
+                    below.push(b'/');
+                }
+                below.extend_from_slice(name);
+                if below.len() > PATH_BYTES {
+                    self.leave_out(too_long(&below, PATH_BYTES), Vec::new())?;
+                    continue;
+                }
+                // Some file systems do not list the kind.
+                let kind = match entry.file_type() {
+                    FileType::Unknown => {
+                        kind(&directory, entry.file_name()).map_err(|error| unreadable(&below, error))?
+                    }
+                    kind => kind,
+                };
+                if kind == FileType::Directory {
+                    let named_by = self.named_by(&below).into_iter().chain(named_by).min();
+                    let may_match = named_by.is_some() || self.may_match_below(&below)?;
+                    let directory = Waiting { path: below, named_by, may_match };
+                    if may_match {
+                        waiting.push_back(directory)
+                    } else {
+                        last.push(directory)
+                    }
+                    continue;
+                }
+                let names = self.names.entry(entry.ino()).or_insert(0);
+                *names = names.saturating_add(1);
+                let mut patterns = self.matching(&below)?;
+                patterns.extend(named_by);
+                if !patterns.is_empty() && !self.is_input(&below) {
+                    self.wanted.push(Wanted { path: below, kind, patterns });
+                }
+            }
+            if is_empty
+                && !path.is_empty()
+                && !self.is_input(&path)
+                && (named_by.is_some() || self.takes_directories(&path)?)
+            {
+                self.empty.push(path);
+            }
+        }
+        Ok(true)
+    }
+
+    fn may_match_below(&mut self, directory: &[u8]) -> Result<bool, Refusal> {
+        let start = [directory, b"/"].concat();
+        for pattern in &self.patterns {
+            if pattern.text().as_bytes().starts_with(&start)
+                || pattern.may_begin_with(&start, &mut self.steps_left)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The position of the first pattern that is the path of this directory. The directory itself is then an output.
+    fn named_by(&mut self, path: &[u8]) -> Option<usize> {
+        let (mut named, is_new) = (None, !self.is_input(path));
+        for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
+            if pattern.text().as_bytes() == path {
+                (named, *found) = (named.or(Some(number)), *found || is_new);
+            }
+        }
+        named
+    }
+
+    /// Whether a pattern takes everything at this depth, such as `**`, and so also an empty directory.
+    fn takes_directories(&mut self, path: &[u8]) -> Result<bool, Refusal> {
+        let matching = self.matching(path)?;
+        let mut taken = false;
+        for number in matching {
+            if self.patterns.get(number).is_some_and(|pattern| pattern.text().ends_with("**")) {
+                taken = true;
+                if let Some(found) = self.found.get_mut(number) {
+                    *found = true;
+                }
+            }
+        }
+        Ok(taken)
+    }
+
+    /// The positions of the patterns that match. Tries every pattern, because each must have a file in the end.
+    fn matching(&mut self, path: &[u8]) -> Result<Vec<usize>, Refusal> {
+        let mut matching = Vec::new();
+        for (number, pattern) in self.patterns.iter().enumerate() {
+            // A name may contain the characters of patterns.
+            let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;
+            if matched {
+                matching.push(number);
+            }
+        }
+        Ok(matching)
+    }
+
+    /// Notes an entry that cannot be taken. Other errors remain errors.
+    fn leave_out(&mut self, refusal: Refusal, patterns: Vec<usize>) -> Result<(), Refusal> {
+        match refusal {
+            Refusal::Refused(why) => {
+                self.left_out.push((why, patterns));
+                Ok(())
+            }
+            other => Err(other),
+        }
+    }
+}

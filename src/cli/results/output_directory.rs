@@ -1,0 +1,146 @@
+//! Fetches output files that are too many to list. They come as one archive.
+
+use std::io::{self, Read, Write};
+use std::path::{Component, Path, PathBuf};
+
+use bytes::{Buf, Bytes};
+use grey_api::{Body, OutputDirectory};
+use grey_directory::{Blob, Entry, Kind, Merkle, Order, link_stays_inside};
+use grey_proof::StreamDigest;
+use tar::EntryType;
+use tokio::sync::mpsc::{Receiver, channel};
+
+use super::local_files::{Part, create_directories, create_directory, write_link};
+use crate::cli::error::CliError;
+use crate::cli::system::path_of;
+
+const PIECES_WAITING: usize = 64;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A body, for a thread that may block.
+struct Pieces {
+    coming: Receiver<Bytes>,
+    rest: Bytes,
+}
+
+impl Read for Pieces {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        while self.rest.is_empty() {
+            self.rest = self.coming.blocking_recv().ok_or(io::ErrorKind::UnexpectedEof)?;
+        }
+        (&mut self.rest).reader().read(to)
+    }
+}
+
+fn damaged(reason: impl core::fmt::Display) -> CliError {
+    CliError::failed(format!("the archive with the output files is damaged: {reason}"))
+}
+
+/// Unpacks the archive below a directory. Returns the paths of its files.
+pub async fn unpack(
+    mut body: Body,
+    expected: &OutputDirectory,
+    top: &Path,
+) -> Result<Vec<PathBuf>, CliError> {
+    let (pieces, coming) = channel(PIECES_WAITING);
+    let (top, expected) = (top.to_owned(), expected.clone());
+    let writing =
+        tokio::task::spawn_blocking(move || write(Pieces { coming, rest: Bytes::new() }, &expected, &top));
+    let received = async move {
+        while let Some(piece) = body.next().await? {
+            // The writer has ended, and the body may still have an error.
+            if pieces.send(piece).await.is_err() && body.next().await?.is_some() {
+                break;
+            }
+        }
+        Ok::<(), CliError>(())
+    };
+    let (received, written) = (received.await, writing.await.map_err(damaged)?);
+    received.and(written)
+}
+
+fn write(archive: impl Read, expected: &OutputDirectory, top: &Path) -> Result<Vec<PathBuf>, CliError> {
+    create_directories(top, Path::new(""))?;
+    let (mut order, mut merkle, mut files) = (Order::default(), Merkle::default(), Vec::new());
+    let mut buffer = vec![0; BUFFER_BYTES];
+    for member in tar::Archive::new(archive).entries().map_err(damaged)? {
+        let mut member = member.map_err(damaged)?;
+        let (name, target) =
+            (member.path_bytes().into_owned(), member.link_name_bytes().unwrap_or_default().into_owned());
+        let name = name.strip_suffix(b"/").unwrap_or(&name);
+        let executable = member.header().mode().map_err(damaged)? & 0o100 != 0;
+        let mut kind = match member.header().entry_type() {
+            EntryType::Directory => Kind::Directory,
+            EntryType::Symlink => Kind::Link(&target),
+            _ => Kind::Small { executable, bytes: &[] },
+        };
+        order.add(&Entry { path: name, kind }).map_err(damaged)?;
+        // On Windows, a name can have further separators or a drive.
+        let is_plain = |path: &PathBuf| {
+            path.components().all(|part| matches!(part, Component::Normal(_)))
+                && path.components().count() == name.split(|byte| *byte == b'/').count()
+        };
+        let unusable =
+            || CliError::failed(format!("the output `{}` cannot be created here", name.escape_ascii()));
+        let relative = path_of(name.to_vec()).filter(is_plain).ok_or_else(unusable)?;
+        let path = top.join(&relative);
+        match kind {
+            Kind::Directory => create_directory(&path)?,
+            Kind::Link(_) if !link_stays_inside(name, &target) => {
+                return Err(damaged(format!("the link `{}` leads out of it", name.escape_ascii())));
+            }
+            Kind::Link(_) => write_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
+            Kind::Small { .. } | Kind::Named { .. } => {
+                let ((part, mut file), mut hash) = (Part::create(&path)?, StreamDigest::new());
+                while let length @ 1.. = member.read(&mut buffer).map_err(damaged)? {
+                    let piece = buffer.get(..length).unwrap_or_default();
+                    hash.update(piece);
+                    file.write_all(piece).map_err(|error| CliError::io("write", path.display(), &error))?;
+                }
+                let (size_bytes, digest) = hash.finish();
+                part.finish(file, executable)?;
+                kind = Kind::Named { executable, blob: Blob { digest, size_bytes } };
+                files.push(relative);
+            }
+        }
+        merkle.add(&Entry { path: name, kind }).map_err(damaged)?;
+    }
+    match merkle.finish().digest.to_string() == expected.digest {
+        true => Ok(files),
+        false => Err(damaged("its files differ from those that the worker has signed")),
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use super::*;
+
+    #[test]
+    fn archive_writes_through_no_link_and_creates_none_that_leaves_its_directory() {
+        let (link, file, folder) = (EntryType::Symlink, EntryType::Regular, EntryType::Directory);
+        for (members, refusal) in [
+            (&[(link, "a", "../outside")][..], "leads out"),
+            (&[(link, "a", "."), (link, "b", "a/..")], "leads out"),
+            (&[(link, "a", "."), (file, "a/b", "")], "lies in no directory"),
+            (&[(folder, "mine", ""), (file, "mine/b", "")], "never written through"),
+            (&[(file, "a", "")], "differ from those"),
+        ] {
+            let mut archive = tar::Builder::new(Vec::new());
+            for (kind, name, target) in members {
+                let mut header = tar::Header::new_gnu();
+                header.set_entry_type(*kind);
+                header.set_mode(0o644);
+                header.set_size(0);
+                header.set_link_name_literal(target).unwrap();
+                archive.append_data(&mut header, name, io::empty()).unwrap();
+            }
+            let (top, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            std::os::unix::fs::symlink(outside.path(), top.path().join("mine")).unwrap();
+            let expected = OutputDirectory { digest: String::new(), files: 0, size_bytes: 0 };
+            let error = write(&archive.into_inner().unwrap()[..], &expected, top.path()).unwrap_err();
+            assert!(error.message.contains(refusal), "{members:?}: {}", error.message);
+            assert_eq!(outside.path().read_dir().unwrap().count(), 0);
+        }
+    }
+}
