@@ -131,7 +131,6 @@ def test_calls_fail_after_the_longest_outage(own, monkeypatch):
         assert executor.submit(abs, -1).exception(30).code == "unavailable"
 
 
-
 def test_calls_that_have_a_task_outlast_an_outage_of_any_length(own, monkeypatch):
     monkeypatch.setattr("grey.scheduling.submission.MAX_OUTAGE_SECONDS", 0)
     # Only the tasks of a remote cluster outlive its servers.

@@ -449,7 +449,7 @@ def test_upload_reads_a_file_whose_size_is_unknown(server, client):
 
 
 def test_follower_of_a_waiting_task_outlasts_an_outage(server, client, monkeypatch):
-    server.answers = [(200, {}, {}), (200, {}, {"state": "pending"}), (200, {"Grey-Attempt": "1"}, b"hi")]
+    server.answers = [(200, {}, {}), (200, {"Grey-Attempt": "1"}, b"hi")]
     client.cluster()
     request, outages = client.transport.request, [grey.UnreachableError("no cluster answers")]
 
