@@ -13,6 +13,7 @@ pub mod falsify;
 pub mod figures;
 #[cfg(feature = "nodes")]
 pub mod forwarding;
+#[cfg(feature = "nodes")]
 mod home;
 #[cfg(feature = "nodes")]
 pub mod machine;
