@@ -45,8 +45,9 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(120);
 const PIECES_WAITING: usize = 4;
 /// The most committed entries that a server may still have to apply when it writes a backup.
 const MAX_UNAPPLIED_ENTRIES: u64 = 1_000;
-/// The lowest priority that a thread can have.
-const LOWEST_PRIORITY: i32 = 19;
+/// The thread that writes gets a third of the processor time of another one. At the lowest priority, busy tasks on the
+/// same machine would delay a backup a hundredfold.
+const NICENESS: i32 = 5;
 
 /// The reason why a backup failed.
 #[derive(Debug, thiserror::Error)]
@@ -194,7 +195,7 @@ impl Backups {
         let counted = progress.clone();
         let body = move || {
             // This sets the priority of this thread only: the cluster's work is more urgent.
-            let _ = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
+            let _ = rustix::process::setpriority_process(None, NICENESS);
             let outcome = act(&folder, &counted);
             drop(turn);
             // The caller may have given up, and has then reported the error.
