@@ -5,6 +5,7 @@ mod admission;
 mod backup;
 mod bombs;
 mod browser;
+mod bucket;
 mod client_certificate;
 mod copied_disks;
 mod cosign;

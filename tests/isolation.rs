@@ -11,5 +11,6 @@ mod files;
 mod images;
 mod machine;
 mod mounts;
+mod registries;
 mod resources;
 mod shared_inputs;

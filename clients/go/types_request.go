@@ -105,6 +105,8 @@ type TaskRequest struct {
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
 	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
+	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
+	ImageLayers []Content `json:"image_layers,omitempty"`
 	// Patterns of files to keep that need no match.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
 }

@@ -107,6 +107,8 @@ type ClusterStatus struct {
 	Servers []ServerStatus `json:"servers"`
 	// Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
 	ServiceHalfLifeMS *uint64 `json:"service_half_life_ms"`
+	// The place of content, and its largest users. Older servers do not send it.
+	Storage *StorageStatus `json:"storage"`
 	// The newest feature level that every server understands.
 	UnderstoodByAll uint32 `json:"understood_by_all"`
 	// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
@@ -144,6 +146,8 @@ type JobStatus struct {
 	EndedAtMS *int64 `json:"ended_at_ms"`
 	// Its state. Older servers do not send it.
 	State State `json:"state"`
+	// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
+	StoredBytes *uint64 `json:"stored_bytes"`
 	// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
 	Submitter string `json:"submitter"`
 	// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
@@ -367,6 +371,18 @@ type ServerStatus struct {
 	Spare bool `json:"spare"`
 }
 
+// StorageStatus is the state of a cluster's storage.
+type StorageStatus struct {
+	// Whether this server's disk is so full that large inputs and outputs wait or are refused.
+	HoldsBack bool `json:"holds_back"`
+	// The tenants with the most content, largest first. Empty for the token of a tenant.
+	LargestTenants []StorageUser `json:"largest_tenants"`
+	// The same for jobs. Those that have ended count as of the last scan.
+	LargestJobs []StorageUser `json:"largest_jobs"`
+	// The bucket with the content; absent if the servers' disks have it.
+	Bucket string `json:"bucket"`
+}
+
 // JobCounts describes number of tasks of a job in each state.
 type JobCounts struct {
 	// Waiting.
@@ -517,6 +533,14 @@ type DeviceStatus struct {
 	Count uint32 `json:"count"`
 	// Number that the held attempts ask for. It exceeds `count` when some attempts wait for others.
 	AskedFor uint64 `json:"asked_for"`
+}
+
+// StorageUser is a tenant or a job with much content.
+type StorageUser struct {
+	// The name of the tenant, or the id of the job.
+	Name string `json:"name"`
+	// The size of its content; of a job, without its inputs.
+	StoredBytes uint64 `json:"stored_bytes"`
 }
 
 // File is an output file.

@@ -98,6 +98,10 @@ pub fn restore(_: &RestoreArguments, _: Option<&Path>, _: &Output) -> Refused {
     Err(refuse("cluster restore"))
 }
 
+pub fn move_content(_: &ServerArguments, _: Option<&Path>, _: &Output) -> Refused {
+    Err(refuse("cluster move-content"))
+}
+
 pub fn recover(_: &RecoverArguments, _: Option<&Path>, _: &Output) -> Refused {
     Err(refuse("cluster recover"))
 }

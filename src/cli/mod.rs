@@ -23,7 +23,6 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, Parser};
-
 #[cfg(not(feature = "hosting"))]
 use client_only as hosting;
 use commands::access::{context, login, ui};
@@ -132,6 +131,9 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         }
         Command::Cluster(cluster::ClusterCommand::Restore(arguments)) => {
             hosting::restore(&arguments, node_directory(&global).as_deref(), output)
+        }
+        Command::Cluster(cluster::ClusterCommand::MoveContent(arguments)) => {
+            hosting::move_content(&arguments, node_directory(&global).as_deref(), output)
         }
         Command::Cluster(cluster::ClusterCommand::Recover(arguments)) => {
             hosting::recover(&arguments, node_directory(&global).as_deref(), output)

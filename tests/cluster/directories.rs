@@ -5,7 +5,11 @@ use grey_testkit::{finish, wait_until};
 
 #[test]
 fn directories_arrive_whole_while_one_node_after_another_is_killed() {
-    let cluster = TestCluster::of_three();
+    storm(&TestCluster::of_three(), |cluster, name| cluster.blobs(name));
+}
+
+/// Sends a directory through 2 tasks and back, and kills a node each time that `blobs` of it have changed.
+pub(super) fn storm(cluster: &TestCluster, blobs: impl Fn(&TestCluster, &str) -> usize) {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     std::fs::create_dir(cluster.path("p")).unwrap();
@@ -27,9 +31,9 @@ fn directories_arrive_whole_while_one_node_after_another_is_killed() {
     };
     let first = submit();
     for name in ["s1", "w1", "s2", "w1", "s3"] {
-        let blobs = cluster.blobs(name);
+        let before = blobs(cluster, name);
         let has_ended = || cluster.json(&["job", "status", "j1"]).is_some_and(|job| job["ended"] == true);
-        wait_until("it gets more content", || cluster.blobs(name) != blobs || blobs > 12 || has_ended());
+        wait_until("it gets more content", || blobs(cluster, name) != before || before > 12 || has_ended());
         cluster.kill_9(name);
         if name == "w1" { cluster.restart_worker(name) } else { cluster.start_server(name) }
     }

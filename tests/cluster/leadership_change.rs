@@ -206,14 +206,17 @@ fn logs_continue_after_their_server_is_killed() {
 }
 
 #[test]
-fn submission_of_a_tenant_sends_its_inputs_again_to_a_new_leader() {
+fn new_leader_knows_the_inputs_that_a_tenant_has_sent() {
     // Given: a submission whose input is sent, and which waits for room in the tenant's queue.
     let cluster = TestCluster::of_three();
     assert_eq!(cluster.grey(&["tenant", "create", "red", "--queued", "1"]).status, 0);
     let token = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "red"]).text;
     let job = "version = 1\n[[task]]\ncommand = ['cat', 'job.toml']\ninputs = ['job.toml']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(cluster.grey(&["submit", "-t", "red", "job.toml"]).status, 0);
+    assert_eq!(
+        cluster.grey(&["submit", "-t", "red", cluster.task_file("first", "true").to_str().unwrap()]).status,
+        0
+    );
     let errors = cluster.path("errors");
     let mut command = cluster.command(&["submit", "job.toml"]);
     command.env("GREY_TOKEN", token.trim()).stdout(Stdio::piped());
@@ -223,9 +226,9 @@ fn submission_of_a_tenant_sends_its_inputs_again_to_a_new_leader() {
     // When: another server leads before the queue has room.
     moved(&cluster);
     assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
-    // Then: the job is accepted.
+    // Then: the job is accepted without a second upload.
     assert_eq!(finish(submitting).text, "j2\n", "{}", said());
-    assert_eq!(said().matches("sent 1 file").count(), 2, "{}", said());
+    assert_eq!(said().matches("sent 1 file").count(), 1, "{}", said());
 }
 
 #[test]

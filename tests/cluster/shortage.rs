@@ -1,5 +1,7 @@
 //! A worker whose machine lacks something that tasks need: they wait for it, and nothing fails.
 
+use std::process::Stdio;
+
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::{SmallDisk, within};
 use grey_testkit::wait_until;
@@ -123,6 +125,32 @@ fn result_waits_for_disk_space() {
     assert_eq!(task["attempt"], 1, "{task}");
     assert_eq!(cluster.grey(&["task", "logs", task["id"].as_str().unwrap()]).stdout.len(), 3_000_000);
     cluster.terminate("w1");
+}
+
+#[test]
+fn large_outputs_of_one_tenant_leave_room_for_small_tasks_of_another() {
+    let cluster = TestCluster::founded(2);
+    let Some(disk) = leader_on_small_disk(&cluster) else { return };
+    cluster.start_worker("w1");
+    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+    let job = "version = 1\n[[task]]\ncommand = ['head', '-c', '6000000', '/dev/urandom']\ncount = 200\n";
+    std::fs::write(cluster.path("job.toml"), job).unwrap();
+    assert_eq!(cluster.grey(&["submit", "-t", "red", "job.toml"]).status, 0);
+    wait_until("outputs wait", || cluster.said("w1").contains("wait for space"));
+    let status = || cluster.grey(&["cluster", "status"]).text;
+    wait_until("the status names the tenant", || status().contains("largest   tenants: red "));
+    std::fs::write(cluster.path("small"), "small\n").unwrap();
+    let mut small = cluster.command(&["run", "--in", "small", "--", "sh", "-c", "cat small; seq 9000"]);
+    let ran = grey_testkit::finish(small.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+    assert!(ran.text.starts_with("small\n") && ran.text.ends_with("9000\n"), "{ran:?}");
+    assert!(status().contains("largest   jobs: j1 "), "{}", status());
+    assert!(cluster.json(&["job", "status", "j1"]).unwrap()["stored_bytes"].as_u64().unwrap() >= 6_000_000);
+    let waiting = cluster.rows(&["task", "list", "--job", "j1", "--state", "pending"]);
+    assert!(waiting[0]["reason"].as_str().unwrap().contains("waits for room on the servers"), "{waiting:?}");
+    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    wait_until("the job has ended", || cluster.json(&["job", "status", "j1"]).unwrap()["ended"] == true);
+    assert_eq!(cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["asked_cpu_millicores"], 0);
+    drop(disk);
 }
 
 #[test]

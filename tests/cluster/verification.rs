@@ -6,7 +6,18 @@ use serde_json::Value;
 
 /// A server and 3 workers.
 fn cluster() -> TestCluster {
-    let cluster = TestCluster::founded(1);
+    with_workers(TestCluster::founded(1))
+}
+
+/// A cluster that charges inputs for each job, as every cluster does beyond its limit of shared ones.
+fn charging_each_job() -> TestCluster {
+    let cluster = TestCluster::new(1);
+    cluster.set_limit(Some(grey_core::INPUTS_LEVEL - 1));
+    cluster.init();
+    with_workers(cluster.led())
+}
+
+fn with_workers(cluster: TestCluster) -> TestCluster {
     for name in ["w1", "w2", "w3"] {
         cluster.start_worker(name);
     }
@@ -188,7 +199,7 @@ fn verifications_that_cannot_start_do_not_delay_one_another() {
 
 #[test]
 fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
-    let cluster = cluster();
+    let cluster = charging_each_job();
     std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
     let large = ended(
         &cluster,
@@ -207,7 +218,7 @@ fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
 
 #[test]
 fn verification_waits_for_storage_that_running_tasks_have_reserved() {
-    let cluster = cluster();
+    let cluster = charging_each_job();
     std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
     let task = serde_json::json!({ "command": ["true"], "stdin": "input", "output_limit": "1KiB" });
     let task = ended(&cluster, "large", &task);

@@ -14,7 +14,7 @@ use super::machine::{Machine, as_each_user};
 const PROGRAMS: [&str; 8] = ["sh", "cat", "ls", "id", "env", "touch", "head", "sleep"];
 
 /// The files that these programs need, by their paths.
-fn programs() -> BTreeMap<String, Vec<u8>> {
+pub(super) fn programs() -> BTreeMap<String, Vec<u8>> {
     let mut files = BTreeMap::new();
     for program in PROGRAMS {
         let path = ["/usr/bin", "/bin"].map(|below| Path::new(below).join(program));
@@ -28,7 +28,7 @@ fn programs() -> BTreeMap<String, Vec<u8>> {
     files
 }
 
-fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) {
+pub(super) fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) {
     let mut header = Header::new_gnu();
     header.set_size(content.len() as u64);
     header.set_mode(0o755);
@@ -164,8 +164,12 @@ fn directories_and_archives_appear_at_their_paths() {
 fn unusable_images_are_refused_with_the_reason() {
     as_each_user(|machine| {
         let run = |image: &str| machine.grey(&["run", "--image", image, "--", "true"]);
-        let ran = run("debian:13");
-        assert!(ran.errors.contains("docker save debian:13 -o image.tar"), "{}", ran.errors);
+        let ran = run("absent.tar");
+        assert!(
+            ran.errors.contains("an image is a file as `docker save` writes it, or a name"),
+            "{}",
+            ran.errors
+        );
         let text = machine.file("text", &b"not an archive\n".repeat(100));
         let ran = run(text.to_str().unwrap());
         assert!(ran.status != 0 && ran.errors.contains("not a tar archive"), "{}", ran.errors);

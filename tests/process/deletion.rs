@@ -252,7 +252,7 @@ fn deletion_keeps_an_upload_with_the_content_of_a_small_output() {
 }
 
 #[test]
-fn files_of_items_are_charged_until_their_deletion() {
+fn files_of_items_are_charged_once_until_their_last_job_is_deleted() {
     let home = Home::new();
     assert_eq!(home.grey(&["tenant", "create", "red", "--max-storage", "3MiB"]).status, 0);
     std::fs::create_dir(home.path("photos")).unwrap();
@@ -266,9 +266,21 @@ fn files_of_items_are_charged_until_their_deletion() {
     let submit = || home.grey(&["submit", "job.json", "--tenant", "red", "--wait"]);
     let ran = submit();
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    let refused = home.grey(&["job", "rerun", "j1", "--all"]);
-    assert!(refused.status != 0 && refused.errors.contains("storage"), "{}", refused.errors);
+    assert_eq!(home.grey(&["job", "rerun", "j1", "--all"]).status, 0);
+    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    assert!(
+        home.grey(&["tenant", "list"])
+            .text
+            .lines()
+            .any(|line| line.starts_with("red") && line.contains("  2 MiB  "))
+    );
+    for (name, byte) in [("a", 3), ("b", 4)] {
+        std::fs::write(home.path("photos").join(name), vec![byte; 1 << 19]).unwrap();
+    }
     let deleted_bytes = home.json(&["job", "delete", "j1", "--json"])["deleted_bytes"].as_u64().unwrap();
     assert!((2 << 20..(2 << 20) + 1_000).contains(&deleted_bytes), "{deleted_bytes}");
+    let refused = submit();
+    assert!(refused.status != 0 && refused.errors.contains("storage"), "{}", refused.errors);
+    assert_eq!(home.grey(&["job", "delete", "j2"]).status, 0);
     assert_eq!(submit().status, 0);
 }

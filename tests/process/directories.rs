@@ -157,3 +157,20 @@ fn interrupted_upload_continues_with_its_next_part() {
     let ran = run(&home, &["--in", "large"], "tail -c 16 large");
     assert!(ran.text == "0123456789abcdef" && ran.errors.contains("sent 1 file(s), 10 MiB"), "{ran:?}");
 }
+
+#[test]
+fn task_gets_more_files_from_an_array_than_are_listed_one_by_one() {
+    let home = Home::new();
+    let job = r#"version = 1
+        [[task]]
+        name = "a"
+        count = 9
+        outputs = ["**"]
+        command = ["sh", "-c", "mkdir $GREY_INDEX empty; cd $GREY_INDEX; seq 1000 | split -l 1 -a 3; seq 9000 > large"]
+        [[task]]
+        inputs = [{ from = "a", to = "in/all" }]
+        command = ["sh", "-c", "test -d in/all/empty && find in -type f | wc -l && cat in/all/*/* | wc -l"]"#;
+    std::fs::write(home.path("job.toml"), job).unwrap();
+    let ran = home.grey(&["submit", "--wait", "job.toml"]);
+    assert_eq!(home.grey(&["task", "logs", "t10"]).text, "9009\n90000\n", "{ran:?}");
+}

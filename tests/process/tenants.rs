@@ -181,7 +181,7 @@ fn tenant_can_reference_only_content_it_uploaded() {
 }
 
 #[test]
-fn accepted_submission_can_be_repeated_after_its_uploads_are_forgotten() {
+fn upload_is_known_after_a_restart_and_an_accepted_submission_can_be_repeated_without_it() {
     let site = Site::new();
     let red = site.token("r", "submitter", Some("red"));
     std::fs::write(site.home.path("x"), "of red\n").unwrap();
@@ -198,6 +198,10 @@ fn accepted_submission_can_be_repeated_after_its_uploads_are_forgotten() {
     let first = submit(&site, "first");
     assert!(first.contains(r#""job":"j4""#), "{first}");
     let site = Site::started(site.end());
+    assert!(submit(&site, "second").contains(r#""job":"j5""#));
+    assert_eq!(site.home.grey(&["job", "wait", "j5"]).status, 0);
+    std::fs::remove_file(site.home.data().join(format!("blobs/{}/{digest}", &digest.to_string()[..2])))
+        .unwrap();
     let (again, other) = (submit(&site, "first"), submit(&site, "other"));
     assert!(again.contains(r#""job":"j4""#) && again.contains(r#""duplicate":true"#), "{again}");
     assert!(other.contains("was not sent"), "{other}");

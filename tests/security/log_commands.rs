@@ -107,6 +107,8 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ExtendLease", &[Call("Work")]),
     ("CountWait", &[Server]),
     ("RecordSeries", &[Call("Work")]),
+    ("RecordUpload", &[Endpoint("post /v1/blobs"), Endpoint("post /v1/blobs/parts")]),
+    ("ParkAttempt", &[Call("Work")]),
     ("Requested", &[Server]),
     ("Tick", &[Server]),
 ];

@@ -19,6 +19,7 @@ WITHOUT_OPTION = {
     "directories",
     "executor",
     "first_item",
+    "image_layers",
     "inputs",
     "inputs_from",
     "items",

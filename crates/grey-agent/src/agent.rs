@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use contact::Age;
+use drain::Drain;
 use grey_core::{
     Assignment, AttemptId, AttemptResult, BlobReference, Closure, Devices, Finished, FromWorker, JobId,
     Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG,
@@ -10,6 +12,8 @@ use grey_core::{
     WorkerMessage, limits,
 };
 use grey_proof::{Digest, SigningKey};
+use samples::Sampled;
+use starting::{OVERTAKEN, cancelled_before_start};
 
 use crate::contexts::{Contexts, GroupContext};
 use crate::devices::FreeDevices;
@@ -18,15 +22,12 @@ use crate::executor::{Adoptable, StopReason};
 use crate::lease::{Lease, WorkerLeaseOptions};
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
 use crate::prefetch::Prefetch;
-use contact::Age;
-use drain::Drain;
-use samples::Sampled;
-use starting::{OVERTAKEN, cancelled_before_start};
 
 mod adoption;
 mod contact;
 mod drain;
 mod labels;
+mod parking;
 mod samples;
 mod signing;
 mod starting;
@@ -127,6 +128,8 @@ pub(crate) struct Held {
     /// Its exclusive devices while it runs.
     pub(crate) devices: Vec<(String, Vec<u32>)>,
     pub(crate) phase: HeldPhase,
+    /// Whether other attempts have its resources already.
+    pub(crate) is_parked: bool,
     /// Set once its program runs, if the worker has a lease.
     pub(crate) age: Option<Box<Age>>,
 }
@@ -498,6 +501,7 @@ impl Agent {
             }
             let (context, timeout_ms) = (context.clone(), assignment.timeout_ms);
             let held = Held {
+                is_parked: false,
                 context,
                 assigned,
                 timeout_ms,
@@ -597,17 +601,12 @@ impl Agent {
 
     /// Reports the end of an attempt. Its outputs are either in `result` or durable elsewhere.
     pub fn finished(&mut self, attempt: AttemptId, result: AttemptResult, usage: Usage) {
-        let Some(held) = self.held.remove(&attempt) else {
+        let Some(mut held) = self.held.remove(&attempt) else {
             self.outputs.push_back(Output::Release(vec![attempt]));
             return;
         };
         self.started.remove(&attempt);
-        if held.phase != HeldPhase::Waiting {
-            let resources = &held.context.spec.resources;
-            self.running = self.running.checked_sub(resources).unwrap_or_default();
-            self.running_count = self.running_count.saturating_sub(1);
-            self.free_devices.give_back(&held.devices);
-        }
+        self.free(&mut held);
         self.prefetch.completed(1);
         let is_returned = held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure;
         if let Some(drain) = self.drain.as_mut().filter(|_| is_returned) {

@@ -40,7 +40,7 @@ pub use types::access::{
     WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
-pub use types::blobs::{BlobCreated, BlobQuery, BlobsMissing};
+pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
@@ -66,6 +66,7 @@ pub use types::samples::{
 };
 pub use types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 pub use types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
+pub use types::storage::{StorageStatus, StorageUser};
 pub use types::surroundings::{MountRequest, TreeRequest};
 pub use types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,

@@ -17,7 +17,7 @@ use crate::error::BlobError;
 /// Bytes that are written at once, while the next ones are hashed.
 const WRITE_BYTES: usize = 4 << 20;
 /// The disk gets this much at a time, so that the last sync is short and other files do not wait behind it.
-const SYNC_BYTES: u64 = 64 << 20;
+const SYNC_BYTES: u64 = 8 << 20;
 /// The most uploads that wait for their next part, and the longest wait.
 const MAX_WAITING: usize = 256;
 const MAX_WAIT: Duration = Duration::from_secs(6 * 3_600);
@@ -36,6 +36,15 @@ impl Drop for Incoming {
         // The file is gone if it is in its place.
         drop(std::fs::remove_file(&self.path));
     }
+}
+
+/// Adds pieces to a hash on another thread. On one of the runtime, that would delay the requests of everybody else.
+pub async fn hashed(mut hash: StreamDigest, pieces: Vec<Bytes>) -> Result<StreamDigest, BlobError> {
+    let add = move || {
+        pieces.iter().for_each(|piece| hash.update(piece));
+        hash
+    };
+    tokio::task::spawn_blocking(add).await.map_err(BlobError::failed("hash", "content"))
 }
 
 type Writing = Option<JoinHandle<std::io::Result<()>>>;
@@ -67,7 +76,7 @@ impl Incoming {
         &mut self,
         mut pieces: impl Stream<Item = Result<Bytes, E>> + Unpin,
         limit_bytes: u64,
-        room_bytes: impl Fn() -> u64,
+        has_room: impl Fn(u64, u64) -> bool,
     ) -> Result<(), BlobError> {
         let (mut hash, mut written_bytes, mut synced_bytes) =
             (self.hash.clone(), self.length_bytes, self.length_bytes);
@@ -85,11 +94,11 @@ impl Incoming {
                     if written_bytes.saturating_add(batch_bytes as u64) > limit_bytes {
                         return Err(BlobError::Oversized { limit_bytes });
                     }
-                    hash.update(&piece);
                     batch.push(piece);
                 }
+                hash = hashed(hash.clone(), batch.clone()).await?;
                 done(&mut writing).await?;
-                if batch_bytes as u64 > room_bytes() {
+                if !has_room(batch_bytes as u64, written_bytes + batch_bytes as u64) {
                     return Err(BlobError::Full { what: "incoming content".to_owned() });
                 }
                 let (file, mut offset) = (self.file.clone(), written_bytes);

@@ -5,10 +5,12 @@ mod damage;
 mod error;
 mod incoming;
 mod reuse;
+mod room;
 mod store;
 mod sweep;
 
 pub use error::BlobError;
-pub use incoming::{Received, UploadKey};
+pub use incoming::{Received, UploadKey, hashed};
+pub use room::Margins;
 pub use store::{BlobStore, Pieces};
 pub use sweep::{Deletion, FOLDERS, Hold, Sweep, Swept};

@@ -24,6 +24,7 @@ use tokio::io::AsyncReadExt;
 
 use crate::error::BlobError;
 use crate::incoming::{Continued, Incoming, Received, UploadKey, Waiting};
+use crate::room::{Margins, Room};
 use crate::sweep::Watch;
 
 /// How much of a file is read and written at once, in bytes.
@@ -41,8 +42,7 @@ pub struct BlobStore {
     store: LocalFileSystem,
     /// Counter for the names of incoming files.
     incoming: AtomicU64,
-    /// The free disk space that new content leaves.
-    least_free_bytes: u64,
+    room: Room,
     pub(crate) watch: Arc<Watch>,
     pub(crate) waiting: Waiting,
 }
@@ -83,7 +83,7 @@ impl BlobStore {
             directory,
             store,
             incoming: AtomicU64::new(0),
-            least_free_bytes: 0,
+            room: Room::default(),
             watch: Arc::default(),
             waiting: Waiting::default(),
         })
@@ -91,20 +91,18 @@ impl BlobStore {
 
     /// Leaves so much free disk space, which other files on the disk need.
     #[must_use]
-    pub fn leaving(mut self, least_free_bytes: u64) -> BlobStore {
-        self.least_free_bytes = least_free_bytes;
+    pub fn leaving(mut self, margins: Margins) -> BlobStore {
+        self.room.margins = margins;
         self
     }
 
-    /// The bytes that new content may have.
-    fn room_bytes(&self) -> u64 {
-        if self.least_free_bytes == 0 {
-            return u64::MAX;
-        }
-        // A disk that cannot be measured reports its error at the next write.
-        rustix::fs::statvfs(&self.directory).map_or(u64::MAX, |facts| {
-            facts.f_bavail.saturating_mul(facts.f_frsize).saturating_sub(self.least_free_bytes)
-        })
+    /// Whether the disk is too full for large content.
+    pub fn holds_back(&self) -> bool {
+        self.room.holds_back(&self.directory)
+    }
+
+    fn has_room(&self, more_bytes: u64, size_bytes: u64) -> bool {
+        self.room.takes(&self.directory, more_bytes, size_bytes)
     }
 
     pub fn directory(&self) -> &Path {
@@ -130,7 +128,7 @@ impl BlobStore {
     /// sweep finds no record that names it. If a later record will name the blob, hold it with [`BlobStore::hold`].
     pub async fn put(&self, bytes: Bytes, counted_on_until: Option<SystemTime>) -> Result<Digest, BlobError> {
         let digest = Digest::of(&bytes);
-        if bytes.len() as u64 > self.room_bytes() {
+        if !self.has_room(bytes.len() as u64, bytes.len() as u64) {
             return Err(BlobError::Full { what: format!("blob {digest}") });
         }
         let (location, path) = self.next_incoming();
@@ -143,7 +141,7 @@ impl BlobStore {
     /// Stores a finished file; durable when this returns. It refuses a file without the announced length and digest.
     pub async fn put_file(&self, path: &Path, digest: &Digest, size_bytes: u64) -> Result<(), BlobError> {
         let shown = path.display().to_string();
-        if size_bytes > self.room_bytes() {
+        if !self.has_room(size_bytes, size_bytes) {
             return Err(BlobError::Full { what: format!("blob {digest}") });
         }
         let mut file =
@@ -200,7 +198,7 @@ impl BlobStore {
         E: std::error::Error + Send + Sync + 'static,
     {
         let mut incoming = Incoming::create(self.next_incoming().1).await?;
-        incoming.append(pieces, limit_bytes, || self.room_bytes()).await?;
+        incoming.append(pieces, limit_bytes, |more, all| self.has_room(more, all)).await?;
         let digest = incoming.digest();
         self.settle(incoming.path.clone(), digest, Some(counted_on_until)).await?;
         Ok((digest, incoming.length_bytes))
@@ -230,7 +228,7 @@ impl BlobStore {
             while let Some(Ok(_)) = pieces.next().await {}
             return Ok(Received::Bytes(upload.incoming.as_ref().map_or(0, |incoming| incoming.length_bytes)));
         };
-        incoming.append(pieces, size_bytes, || self.room_bytes()).await?;
+        incoming.append(pieces, size_bytes, |more, all| self.has_room(more, all)).await?;
         let received_bytes = incoming.length_bytes;
         if let Some(whole) = upload.incoming.take_if(|_| received_bytes == size_bytes) {
             let (digest, found) = (key.1, whole.digest());
@@ -336,11 +334,6 @@ impl BlobStore {
         let counted = tokio::task::spawn_blocking(move || watch.count_on(&path, &digest, until)).await;
         let what = format!("blob {digest}");
         counted.map_err(BlobError::failed("look for", &what))?.map_err(BlobError::failed("look for", what))
-    }
-
-    /// [`BlobStore::count_on`] on a thread that may wait for the disk.
-    pub fn count_on_now(&self, digest: &Digest, until: SystemTime) -> std::io::Result<Option<u64>> {
-        self.watch.count_on(&self.path_of(digest), digest, until)
     }
 
     /// Moves a finished file into place, durably.

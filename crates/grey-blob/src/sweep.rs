@@ -256,6 +256,36 @@ impl BlobStore {
         }
     }
 
+    /// Removes a blob that has a durable copy elsewhere, unless it is held.
+    ///
+    /// # Errors
+    /// When the file cannot be removed.
+    pub fn discard(&self, digest: &Digest) -> Result<(), BlobError> {
+        let _place = self.watch.place(digest);
+        if self.watch.held().now.contains_key(digest) {
+            return Ok(());
+        }
+        match std::fs::remove_file(self.path_of(digest)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(BlobError::failed("remove", format!("blob {digest}"))(error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The blobs in one of the [`FOLDERS`].
+    ///
+    /// # Errors
+    /// When the folder cannot be read.
+    pub fn digests_in(&self, folder: u8) -> Result<Vec<Digest>, BlobError> {
+        let path = self.folder(folder);
+        let entries = match std::fs::read_dir(&path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            entries => entries.map_err(BlobError::failed("read", path.display()))?,
+        };
+        Ok(entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
+    }
+
     /// Begins a sweep, and records held blobs from then on.
     pub fn begin_sweep(self: &Arc<Self>) -> Sweep {
         self.waiting.expire();

@@ -4,12 +4,14 @@
 //! not depend on how it is stored. *Packs* hold runs of entries with the content of small files. Large files are blobs
 //! of their own, and an [`Index`] lists both.
 
+mod builder;
 mod entry;
 mod error;
 mod index;
 mod merkle;
 mod pack;
 
+pub use builder::Builder;
 pub use entry::{Blob, Entry, Kind, MAX_ENTRIES, MAX_FILES, MAX_PATH_BYTES, link_stays_inside, walk_order};
 pub use error::DirectoryError;
 pub use index::{Index, MAX_INDEX_BYTES};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_tree::{TreeError, unpack_archive};
+use grey_tree::{Layers, TreeError, unpack_archive};
 use tar::{Builder, EntryType, Header};
 
 use crate::bytes::Bytes;
@@ -73,7 +73,7 @@ pub(crate) fn archives(data: &[u8]) {
     std::fs::write(above.join("a"), "kept").unwrap();
     std::fs::write(&file, content).unwrap();
     let mut left = LIMIT_BYTES;
-    let unpacked = unpack_archive(&file, directory.path(), &root, &mut |more| {
+    let unpacked = unpack_archive(&file, &Layers::new(), directory.path(), &root, &mut |more| {
         left = left.checked_sub(more).ok_or(TreeError::NoRoom)?;
         Ok(())
     });

@@ -3,18 +3,17 @@
 use grey_core::{
     AbandonVerification, Answer, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout, Command,
     ComparedResult, Constraints, Content, CountWait, Devices, Entry, Epoch, ExecutorKind, ExtendLease,
-    Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker, Outcome, Placement,
-    Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report, Resources, Retries, Revoked,
-    Sample, SandboxLevel, Series, SetQuarantine, SignedRoot, Source, StageInput, StageSubmission,
-    StartVerification, State, StatementVersion, Submit, SuspectWorker, Target, TaskDefaults, TaskId,
-    TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord, Usage,
-    VerifyTask, WorkerId, WorkerSeries, apply, check_report, plan, steal,
+    Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker, Outcome,
+    ParkAttempt, Placement, Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report,
+    Resources, Retries, Revoked, Sample, SandboxLevel, Series, SetQuarantine, SignedRoot, Source, StageInput,
+    StageSubmission, StartVerification, State, StatementVersion, Submit, SuspectWorker, Target, TaskDefaults,
+    TaskId, TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord,
+    Usage, VerifyTask, WorkerId, WorkerSeries, apply, check_report, plan, steal,
 };
 use grey_proof::{Digest, SigningKey};
 
-use crate::automation;
 use crate::bytes::Bytes;
-use crate::identities;
+use crate::{automation, identities};
 
 /// Maximum number of steps of a sequence.
 const STEPS: usize = 64;
@@ -557,6 +556,7 @@ fn presence(state: &State, bytes: &mut Bytes<'_>) -> Command {
             let counted_index = state.disconnections().get(&worker).map_or(0, |row| row.counted_index);
             Command::CountWait(CountWait { worker, counted_index, waited_ms: bytes.near(9_000) })
         }
+        7 if bytes.chance(2) => Command::ParkAttempt(ParkAttempt { worker, attempt: attempt(bytes) }),
         7 => {
             let mut series = Series::default();
             series.push(Sample { age_ms: bytes.near(9), ..Sample::default() });

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use grey_core::{
-    AdmitNode, AppraiseNode, AttemptId, Command, CordonNode, CreateJoinToken, CreateLoginToken, CreateTenant,
-    CreateToken, DeclareOff, DeleteContent, DisconnectSetting, EnrolFounder, Entry, Epoch, ExecEvent,
-    FinishSecretsKey, ForgetNode, JobId, JoinTokenRow, LockSecrets, LoginNonce, NewNode, NodeAppraisal,
-    NodeRole, NodeStanding, NodeVersion, QuotaResource, RaiseFeatureLevel, RateLimit, RecordExec,
-    RecordRefusals, RecordWebhooks, Recover, RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals,
-    ReleaseStorage, RemoveSecret, RenewNode, ReplaceSecretsKey, Requester, Retained, RevokeJoinToken,
-    RevokeToken, SandboxLevel, SealedSecret, SetDisconnect, SetIsolation, SetIssuingAuthority, SetNetwork,
-    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
-    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes,
-    TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome,
-    WebhookResult,
+    AdmitNode, AppraiseNode, AttemptId, BlobReference, Command, CordonNode, CreateJoinToken,
+    CreateLoginToken, CreateTenant, CreateToken, DeclareOff, DeleteContent, DisconnectSetting, EnrolFounder,
+    Entry, Epoch, ExecEvent, FinishSecretsKey, ForgetNode, JobId, JoinTokenRow, LockSecrets, LoginNonce,
+    NewNode, NodeAppraisal, NodeRole, NodeStanding, NodeVersion, QuotaResource, RaiseFeatureLevel, RateLimit,
+    RecordExec, RecordRefusals, RecordUpload, RecordWebhooks, Recover, RecoverySource, ReencryptSecrets,
+    ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode, ReplaceSecretsKey, Requester,
+    Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret, SetDisconnect, SetIsolation,
+    SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota,
+    SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended,
+    SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier,
+    TokenRole, TokenRow, WebhookOutcome, WebhookResult,
 };
 use grey_proof::{Digest, SigningKey};
 use grey_trust::join::{Challenge, Evidence, Hello, JoinMessage, Reject, RejectCode, software_evidence};
@@ -216,6 +216,11 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
             })
         }
         24 => Command::SetRetention(SetRetention { times_ms: times(bytes) }),
+        25 if seed > 1 => Command::RecordUpload(RecordUpload {
+            tenant: TenantId(seed.into()),
+            blob: BlobReference { digest: Digest([bytes.below(8); 32]), size_bytes: bytes.near(20) },
+            wall_ms: bytes.near(WALL_MS),
+        }),
         25 => Command::ReleaseStorage(ReleaseStorage { until_ms: times(bytes) }),
         26 => {
             let number = u64::from(bytes.below(8));
@@ -225,6 +230,7 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 tasks: TaskRange { first: TaskId(number), count: bytes.below(4).into() },
                 ended_at_ms: bytes.near(WALL_MS),
                 stored: StoredBytes { logs: bytes.near(20), results: 0, inputs: bytes.near(2) },
+                added: Default::default(),
             })
         }
         27 => Command::SetTrustPolicy(SetTrustPolicy { file: bytes.slice(8).to_vec(), lab: bytes.chance(2) }),

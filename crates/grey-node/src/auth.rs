@@ -330,9 +330,10 @@ pub(crate) fn unknown_tenant(
 
 #[cfg(test)]
 mod tests {
+    use grey_core::Resources;
+
     use super::*;
     use crate::membership::TenantEntry;
-    use grey_core::Resources;
 
     const OWN: TenantId = TenantId(2);
     const OTHER: TenantId = TenantId(3);
@@ -434,6 +435,7 @@ mod tests {
                     "get /v1/tasks/{id}/logs",
                     "get /v1/tasks/{id}/outputs",
                     "get /v1/tasks/{id}/outputs/{number}",
+                    "get /v1/tasks/{id}/outputs/{number}/parts",
                     "get /v1/tasks/{id}/proof",
                     "get /v1/tasks/{id}/usage",
                     "get /v1/tasks/busiest",
@@ -468,6 +470,7 @@ mod tests {
                     "post /v1/tasks/{id}/timeout",
                     "post /v1/blobs",
                     "post /v1/blobs/missing",
+                    "post /v1/blobs/parts",
                     "get /v1/tenants/{name}/secrets",
                     "post /v1/schedules",
                     "delete /v1/schedules/{schedule}",

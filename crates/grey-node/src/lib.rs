@@ -48,16 +48,16 @@ mod views;
 mod webhooks;
 mod worker;
 
-pub use grey_store::{StoreError, lacks_inodes};
-
 pub use backup::{SnapshotSummary, check_snapshot};
 pub use cluster::{
-    Founded, Recovery, Restored, ServerReady, WorkerReady, found, recover, restore, run_server, run_worker,
+    BucketAccess, Founded, Moved, Recovery, Restored, ServerReady, WorkerReady, found, move_content, recover,
+    restore, run_server, run_worker,
 };
 pub use config::{Intake, Retention};
 pub use credentials::certify;
 pub use error::NodeError;
 pub use format::check_local_directory;
+pub use grey_store::{StoreError, lacks_inodes};
 pub use local::{LocalOptions, Ready, SOCKET_FILE, run_local};
 pub use server::disk_floor_bytes;
 pub use worker::inspection::Inspection;

@@ -188,6 +188,8 @@ pub(crate) enum WorkerMessage {
     Prepared(Box<Execution>, Result<(), GatherError>),
     /// An attempt's outputs are stored.
     Stored(AttemptId, Box<AttemptResult>, Usage),
+    /// The outputs of an attempt still wait for room on the servers, or for the bucket.
+    Park(AttemptId),
     /// The last change to the outbox is durable.
     Persisted,
     /// The worker has another certificate.

@@ -8,6 +8,8 @@ use grey_replica::ReplicaError;
 use grey_request::rejected;
 use grey_store::StoreError;
 
+use crate::blobs::BlobsError;
+
 /// The hint of `outcome_unknown`. Only submissions take a key.
 pub(crate) const AFTER_UNKNOWN_OUTCOME: &str =
     "repeat a submission with the same Idempotency-Key; before you repeat another request, check its effect";
@@ -107,6 +109,14 @@ pub(crate) fn blob_refused(error: &BlobError) -> Problem {
         tracing::error!(%error, "storing a blob failed");
     }
     Problem::new(code, error.to_string())
+}
+
+/// The problem of a request that needs the cluster's content.
+pub(crate) fn content_refused(error: impl Into<BlobsError>) -> Problem {
+    match error.into() {
+        BlobsError::Local(error) => blob_refused(&error),
+        error => Problem::new(ErrorCode::Unavailable, error.to_string()).retry_after_ms(1_000),
+    }
 }
 
 #[cfg(test)]

@@ -457,7 +457,10 @@ impl Server {
             FromWorker::Samples(body) if self.speaks_for(node, body.worker) && body.is_valid() => {
                 self.outputs.push_back(ServerOutput::Samples(body));
             }
-            FromWorker::Samples(_) => {}
+            FromWorker::Park(body) if !self.replica.state().is_parked(body.attempt.task) => {
+                self.propose_for(node, body.worker, Command::ParkAttempt(body))
+            }
+            FromWorker::Samples(_) | FromWorker::Park(_) => {}
             FromWorker::Heartbeat(heartbeat) => self.heartbeat(node, heartbeat),
         }
     }

@@ -274,6 +274,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         surroundings::mounts(request.mounts, settings.tenant)?.filter(|_| executor == ExecutorKind::Process);
     let trees =
         surroundings::trees(request.trees, request.image)?.filter(|_| executor == ExecutorKind::Process);
+    let image_layers =
+        surroundings::layers(&request.image_layers)?.filter(|_| executor == ExecutorKind::Process);
     let network = named("network", request.network.clone(), &TaskNetwork::ALL, TaskNetwork::name)?;
     // Only the level `full` can keep a task from the network of its worker, and enforce the settings of directories.
     let own = match network {
@@ -345,6 +347,9 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             after_jobs: None,
             unmet_job: None,
             listed_bytes: None,
+            listed_blobs: None,
+            output_bytes: None,
+            image_layers,
             webhook: None,
         }
         .into(),

@@ -92,6 +92,7 @@ impl Packet {
             Packet::FromWorker(FromWorker::Heartbeat(beat)) => {
                 format!("heartbeat {}/{}: {}", beat.incarnation, beat.session, beat.number)
             }
+            Packet::FromWorker(FromWorker::Park(body)) => format!("park {:?}", body.attempt),
             Packet::FromWorker(FromWorker::Extend(body)) => format!("extend {:?}", body.attempts),
             Packet::FromWorker(FromWorker::Samples(body) | FromWorker::Series(body)) => {
                 format!("{} series", body.attempts.len())

@@ -61,7 +61,14 @@ impl StoredContent {
         let Some(stored) = self.live.remove(&job) else { return };
         if job.0.is_multiple_of(DELETED_ONE_OF) {
             let (tenant, tasks, ended_at_ms) = (record.info.tenant, record.info.tasks, record.ended_at_ms);
-            self.to_delete.push(DeleteContent { tenant, job, tasks, ended_at_ms, stored });
+            self.to_delete.push(DeleteContent {
+                tenant,
+                job,
+                tasks,
+                ended_at_ms,
+                stored,
+                added: Default::default(),
+            });
         }
     }
 }

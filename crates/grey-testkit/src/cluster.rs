@@ -30,6 +30,8 @@ pub struct TestCluster {
     clock: Option<Clock>,
     /// Ports of the servers' metrics, if they expose any.
     metrics_ports: Vec<u16>,
+    /// Further variables of servers.
+    variables: Mutex<Vec<(&'static str, String)>>,
 }
 
 /// Size of a server's separate disk when many tasks wait, in MiB.
@@ -57,6 +59,7 @@ impl TestCluster {
             network: None,
             clock: None,
             metrics_ports: Vec::new(),
+            variables: Mutex::default(),
         }
     }
 
@@ -111,6 +114,11 @@ impl TestCluster {
     pub fn install(&self, binary: &Path, level: Option<u16>) {
         binary.clone_into(&mut self.binary.lock().unwrap());
         self.set_limit(level);
+    }
+
+    /// Sets further variables of servers that start later.
+    pub fn set_variables(&self, variables: Vec<(&'static str, String)>) {
+        *self.variables.lock().unwrap() = variables;
     }
 
     /// Sets the newest feature level of servers that start later.
@@ -343,7 +351,7 @@ impl TestCluster {
         command.env("GREY_DATA", self.data(&name));
         // Tests need checkpoints and replacements of servers that take minutes by default.
         command.env("GREY_CHECKPOINT_EVERY", "1MiB");
-        command.env("GREY_REPLACE_LOST_AFTER", "10s");
+        command.env("GREY_REPLACE_LOST_AFTER", "10s").envs(self.variables.lock().unwrap().clone());
         if let Some(port) = self.metrics_ports.get(number - 1) {
             command.env("GREY_METRICS_LISTEN", port.to_string());
         }

@@ -87,6 +87,9 @@ impl Home {
             .env_remove("GREY_TENANT")
             .env_remove("OTEL_EXPORTER_OTLP_ENDPOINT")
             .env("XDG_CONFIG_HOME", self.path("config"))
+            // No test reads the logins of this machine, or asks a public registry.
+            .env("DOCKER_CONFIG", self.path("docker"))
+            .env("GREY_REGISTRY_MIRROR", "127.0.0.1:9")
             .env_remove("GREY_LOG")
             .env_remove("XDG_DATA_HOME")
             .stdin(Stdio::null());

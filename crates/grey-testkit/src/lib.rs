@@ -5,6 +5,8 @@
 #[cfg(feature = "attest")]
 pub mod attest;
 #[cfg(feature = "nodes")]
+pub mod bucket;
+#[cfg(feature = "nodes")]
 pub mod cluster;
 #[cfg(feature = "nodes")]
 pub mod collector;
@@ -28,6 +30,8 @@ pub mod provider;
 pub mod python;
 #[cfg(feature = "nodes")]
 pub mod receiver;
+#[cfg(feature = "nodes")]
+pub mod registry;
 mod require;
 #[cfg(feature = "nodes")]
 pub mod switch;

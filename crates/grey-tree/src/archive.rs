@@ -1,13 +1,14 @@
 //! Archives with or without compression, and the choice between images and plain archives.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
-use grey_proof::StreamDigest;
+use grey_proof::{Digest, StreamDigest};
 use tar::{Archive, Header};
 
 use crate::allowance::Allowance;
@@ -26,6 +27,9 @@ const MAX_PATH_BYTES: usize = 4_095;
 pub(crate) const MAX_DEPTH: usize = 128;
 /// One of this many first entries marks an image. Its directory can have other files, such as `.DS_Store`.
 const FIRST_ENTRIES: usize = 16;
+
+/// The files of layers, by their digests.
+pub type Layers = BTreeMap<Digest, PathBuf>;
 
 /// A reader that bounds the headers of an entry, because the parser keeps them in memory.
 pub(crate) struct Metered<R> {
@@ -148,12 +152,14 @@ fn begins_as_image(reader: impl Read) -> Result<bool, TreeError> {
 }
 
 /// Unpacks an archive or an image into the empty directory `root`, and returns the image's settings. `scratch` is a
-/// directory for a temporary file. `reserve` is called for every further amount of bytes before they are written.
+/// directory for a temporary file. `layers` are files that an image may name by their digests without containing them.
+/// `reserve` is called for every further amount of bytes before they are written.
 ///
 /// # Errors
 /// [`TreeError::Refused`] if the archive is at fault, and the errors of the system and of `reserve`.
 pub fn unpack_archive(
     archive: &Path,
+    layers: &Layers,
     scratch: &Path,
     root: &Path,
     reserve: &mut dyn FnMut(u64) -> Result<(), TreeError>,
@@ -185,10 +191,20 @@ pub fn unpack_archive(
         return Ok((allowance.used_bytes(), None));
     };
     for (number, name) in image.layers.iter().enumerate() {
-        let layer = members.get(name).ok_or_else(|| {
-            TreeError::Refused(format!("the image lacks its layer `{name}`; save it again with all layers"))
-        })?;
-        let mut layer = Hashed(decompressed(layer)?, StreamDigest::new());
+        let separate =
+            name.strip_prefix("blobs/sha256/").and_then(|digest| layers.get(&digest.parse().ok()?));
+        let layer: Box<dyn Read> = match (members.get(name), separate) {
+            (Some(member), _) => Box::new(decompressed(member)?),
+            (None, Some(path)) => {
+                Box::new(decompressed(File::open(path).map_err(TreeError::io("open", "a layer"))?)?)
+            }
+            (None, None) => {
+                return Err(TreeError::Refused(format!(
+                    "the image lacks its layer `{name}`; save it again with all layers"
+                )));
+            }
+        };
+        let mut layer = Hashed(layer, StreamDigest::new());
         target.unpack(&mut layer, true, &mut allowance)?;
         if image.digests.get(number).copied().flatten().is_some_and(|listed| listed != layer.1.finish().1) {
             let reason =

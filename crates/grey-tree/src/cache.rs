@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::unpack_archive;
+use crate::archive::{Layers, unpack_archive};
 use crate::error::TreeError;
 use crate::image::ImageSettings;
 
@@ -161,14 +161,19 @@ impl TreeCache {
     /// # Errors
     /// [`TreeError::NoRoom`] while other trees in use take the room, and the errors of the archive and the system.
     pub fn unpack(&self, digest: &Digest, archive: &Path) -> Result<Tree, TreeError> {
-        self.unpack_beside(digest, archive, &[])
+        self.unpack_beside(digest, (archive, &Layers::new()), &[])
     }
 
-    /// Like [`TreeCache::unpack`], for a task that also needs the different trees `others`.
+    /// Like [`TreeCache::unpack`], with separate layers, for a task that also needs the different trees `others`.
     ///
     /// # Errors
     /// Also [`TreeError::Refused`] if the trees exceed the limit together.
-    pub fn unpack_beside(&self, digest: &Digest, archive: &Path, others: &[Tree]) -> Result<Tree, TreeError> {
+    pub fn unpack_beside(
+        &self,
+        digest: &Digest,
+        archive: (&Path, &Layers),
+        others: &[Tree],
+    ) -> Result<Tree, TreeError> {
         if let Some(tree) = self.get(digest) {
             return Ok(tree);
         }
@@ -222,7 +227,7 @@ impl TreeCache {
     fn write(
         &self,
         directory: &Path,
-        archive: &Path,
+        (archive, layers): (&Path, &Layers),
         reserve: &mut dyn FnMut(u64) -> Result<(), TreeError>,
     ) -> Result<Facts, TreeError> {
         let root = directory.join(ROOT);
@@ -231,7 +236,7 @@ impl TreeCache {
             .mode(0o755)
             .create(&root)
             .map_err(TreeError::io("create", root.display()))?;
-        let (size_bytes, image) = unpack_archive(archive, directory, &root, reserve)?;
+        let (size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
         let facts = Facts { size_bytes, image };
         let written = || -> io::Result<()> {
             use std::os::unix::fs::PermissionsExt;

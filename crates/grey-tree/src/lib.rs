@@ -13,7 +13,7 @@ mod members;
 mod pax;
 mod unpack;
 
-pub use archive::unpack_archive;
+pub use archive::{Layers, unpack_archive};
 pub use cache::{Tree, TreeCache};
 pub use error::TreeError;
 pub use image::ImageSettings;

@@ -57,7 +57,7 @@ impl Unpacked {
         std::fs::write(&file, archive).unwrap();
         std::fs::create_dir(&root).unwrap();
         let mut left = limit_bytes;
-        let outcome = unpack_archive(&file, directory.path(), &root, &mut |more| {
+        let outcome = unpack_archive(&file, &Layers::new(), directory.path(), &root, &mut |more| {
             left = left.checked_sub(more).ok_or_else(|| TreeError::Refused("over the limit".to_owned()))?;
             Ok(())
         });
@@ -86,6 +86,7 @@ impl Unpacked {
 }
 
 use EntryType::{Char, Directory, Fifo, Link, Regular, Symlink};
+use grey_tree::Layers;
 
 #[test]
 fn archive_keeps_content_links_and_times_for_every_reader() {
@@ -415,7 +416,7 @@ fn cache_shares_trees_and_evicts_unused_ones_first() {
     assert!(matches!(cache.unpack(&c.0, &c.1), Err(TreeError::NoRoom)));
     // A task that needs all 3 would wait for ever.
     let both = [&a.0, &b.0].map(|digest| cache.get(digest).unwrap());
-    let refusal = cache.unpack_beside(&c.0, &c.1, &both).unwrap_err().to_string();
+    let refusal = cache.unpack_beside(&c.0, (&c.1, &Layers::new()), &both).unwrap_err().to_string();
     assert!(refusal.contains("archives are larger than 8 MiB"), "{refusal}");
     drop((first, both));
     cache.unpack(&c.0, &c.1).unwrap();
@@ -495,7 +496,8 @@ fn cache_remembers_a_refusal_and_removes_stray_files() {
     std::fs::write(&file, tar(&[("a", Regular, "1")])).unwrap();
     let other = cache.unpack(&Digest::of(b"other"), &file).unwrap();
     std::fs::write(&file, "").unwrap();
-    let first = cache.unpack_beside(&Digest::ZERO, &file, &[other]).unwrap_err().to_string();
+    let first =
+        cache.unpack_beside(&Digest::ZERO, (&file, &Layers::new()), &[other]).unwrap_err().to_string();
     std::fs::remove_file(&file).unwrap();
     assert_eq!(cache.unpack(&Digest::ZERO, &file).unwrap_err().to_string(), first);
 }

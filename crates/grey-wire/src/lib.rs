@@ -25,11 +25,12 @@ pub use generated::node_plane_server::{NodePlane, NodePlaneServer};
 pub use generated::{
     AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
     ExecRequest, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage,
-    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, ReplicateReply, ReplicateRequest,
-    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
-    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
-    StateHashesReply, StateHashesRequest, StoreBlobReply, StreamPiece, StreamRequest, WorkReply, WorkRequest,
-    WorkerAddressesReply, WorkerAddressesRequest, replicate_request, work_request,
+    KeepAuthorityReply, KeepAuthorityRequest, NamedSecretsKeyRequest, PartAddress, ReadPartRequest,
+    ReplicateReply, ReplicateRequest, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
+    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
+    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, StreamPiece,
+    StreamRequest, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest,
+    replicate_request, work_request,
 };
 
 /// The newest version of the messages that this build understands.

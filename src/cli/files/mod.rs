@@ -1,7 +1,10 @@
-//! Files of this machine and objects in S3: reading, writing, and uploads to a cluster.
+//! Files of this machine, objects in S3 and images in registries: reading, writing, and uploads to a cluster.
 
 pub mod atomic_file;
+mod blocking;
+pub mod cluster_bucket;
 pub mod object_storage;
 pub mod reading;
+mod registry;
 pub mod root;
 pub mod upload;

@@ -6,14 +6,14 @@ use std::io::{Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use grey_api::{BlobCreated, BlobQuery, BlobsMissing, Client};
-use grey_taskfile::inputs::Inputs;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use grey_api::{BlobCreated, BlobQuery, BlobRequest, BlobsMissing, Client};
+use grey_taskfile::inputs::{Inputs, Upload};
 
+use super::cluster_bucket;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::units;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use grey_taskfile::inputs::Upload;
 
 /// Number of digests in a request.
 const MAX_DIGESTS: usize = 1_000;
@@ -61,17 +61,31 @@ impl Sent {
 
 /// Uploads the inputs that the cluster does not have.
 pub async fn send(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
+    for (name, digest) in inputs.pinned_images().iter().filter(|(name, _)| name.digest.is_none()) {
+        output.note(&format!("{name} is sha256:{digest}"));
+    }
+    send_blobs(inputs, client, output).await
+}
+
+async fn send_blobs(inputs: &Inputs, client: &Client, output: &Output) -> Result<(), CliError> {
     let sent = Sent::default();
     let count = output.during_changing(|| sent.shown(), send_missing(inputs, client, &sent)).await?;
+    if cluster_bucket::is_out_of_reach() {
+        output.note("this machine cannot write to the cluster's bucket, so a server has relayed the inputs");
+    }
     if count > 0 {
-        // The blobs of a directory are no files of the user.
-        let files = if inputs.has_directories() { String::new() } else { format!("{count} file(s), ") };
+        // The blobs of a directory or an image are no files of the user.
+        let files = if inputs.has_directories() || !inputs.pinned_images().is_empty() {
+            String::new()
+        } else {
+            format!("{count} file(s), ")
+        };
         output.note(&format!("sent {files}{}", units::shown_size(sent.bytes.get())));
     }
     Ok(())
 }
 
-/// Calls `submit` after [`send`]. Only the leader knows a tenant's uploads, so a new leader needs them again.
+/// Calls `submit` after [`send`]. A new leader may lack some of the uploads, and then gets them again.
 pub async fn resending<T>(
     inputs: &Inputs,
     client: &Client,
@@ -81,7 +95,7 @@ pub async fn resending<T>(
     for _ in 0..MAX_RESENDS {
         match submit().await {
             Err(error) if error.message.ends_with("was not sent") && inputs.digests().next().is_some() => {
-                send(inputs, client, output).await?;
+                send_blobs(inputs, client, output).await?;
             }
             outcome => return outcome,
         }
@@ -101,14 +115,13 @@ async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<u
             let left_bytes =
                 inputs.size_bytes(&digest).unwrap_or(0).saturating_sub(received_bytes.unwrap_or(0));
             sent.needed_bytes.set(sent.needed_bytes.get() + left_bytes);
-            missing.push((digest, received_bytes));
+            missing.push((digest, received_bytes, answer.has_bucket));
         }
     }
-    let send = |(digest, received_bytes): &'_ (String, Option<u64>)| {
-        send_one(inputs, client, digest.clone(), *received_bytes, sent)
+    let send = |(digest, received_bytes, has_bucket): &'_ (String, Option<u64>, bool)| {
+        send_one(inputs, client, digest.clone(), (*received_bytes, *has_bucket), sent)
     };
-    // Copies of objects share one file, and with it one position.
-    let at_once = if inputs.has_objects() { 1 } else { CONCURRENT_UPLOADS };
+    let at_once = if inputs.is_sent_in_turn() { 1 } else { CONCURRENT_UPLOADS };
     stream::iter(&missing).map(Ok).try_for_each_concurrent(at_once, send).await?;
     Ok(missing.len())
 }
@@ -118,27 +131,41 @@ async fn send_one(
     inputs: &Inputs,
     client: &Client,
     digest: String,
-    received_bytes: Option<u64>,
+    (received_bytes, has_bucket): (Option<u64>, bool),
     sent: &Sent,
 ) -> Result<(), CliError> {
-    let kept: BlobCreated = match (inputs.open(&digest)?, received_bytes) {
-        (None, _) => return Ok(()),
-        (Some(Upload::Bytes(bytes)), _) => {
+    let Some((upload, size_bytes)) = inputs.open(&digest)?.zip(inputs.size_bytes(&digest)) else {
+        return Ok(());
+    };
+    let blob = BlobRequest { digest: digest.clone(), size_bytes };
+    if has_bucket
+        && cluster_bucket::upload(client, &blob, &upload, &sent.bytes)
+            .await
+            .map_err(|error| changed_if_refused(error, &digest))?
+    {
+        return Ok(());
+    }
+    let kept: BlobCreated = match (upload, received_bytes) {
+        (Upload::Bytes(bytes), _) => {
             let length_bytes = bytes.len() as u64;
             let kept = client.post_blob(bytes.into()).await?;
             sent.bytes.set(sent.bytes.get() + length_bytes);
             kept
         }
-        (Some(Upload::File(file, size_bytes)), Some(offset)) if size_bytes > PART_BYTES => {
+        (Upload::File(file, size_bytes), Some(offset)) if size_bytes > PART_BYTES => {
             return send_parts(client, &digest, (file, size_bytes), offset, sent).await;
         }
-        (Some(Upload::File(file, size_bytes)), _) => sent.post(client, "/v1/blobs", file, size_bytes).await?,
+        (Upload::File(file, size_bytes), _) => sent.post(client, "/v1/blobs", file, size_bytes).await?,
     };
     if kept.digest == digest { Ok(()) } else { Err(changed()) }
 }
 
 fn changed() -> CliError {
     CliError::failed("an input changed while it was sent").hint("run it again")
+}
+
+fn changed_if_refused(error: CliError, digest: &str) -> CliError {
+    if error.message.contains(digest) && error.code == Some("invalid_request") { changed() } else { error }
 }
 
 async fn send_parts(
@@ -155,15 +182,7 @@ async fn send_parts(
             file.seek(SeekFrom::Start(start + offset)).and_then(|_| file.try_clone()).map_err(unreadable)?;
         let path = format!("/v1/blobs?digest={digest}&size_bytes={size_bytes}&offset={offset}");
         let answer = sent.post(client, &path, part, PART_BYTES.min(size_bytes - offset)).await;
-        let received_bytes = answer
-            .map_err(|error| {
-                if error.message.contains(digest) && error.code == Some("invalid_request") {
-                    changed()
-                } else {
-                    error
-                }
-            })?
-            .size_bytes;
+        let received_bytes = answer.map_err(|error| changed_if_refused(error, digest))?.size_bytes;
         // Another server, or one that has restarted, has none of the earlier parts.
         if received_bytes <= offset && restarts.next().is_none() {
             return Err(CliError::failed("the cluster has lost the start of an upload again and again")

@@ -2,6 +2,7 @@
 //! place of this module.
 
 mod config;
+mod content;
 mod dev;
 mod found;
 mod inspection;
@@ -14,6 +15,7 @@ mod sim;
 mod trust;
 
 pub use config::{ConfigCommand, config};
+pub use content::move_content;
 pub use dev::{DevArguments, dev, down};
 pub use found::{InitArguments, init};
 pub use inspection::{OFF, look_at_directory, look_at_sandbox};

@@ -240,6 +240,10 @@ pub struct ServerArguments {
     /// Newest feature level to support, to rehearse an upgrade [default: the newest of this version]
     #[arg(long, env = "GREY_FEATURE_LEVEL_LIMIT", value_name = "LEVEL", help_heading = "Replication")]
     feature_level_limit: Option<u16>,
+    /// Bucket for inputs, logs and output files, such as s3://grey/content. The usual AWS variables give its address and
+    /// keys [default: the servers' disks]
+    #[arg(long, env = "GREY_CONTENT_STORE", value_name = "URL", help_heading = "Node")]
+    content_store: Option<String>,
     /// Directory for automatic backups of the cluster [default: no backups]
     #[arg(long, env = "GREY_BACKUP_TO", value_name = "DIRECTORY", help_heading = "Backups")]
     backup_to: Option<String>,
@@ -407,6 +411,7 @@ impl ServerArguments {
             (&["server", "replace_lost_after"], &self.replace_lost_after),
             (&["server", "failure_detector"], &self.failure_detector),
             (&["server", "heartbeat_timeout"], &self.heartbeat_timeout),
+            (&["content", "store"], &self.content_store),
             (&["backup", "to"], &self.backup_to),
             (&["backup", "every"], &self.backup_every),
         ] {
@@ -487,8 +492,9 @@ impl WorkerArguments {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Parser)]
     enum Command {

@@ -203,9 +203,14 @@ pub fn restore(
     output: &Output,
 ) -> Result<u8, CliError> {
     let config = arguments.server.config(data_dir)?;
-    let restored =
-        grey_node::restore(&config, &arguments.file, &arguments.root_key, arguments.extend_retention)
-            .map_err(|error| CliError::failed(error.to_string()))?;
+    let restored = grey_node::restore(
+        &config,
+        super::content::access(&config)?,
+        &arguments.file,
+        &arguments.root_key,
+        arguments.extend_retention,
+    )
+    .map_err(|error| CliError::failed(error.to_string()))?;
     warn_of_missing_parts(&restored.summary, output);
     if restored.is_expiring {
         output.line_on_stderr(

@@ -266,7 +266,7 @@ pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;
-    let outcome = run_server(&config, |ready| {
+    let outcome = run_server(&config, super::content::access(&config)?, |ready| {
         tracing::info!(cluster = %ready.cluster, server = ready.server, listen = %ready.listen, advertise = ready.advertise, "ready");
     });
     ended_as_logged(outcome, &config.log)

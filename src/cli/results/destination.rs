@@ -1,11 +1,12 @@
 //! Where a command writes the results of tasks: a directory, or a prefix of object storage.
 
 use std::fmt;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use grey_api::{Body, Client};
+use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
+use grey_api::{Body, Client, FileStatus, OutputDirectory};
 use grey_taskfile::inputs::Location;
 
 use super::local_files::{Part, create_directories};
@@ -13,10 +14,8 @@ use super::output_directory::unpack;
 use crate::cli::connection::retry::BROKEN_RETRIES;
 use crate::cli::error::{CliError, UNREACHABLE};
 use crate::cli::files::atomic_file::write_one_of_many;
+use crate::cli::files::cluster_bucket;
 use crate::cli::files::object_storage::Bucket;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use grey_api::OutputDirectory;
-use std::io::Read;
 
 /// Objects that are written at the same time, and the bytes of each that are read at once.
 const CONCURRENT_OBJECTS: usize = 16;
@@ -36,6 +35,12 @@ impl fmt::Display for Destination {
             Destination::Objects(_, prefix) => write!(formatter, "{prefix}"),
         }
     }
+}
+
+type Pieces<'a> = LocalBoxStream<'a, Result<Bytes, CliError>>;
+
+fn pieces_of<'a>(body: Body) -> Pieces<'a> {
+    stream::try_unfold(body, async |mut body| Ok(body.next().await?.map(|piece| (piece, body)))).boxed_local()
 }
 
 fn unwritable(path: &Path, error: &std::io::Error) -> CliError {
@@ -122,11 +127,27 @@ impl Destination {
     ) -> Result<(), CliError> {
         let mut retries = 0..BROKEN_RETRIES;
         loop {
-            match self.receive(path, size_bytes, executable, client.download(source).await?).await {
+            match self.save(path, size_bytes, executable, pieces_of(client.download(source).await?)).await {
                 Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
                 other => return other,
             }
         }
+    }
+
+    /// Like [`Destination::download`], for an output file, which comes from the cluster's bucket if that works.
+    pub async fn download_output(
+        &self,
+        path: &Path,
+        file: &FileStatus,
+        (client, source): (&Client, &str),
+    ) -> Result<(), CliError> {
+        if let Some(pieces) = cluster_bucket::download(client, source, file).await {
+            match self.save(path, file.size_bytes, file.executable, pieces).await {
+                Err(error) if error.exit_status == UNREACHABLE => {}
+                other => return other,
+            }
+        }
+        self.download(path, file.size_bytes, file.executable, (client, source)).await
     }
 
     /// Saves the output files in the archive at `source`. Object storage gets no links and no empty directories.
@@ -169,20 +190,25 @@ impl Destination {
             .await
     }
 
-    /// Writes a body of about this size as it arrives. Objects are not executable.
-    pub async fn receive(
+    /// Writes a log as it arrives.
+    pub async fn receive(&self, path: &Path, body: Body) -> Result<(), CliError> {
+        self.save(path, 0, false, pieces_of(body)).await
+    }
+
+    /// Writes content of about this size as it arrives. Objects are not executable.
+    async fn save(
         &self,
         path: &Path,
         size_bytes: u64,
         executable: bool,
-        mut body: Body,
+        mut body: Pieces<'_>,
     ) -> Result<(), CliError> {
         match self {
             Destination::Directory(directory) => {
                 create_directories(directory, path.parent().unwrap_or(Path::new("")))?;
                 let path = directory.join(path);
                 let (part, mut file) = Part::create(&path)?;
-                while let Some(piece) = body.next().await? {
+                while let Some(piece) = body.try_next().await? {
                     file.write_all(&piece).map_err(|error| unwritable(&path, &error))?;
                 }
                 part.finish(file, executable)
@@ -190,10 +216,10 @@ impl Destination {
             Destination::Objects(bucket, prefix) => {
                 let mut upload = bucket.write(&Destination::object(prefix, path)?, size_bytes)?;
                 loop {
-                    let passed_on = match body.next().await {
+                    let passed_on = match body.try_next().await {
                         Ok(None) => return upload.finish().await,
                         Ok(Some(piece)) => upload.put(piece).await,
-                        Err(error) => Err(error.into()),
+                        Err(error) => Err(error),
                     };
                     if let Err(error) = passed_on {
                         upload.abandon().await;

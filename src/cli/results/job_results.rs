@@ -169,7 +169,7 @@ async fn save_cancelled(
     }
     for stream in ["stdout", "stderr"] {
         match client.download(&format!("/v1/tasks/{}/logs?stream={stream}", task.id)).await {
-            Ok(body) => place.receive(Path::new(stream), 0, false, body).await?,
+            Ok(body) => place.receive(Path::new(stream), body).await?,
             Err(error) => {
                 let code = error.problem().map(|problem| problem.code);
                 // The attempt did not start, or its worker is lost.

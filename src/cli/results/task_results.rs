@@ -96,7 +96,7 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
             continue;
         }
         let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
-        expired.tolerate(to.download(&path, file.size_bytes, file.executable, (client, &source)).await)?;
+        expired.tolerate(to.download_output(&path, file, (client, &source)).await)?;
     }
     expired.finish()
 }

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from .types import (
         AuditList,
         BlobCreated,
+        BlobParts,
+        BlobRequest,
         CancelResponse,
         ClusterLoad,
         ClusterStatus,
@@ -436,6 +438,10 @@ class AsyncClient:
             outcome=outcome,
         )
 
+    async def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
+        """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
+        return await self._run(self.client.upload_blob_parts, body)
+
     async def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
         return await self._run(self.client.certify_issuing_key, body)
@@ -656,6 +662,12 @@ class AsyncClient:
     async def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return await self._run(self.client.get_task_exec_key, task, attempt=attempt)
+
+    async def get_task_output_parts(
+        self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None
+    ) -> BlobParts:
+        """Get the addresses of an output file in the cluster's bucket."""
+        return await self._run(self.client.get_task_output_parts, task, output, offset=offset, attempt=attempt)
 
     async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the use of resources by a running or ended attempt over time."""

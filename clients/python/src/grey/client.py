@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
 from . import cluster, programs
+from .bucket import Bucket
 from .errors import (
     AttemptEndedError,
     BrokenConnectionError,
@@ -109,6 +110,7 @@ class Client(Operations):
         """
         selected = cluster.select(address, token=token, ca=ca, context=context, data_dir=data_dir)
         self._transport = Transport(selected)
+        self._bucket = Bucket(self._transport)
         self.tenant = selected.tenant
 
     @property
@@ -203,6 +205,8 @@ class Client(Operations):
         return self._upload(content, size)
 
     def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
+        if direct := self._bucket.upload(file, size_bytes):
+            return direct
         headers = {"Content-Length": str(size_bytes), "Content-Type": "application/octet-stream"}
         # The same content is the same blob.
         response = self._transport.request("POST", "/v1/blobs", body=file, headers=headers, repeatable=True, whole=True)

@@ -8,6 +8,8 @@ from urllib.parse import quote
 if TYPE_CHECKING:
     from .types import (
         AuditList,
+        BlobParts,
+        BlobRequest,
         ClusterLoad,
         DisconnectSetting,
         ExecutionKey,
@@ -105,6 +107,10 @@ class Operations:
                 },
             ),
         )
+
+    def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
+        """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
+        return cast("BlobParts", self.request("POST", "/v1/blobs/parts", json=body))
 
     def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
@@ -359,6 +365,19 @@ class Operations:
         return cast(
             "ExecutionKey",
             self.request("GET", f"/v1/tasks/{quote(task, safe='')}/exec-key", query={"attempt": attempt}),
+        )
+
+    def get_task_output_parts(
+        self, task: str, output: str, *, offset: int | None = None, attempt: int | None = None
+    ) -> BlobParts:
+        """Get the addresses of an output file in the cluster's bucket."""
+        return cast(
+            "BlobParts",
+            self.request(
+                "GET",
+                f"/v1/tasks/{quote(task, safe='')}/outputs/{quote(output, safe='')}/parts",
+                query={"offset": offset, "attempt": attempt},
+            ),
         )
 
     def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:

@@ -19,6 +19,7 @@ TASK_MEMBERS: dict[str, type] = {
     "executor": str,
     "first_item": int,
     "image": dict,
+    "image_layers": list,
     "inputs": list,
     "inputs_from": list,
     "items": dict,

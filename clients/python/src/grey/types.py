@@ -195,6 +195,27 @@ class BlobCreated(TypedDict):
     size_bytes: int
 
 
+class BlobPart(TypedDict):
+    """A part of a blob in the cluster's bucket."""
+
+    # Its position in the blob.
+    offset: int
+    # Its length in bytes.
+    size_bytes: int
+    # The address for one `PUT` or `GET` without a token. It is valid for 15 minutes.
+    url: str
+
+
+class BlobParts(TypedDict):
+    """The next parts of a transfer with the cluster's bucket."""
+
+    # The parts to transfer before the next request. Without any, an output file has to come from the server.
+    parts: list[BlobPart]
+    # The length of an output file; for an upload, the bytes that the cluster has checked. An upload is complete when
+    # these are all.
+    size_bytes: int
+
+
 class BlobRequest(TypedDict):
     """Uploaded content, named by its digest."""
 
@@ -284,6 +305,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     servers: list[ServerStatus]
     # Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
     service_half_life_ms: int | None
+    storage: StorageStatus | None
     # The newest feature level that every server understands.
     understood_by_all: int
     # Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
@@ -761,6 +783,8 @@ class JobStatus(_JobStatus, total=False):
     ended_at_ms: int | None
     # Its state. Older servers do not send it.
     state: JobState
+    # The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
+    stored_bytes: int | None
     # The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     submitter: str
     verification: VerdictCounts | None
@@ -1420,6 +1444,31 @@ class StageStatus(_StageStatus, total=False):
     completed: int | None
 
 
+class _StorageStatus(TypedDict):
+    # Whether this server's disk is so full that large inputs and outputs wait or are refused.
+    holds_back: bool
+    # The same for jobs. Those that have ended count as of the last scan.
+    largest_jobs: list[StorageUser]
+    # The tenants with the most content, largest first. Empty for the token of a tenant.
+    largest_tenants: list[StorageUser]
+
+
+class StorageStatus(_StorageStatus, total=False):
+    """The state of a cluster's storage."""
+
+    # The bucket with the content; absent if the servers' disks have it.
+    bucket: str | None
+
+
+class StorageUser(TypedDict):
+    """A tenant or a job with much content."""
+
+    # The name of the tenant, or the id of the job.
+    name: str
+    # The size of its content; of a job, without its inputs.
+    stored_bytes: int
+
+
 class StoredContent(TypedDict):
     """Stored content for which a tenant is charged, in bytes."""
 
@@ -1503,6 +1552,8 @@ class TaskRequest(TypedDict, total=False):
     # `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     first_item: int | None
     image: BlobRequest | None
+    # Uploaded layers that `image` names by their digests and does not contain. Images share them.
+    image_layers: list[BlobRequest]
     # Files for the working directory.
     inputs: list[InputRequest]
     # Output files of other tasks. The task waits for those of the same job.

@@ -132,6 +132,7 @@ impl Agent {
             record: one.record.clone(),
         }));
         let held = Held {
+            is_parked: false,
             context,
             assigned: recovered.assigned,
             timeout_ms,
@@ -145,8 +146,9 @@ impl Agent {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::Epoch;
+
+    use super::*;
 
     fn spec() -> TaskSpec {
         TaskSpec {

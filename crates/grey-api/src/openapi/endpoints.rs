@@ -13,7 +13,7 @@ use crate::types::access::{
     WidestNetwork,
 };
 use crate::types::audit::{AuditEntry, AuditList};
-use crate::types::blobs::{BlobCreated, BlobQuery, BlobsMissing};
+use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
 use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
@@ -38,6 +38,7 @@ use crate::types::samples::{
 };
 use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
 use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
+use crate::types::storage::{StorageStatus, StorageUser};
 use crate::types::surroundings::{MountRequest, TreeRequest};
 use crate::types::usage::{
     FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
@@ -199,6 +200,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get("/v1/tasks/{id}/outputs/{number}", Right::ReadWork, "Download an output file, by its number in the result")
         .query(&[("offset", "first byte"), ATTEMPT])
         .gives("application/octet-stream").named("get_task_output"),
+    get("/v1/tasks/{id}/outputs/{number}/parts", Right::ReadWork, "Get the addresses of an output file in the cluster's bucket")
+        .query(&[("offset", "first byte"), ATTEMPT])
+        .gives("BlobParts").named("get_task_output_parts"),
     get("/v1/tasks/{id}/outputs", Right::ReadWork, "Read output files that are too many to list, as a tar archive")
         .query(&[ATTEMPT])
         .gives("application/x-tar").named("get_task_outputs"),
@@ -259,6 +263,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/blobs/missing", Right::ChangeWork, "List which of the given blobs the cluster lacks")
         .takes("BlobQuery")
         .gives("BlobsMissing").named("list_missing_blobs"),
+    post("/v1/blobs/parts", Right::ChangeWork, "Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones")
+        .takes("BlobRequest")
+        .gives("BlobParts").named("upload_blob_parts"),
     get("/v1/events", Right::ReadWork, "Stream the events of all jobs").gives("text/event-stream").named("follow_events"),
     get("/v1/metrics", Right::ReadWork, "Get metrics of the tenants that the token may see, for Prometheus")
         .gives("text/plain").named("get_metrics"),
@@ -589,6 +596,10 @@ impl Endpoint {
     BlobQuery,
     BlobRequest,
     BlobsMissing,
+    BlobPart,
+    BlobParts,
+    StorageStatus,
+    StorageUser,
     InputRequest,
     CancelResponse,
     ClusterStatus,

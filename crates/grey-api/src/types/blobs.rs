@@ -35,4 +35,28 @@ pub struct BlobsMissing {
     /// no parts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received: Option<BTreeMap<String, u64>>,
+    /// Whether the cluster keeps content in a bucket, to which `POST /v1/blobs/parts` leads.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_bucket: bool,
+}
+
+/// A part of a blob in the cluster's bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobPart {
+    /// Its position in the blob.
+    pub offset: u64,
+    /// Its length in bytes.
+    pub size_bytes: u64,
+    /// The address for one `PUT` or `GET` without a token. It is valid for 15 minutes.
+    pub url: String,
+}
+
+/// The next parts of a transfer with the cluster's bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobParts {
+    /// The length of an output file; for an upload, the bytes that the cluster has checked. An upload is complete when
+    /// these are all.
+    pub size_bytes: u64,
+    /// The parts to transfer before the next request. Without any, an output file has to come from the server.
+    pub parts: Vec<BlobPart>,
 }

@@ -244,6 +244,10 @@ pub struct TaskRequest {
     /// level `full`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<BlobRequest>,
+    /// Uploaded layers that `image` names by their digests and does not contain. Images share them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 256)]
+    pub image_layers: Vec<BlobRequest>,
 }
 
 /// A job of tasks, accepted as a whole or not at all.
@@ -391,6 +395,9 @@ pub struct JobStatus {
     /// Whether a user has deleted its logs, output files and inputs.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub content_deleted: bool,
+    /// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_bytes: Option<u64>,
     /// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerdictCounts>,

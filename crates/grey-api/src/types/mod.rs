@@ -17,6 +17,7 @@ pub(crate) mod retention;
 pub(crate) mod samples;
 pub(crate) mod schedules;
 pub(crate) mod secrets;
+pub(crate) mod storage;
 pub(crate) mod surroundings;
 pub(crate) mod usage;
 pub(crate) mod verification;

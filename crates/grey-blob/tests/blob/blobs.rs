@@ -125,7 +125,9 @@ async fn streamed_blob_is_stored_whole_or_not_at_all() {
 #[tokio::test]
 async fn blobs_leave_free_disk_space_to_other_files() {
     let directory = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(&directory.path().join("blobs")).unwrap().leaving(u64::MAX);
+    let store = BlobStore::open(&directory.path().join("blobs"))
+        .unwrap()
+        .leaving(grey_blob::Margins { small_bytes: u64::MAX, large_bytes: u64::MAX });
     let content = Bytes::from(noise(1_000));
     let digest = Digest::of(&content);
     let path = directory.path().join("file");

@@ -4,11 +4,14 @@ mod declare;
 mod entry;
 mod requested;
 
+use declare::{Since, declare_commands};
 pub use entry::*;
 pub use requested::*;
 
+use crate::content::RecordUpload;
+use crate::model::INPUTS_LEVEL;
+use crate::workers::ParkAttempt;
 use crate::*;
-use declare::{Since, declare_commands};
 
 declare_commands! {
     audited {
@@ -77,5 +80,7 @@ declare_commands! {
         ExtendLease = 87, since TOLERANCE_LEVEL => extend_lease;
         CountWait = 88, since TOLERANCE_LEVEL => count_wait;
         RecordSeries = 89, since USAGE_LEVEL => record_series;
+        RecordUpload = 90, since INPUTS_LEVEL => record_upload;
+        ParkAttempt = 91, since INPUTS_LEVEL => park_attempt;
     }
 }

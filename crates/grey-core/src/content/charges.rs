@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, AttemptResult, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TenantId, limits,
+    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange,
+    TenantId, limits, tagged_fields, tail,
 };
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -47,6 +48,15 @@ pub struct DeleteContent {
     pub ended_at_ms: u64,
     /// The content for which the tenant was charged.
     pub stored: StoredBytes,
+    #[serde(with = "tail")]
+    pub added: DeleteFields,
+}
+
+tagged_fields! {
+    pub struct DeleteFields ends DeleteContent.added {
+        /// The job's inputs, which are a part of `stored`. Other jobs may name them, too.
+        inputs: Vec<BlobReference> = 1, since INPUTS_LEVEL;
+    }
 }
 
 impl Audited for DeleteContent {
@@ -144,12 +154,13 @@ impl Transaction<'_> {
                 self.rows.deleted.remove(first);
             }
         }
+        self.expire_inputs(row.released_until_ms(Retained::Inputs));
         self.release_verifications(&row)?;
         self.rows.cluster.insert(ClusterKey::Retention, ClusterRow::Retention(row));
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn delete_content(&mut self, body: DeleteContent) -> Result<Answer, Stop> {
+    pub(crate) fn delete_content(&mut self, mut body: DeleteContent) -> Result<Answer, Stop> {
         let (job, tasks) = (body.job, body.tasks);
         let meta = &self.rows.meta;
         let was_submitted = job.0 > 0
@@ -177,6 +188,9 @@ impl Transaction<'_> {
             }
             .into());
         }
+        let shared_bytes =
+            self.delete_inputs(body.tenant, job, body.added.inputs.as_deref().unwrap_or_default());
+        body.stored.inputs = body.stored.inputs.saturating_sub(shared_bytes);
         self.release_deleted(&body);
         let deleted = DeletedContent { job, tasks, ended_at_ms: body.ended_at_ms };
         self.rows.deleted.insert(tasks.first, deleted);

@@ -2,19 +2,15 @@
 //! and charges each tenant for its content until the retention has ended.
 //!
 //! Content is charged by reference, so a tenant pays for its own references and learns nothing about those of others.
-//! An input counts once for each job, from the submission on. Logs and output files count for each attempt, from its end
-//! on. Output that is small enough to be part of a report is not charged.
+//! An input counts once for all jobs of the tenant, from the first submission on. Logs and output files count for each
+//! attempt, from its end on. Output that is small enough to be part of a report is not charged.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::charges::SetRetention;
-use crate::jobs::Submit;
-use crate::model::{
-    AttemptResult, BlobReference, Items, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TaskSpec,
-    TenantId, limits,
-};
+use crate::model::{AttemptResult, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, State};
 use crate::table::numbered_keys;
 
@@ -166,20 +162,6 @@ impl StoredBytes {
         self.logs.saturating_add(self.results).saturating_add(self.inputs)
     }
 
-    /// The inputs of a job. Content that several tasks get counts once.
-    pub fn of_inputs(blobs: impl IntoIterator<Item = BlobReference>) -> StoredBytes {
-        let distinct: BTreeMap<_, _> = blobs.into_iter().map(|blob| (blob.digest, blob.size_bytes)).collect();
-        let inputs = distinct.into_values().fold(0, u64::saturating_add);
-        StoredBytes { inputs, ..StoredBytes::default() }
-    }
-
-    /// Adds the files of a job's lists of items. `first` is the spec of its first group.
-    #[must_use]
-    pub fn with_listed(self, first: Option<&TaskSpec>) -> StoredBytes {
-        let listed = first.and_then(|spec| spec.options.listed_bytes).unwrap_or(0);
-        StoredBytes { inputs: self.inputs.saturating_add(listed), ..self }
-    }
-
     /// The logs and output files of an attempt. Its task's output limit bounds the charge, whatever a worker reports.
     pub fn of_result(result: &AttemptResult, limit_bytes: u64) -> StoredBytes {
         let mut stored = StoredBytes::default();
@@ -281,22 +263,6 @@ pub struct DeletedContent {
     pub ended_at_ms: u64,
 }
 
-impl Submit {
-    /// The content that the submission refers to: input files and lists of items.
-    pub fn blobs(&self) -> impl Iterator<Item = BlobReference> {
-        let lists = self.flow.stages.iter().filter_map(|stage| match stage.items {
-            Some(Items::Listed(list)) => Some(list),
-            _ => None,
-        });
-        self.groups.iter().flat_map(|group| group.spec.blobs()).chain(lists)
-    }
-
-    /// The inputs for which the job's tenant is charged.
-    pub fn stored_inputs(&self) -> StoredBytes {
-        StoredBytes::of_inputs(self.blobs()).with_listed(self.groups.first().map(|group| &group.spec))
-    }
-}
-
 impl State {
     /// The cluster's retention times. Unset before [`STORAGE_LEVEL`] is in force, and until a server has set them.
     pub fn retention(&self) -> Option<&RetentionRow> {
@@ -308,7 +274,20 @@ impl State {
 
     /// The stored content for which a tenant is charged.
     pub fn stored_by(&self, tenant: TenantId) -> StoredBytes {
-        self.stored.get(&tenant).copied().unwrap_or_default()
+        let shared = StoredBytes { inputs: self.charged_inputs(tenant), ..StoredBytes::default() };
+        self.stored.get(&tenant).copied().unwrap_or_default().plus(shared)
+    }
+
+    /// The size of the logs and that of the output files of a live job.
+    pub fn output_bytes(&self, job: JobId) -> (u64, u64) {
+        self.job_storage.get(&job).map_or((0, 0), |stored| (stored.logs, stored.results))
+    }
+
+    /// The live jobs that have stored output, with its size.
+    pub fn jobs_with_output(&self) -> impl Iterator<Item = (JobId, u64)> {
+        let sizes =
+            self.job_storage.iter().map(|(job, stored)| (*job, stored.logs.saturating_add(stored.results)));
+        sizes.filter(|(_, bytes)| *bytes > 0)
     }
 
     /// Jobs whose content was deleted, and whose record may still exist.
@@ -326,7 +305,10 @@ impl State {
     /// since 1970. `None` if live jobs hold too much of it.
     pub fn storage_is_free_at_ms(&self, tenant: TenantId, needed: u64) -> Option<u64> {
         let retention = self.retention()?;
-        let mut released: Vec<(u64, u64)> = Vec::new();
+        let kept_ms = retention.time_ms(Retained::Inputs);
+        let inputs =
+            self.idle_inputs(tenant).map(|(used_ms, bytes)| (used_ms.saturating_add(kept_ms), bytes));
+        let mut released: Vec<(u64, u64)> = inputs.collect();
         for (key, stored) in self.expiring.iter().filter(|(key, _)| key.tenant() == tenant) {
             let amounts = [
                 (Retained::Logs, stored.logs),

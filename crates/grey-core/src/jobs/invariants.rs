@@ -22,6 +22,11 @@ fn add(sum: &mut Resources, more: &Resources) -> Result<(), String> {
 
 impl State {
     pub(crate) fn check_live(&self, sums: &mut Sums) -> Result<(), String> {
+        if let Some(task) =
+            self.parked.keys().find(|task| self.live.get(task).and_then(|live| live.phase.worker()).is_none())
+        {
+            return Err(format!("{task} is parked without an attempt"));
+        }
         for (task, live) in &self.live {
             let group =
                 self.groups.get(&live.group).ok_or_else(|| format!("{task} lives without its group"))?;
@@ -41,13 +46,16 @@ impl State {
             if let Some(worker) = live.phase.worker() {
                 let spec = self.specs.get(&live.group).ok_or("a group without its specification")?;
                 let resources = spec.resources;
-                for kind in &spec.devices {
+                let is_parked = self.is_parked(*task);
+                for kind in spec.devices.iter().filter(|_| !is_parked) {
                     *sums.devices.entry((worker, kind.name.clone())).or_default() += u64::from(kind.count);
                 }
                 let tenant = self.jobs.get(&group.job).ok_or("a group without its job")?.info.tenant;
                 let (held, charged) = sums.held.entry(worker).or_default();
                 *held += 1;
-                add(charged, &resources)?;
+                if !is_parked {
+                    add(charged, &resources)?;
+                }
                 let (held, usage) = sums.tenant_held.entry(tenant).or_default();
                 *held += 1;
                 add(usage, &resources)?;

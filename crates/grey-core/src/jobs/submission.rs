@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use crate::content::JobInputs;
 use crate::model::{
     Items, ListedOptions, OLDEST_FEATURE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection, TaskRange, TaskSpec,
     TenantId, limits, refuse,
@@ -54,6 +55,11 @@ pub struct Submit {
 }
 
 impl Submit {
+    pub fn inputs(&self) -> JobInputs {
+        let items = self.flow.stages.iter().filter_map(|stage| stage.items);
+        JobInputs::of(self.groups.iter().map(|group| &group.spec), items)
+    }
+
     pub(crate) fn feature_level(&self) -> u16 {
         let levels = self.groups.iter().map(|group| group.spec.feature_level());
         let least = if self.within_quota { RESOURCE_QUOTA_LEVEL } else { OLDEST_FEATURE_LEVEL };

@@ -67,7 +67,7 @@ impl Transaction<'_> {
         if keys > limits::TENANT_KEYS {
             return Err(too_many("idempotency keys", limits::TENANT_KEYS));
         }
-        let inputs = body.stored_inputs();
+        let inputs = body.inputs();
         let (job, tasks) = self.number(total)?;
         self.rows.meta.wall_ms = body.wall_ms;
         self.return_to_service(body.tenant, body.groups.iter().any(|group| !group.spec.devices.is_empty()));
@@ -83,7 +83,8 @@ impl Transaction<'_> {
             self.rows.keys.insert((body.tenant, key.key.clone()), record);
         }
         self.hold_job(job, awaited, body.wall_ms);
-        self.charge_storage(job, body.tenant, inputs);
+        let unshared = self.hold_inputs(body.tenant, Some(job), &inputs);
+        self.charge_storage(job, body.tenant, unshared);
         self.reserve_verifications(job, body.tenant, tasks, &body.groups)?;
         self.insert_flow(job, tasks.first, body.flow, &body.groups);
         let least = self.least_isolation(body.tenant);

@@ -1,9 +1,10 @@
 //! Transitions of a task and their counters. No other module moves a task from one count to another.
 
 use super::rows::{Group, Job, LiveTask, Phase};
+use crate::content::JobInputs;
 use crate::model::{
-    AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, JobId, JobRecord, LostAttempt,
-    TaskId, TaskRange, TenantId, WorkerId, limits,
+    AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, INPUTS_LEVEL, JobId, JobRecord,
+    LostAttempt, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -87,8 +88,7 @@ impl Transaction<'_> {
         let resources = spec.resources;
         let (job, tenant) = self.job_and_tenant(group)?;
         self.settle_service(job, tenant, &spec, ran)?;
-        let row = self.worker_mut(worker)?;
-        row.release(&spec).ok_or(Stop::Bug("a worker's charge fell below zero"))?;
+        self.release_from_worker(worker, task, &spec)?;
         self.executor_released(worker, spec.executor, task);
         if self.rows.tolerances.contains(&task) {
             self.rows.tolerances.remove(&task);
@@ -198,7 +198,7 @@ impl Transaction<'_> {
         if row.counts.live() > 0 || row.stopping > 0 {
             return Ok(());
         }
-        let mut groups: Vec<(TaskRange, _)> = Vec::new();
+        let mut groups: Vec<(TaskRange, TaskSpec)> = Vec::new();
         for first in self.group_ids(&row) {
             let group = self.group_row(first)?.tasks;
             let spec = self.rows.specs.get(&first).ok_or(Stop::Bug("a group without its specification"))?;
@@ -214,7 +214,10 @@ impl Transaction<'_> {
         }
         self.rows.jobs.remove(&job);
         self.rows.job_services.remove(&job);
-        if let Some((flow, broken)) = self.remove_flow(job) {
+        let flow = self.remove_flow(job);
+        let inputs =
+            JobInputs::of_job(groups.iter().map(|(_, spec)| spec), flow.as_ref().map(|(flow, _)| &**flow));
+        if let Some((flow, broken)) = flow {
             let record = FlowRecord { flow: flow.as_ref().clone(), broken };
             self.effects.push(Effect::History(HistoryRecord::Flow(job, Box::new(record))));
         }
@@ -222,6 +225,14 @@ impl Transaction<'_> {
         // not lie before the cancel.
         let at_least_ms = self.rows.meta.wall_ms.max(row.info.created_at_ms);
         let ended_at_ms = wall_ms.max(at_least_ms);
+        self.let_go_of_inputs(row.info.tenant, Some(job), &inputs, ended_at_ms);
+        let stored = self.rows.job_storage.get(&job).map(|stored| (stored.logs, stored.results));
+        if let Some(((_, first), stored)) = groups.first_mut().zip(stored)
+            && stored != (0, 0)
+            && self.rows.meta.feature_level >= INPUTS_LEVEL
+        {
+            first.options.output_bytes = Some(stored);
+        }
         self.expire_storage(job, row.info.tenant, ended_at_ms);
         self.note_job_end(job, &row.counts, ended_at_ms);
         self.settle_verifications(job, ended_at_ms)?;

@@ -173,6 +173,12 @@ fn surroundings(spec: &TaskSpec) -> Result<(), Rejection> {
     let TaskOptions { mounts, trees, full_isolation, .. } = &*spec.options;
     mounts.as_ref().map_or(Ok(()), TaskMounts::check)?;
     trees.as_deref().map_or(Ok(()), check_trees)?;
+    if let Some(layers) = &spec.options.image_layers {
+        at_most("image_layers", layers.len(), limits::IMAGE_LAYERS)?;
+        if !trees.iter().flatten().any(TaskTree::is_root) {
+            return refuse("image_layers", "need an `image`", 0);
+        }
+    }
     let field = match (mounts, trees) {
         (None, None) => return Ok(()),
         (Some(_), _) => "mounts",

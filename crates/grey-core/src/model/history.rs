@@ -6,8 +6,7 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::attempt::AttemptId;
-use super::attempt::Finished;
+use super::attempt::{AttemptId, Finished};
 use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
 use super::series::Series;
 use super::statement::StatementVersion;
@@ -209,6 +208,11 @@ impl RunContext {
 }
 
 impl JobRecord {
+    /// The size of the job's logs, and that of its output files.
+    pub fn output_bytes(&self) -> (u64, u64) {
+        self.groups.first().and_then(|(_, spec)| spec.options.output_bytes).unwrap_or_default()
+    }
+
     /// The specification of a task.
     pub fn spec(&self, task: TaskId) -> Option<&TaskSpec> {
         self.groups.iter().find(|(tasks, _)| tasks.contains(task)).map(|(_, spec)| spec)

@@ -26,7 +26,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 /// its last draft.
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
-        35 => Some(1),
+        35 => Some(2),
         _ => None,
     }
 }
@@ -119,3 +119,7 @@ pub const USAGE_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces directories of any size, and optional outputs.
 pub const DIRECTORY_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces the inputs of each tenant by digest, which count once for all its jobs, the layers of images, and parked
+/// attempts.
+pub const INPUTS_LEVEL: u16 = OPEN_LEVEL;

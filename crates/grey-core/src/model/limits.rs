@@ -51,7 +51,7 @@ pub const STAGES: usize = 1_024;
 /// Dependencies and inputs of all stages of a job together.
 pub const STAGE_LINKS: usize = 8_192;
 
-/// Output files of other tasks that a task may get.
+/// Output files of other tasks that a task gets one by one. More become directories.
 pub const GATHERED_FILES: usize = 8_192;
 
 /// Output patterns of a task.
@@ -170,6 +170,18 @@ pub const RETENTION_MS: u64 = 36_525 * 24 * 3_600 * 1_000;
 
 /// Jobs whose content was deleted and whose record is still stored.
 pub const DELETED_JOBS: usize = 100_000;
+
+/// Inputs of one tenant that the state knows by digest.
+pub const TENANT_INPUTS: usize = 1 << 18;
+
+/// The same for all tenants together.
+pub const INPUTS: usize = 1 << 20;
+
+/// Blobs of its directories and lists of items that a job names by digest.
+pub const LISTED_BLOBS: usize = 4_096;
+
+/// Layers of an image that are blobs of their own.
+pub const IMAGE_LAYERS: usize = 256;
 
 /// Re-executions that verify one result, each on another worker.
 pub const REEXECUTIONS: usize = 8;

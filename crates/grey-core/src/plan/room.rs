@@ -218,20 +218,22 @@ impl<'a> Room<'a> {
         Some((seat, times_fitting(&spec.resources, &seat.free).min(devices.max(1)).min(probes)))
     }
 
-    /// The job of a group, if it limits the number of its held tasks, or runs a task again.
+    /// The job of a group, if it limits the number of its held tasks, runs a task again, or has a parked attempt.
     pub(crate) fn limited_job(&self, group: TaskId) -> Option<JobId> {
-        if self.state.flows.is_empty() && self.state.reexecutions.is_empty() {
+        if self.state.flows.is_empty() && self.state.reexecutions.is_empty() && self.state.parked.is_empty() {
             return None;
         }
         let job = self.state.groups.get(&group)?.job;
         let is_limited = self.state.flows.get(&job).is_some_and(|flow| flow.parallel.is_some());
-        (is_limited || self.state.reexecutions.contains_key(&job)).then_some(job)
+        (is_limited || self.state.reexecutions.contains_key(&job) || self.state.has_parked(job))
+            .then_some(job)
     }
 
     pub(crate) fn room_of_job(&mut self, group: TaskId) -> Option<u32> {
         let job = self.limited_job(group)?;
         let held = u32::try_from(self.state.jobs.get(&job)?.held()).unwrap_or(u32::MAX);
         let room = match self.state.flows.get(&job).and_then(|flow| flow.parallel) {
+            _ if self.state.has_parked(job) => 0,
             Some(parallel) => parallel.saturating_sub(held),
             // Each placement of a re-execution changes the nodes that the others avoid, so a plan has only one.
             None => 1,

@@ -432,6 +432,13 @@ impl<'a> Planner<'a> {
 
     fn choose(&mut self, group: TaskId, task: &Candidate<'a>) -> Option<Choice> {
         let Candidate { spec, expected_us, .. } = *task;
+        // Only a worker on which the task starts at once is preferred, so nothing waits for one.
+        if let Some(workers) = self.room.state.workers_with_input(task.tenant, group) {
+            self.room.end = self.end_of(group, expected_us);
+            if let Some(choice) = self.place_among(spec, Some(workers)) {
+                return Some(choice);
+            }
+        }
         if let Some((seat, fitting)) = self.room.fitting_again(spec) {
             return Some(Choice::Place(seat, fitting));
         }
@@ -443,9 +450,8 @@ impl<'a> Planner<'a> {
         self.room.copy_index_if_cheaper();
         self.room.end = self.end_of(group, expected_us);
         let rare = self.room.rare_kind(spec);
-        if let Some((seat, fitting)) = self.room.fitting(spec, rare.as_deref()) {
-            let fitting = if self.room.reserved.contains_key(&seat.worker) { 1 } else { fitting };
-            return Some(Choice::Place(seat, fitting));
+        if let Some(choice) = self.place_among(spec, rare.as_deref()) {
+            return Some(choice);
         }
         let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
         let prefetch = |planner: &Planner<'_>, seat: &FreeCapacity| {
@@ -469,6 +475,12 @@ impl<'a> Planner<'a> {
             self.room.note_unfit(spec);
         }
         None
+    }
+
+    /// The tightest fit among some workers, or among all.
+    fn place_among(&mut self, spec: &'a TaskSpec, workers: Option<&[WorkerId]>) -> Option<Choice> {
+        let (seat, fitting) = self.room.fitting(spec, workers)?;
+        Some(Choice::Place(seat, if self.room.reserved.contains_key(&seat.worker) { 1 } else { fitting }))
     }
 
     /// Whether a worker has room for a task. If so, the room is taken.

@@ -228,10 +228,11 @@ impl State {
         let Some(usage) = room.0.iter().find(|usage| *usage.limited == QuotaResource::Storage) else {
             return Ok(());
         };
-        let needed = body.stored_inputs().total();
+        let inputs = body.inputs();
+        let (all, needed) = (inputs.stored().total(), self.new_input_bytes(body.tenant, &inputs));
         let (quota, limit, used) = (usage.limited.name(), usage.limit, usage.used);
-        if needed > limit {
-            return Err(Rejection::AboveQuota { field: "inputs".to_owned(), needed, quota, limit });
+        if all > limit {
+            return Err(Rejection::AboveQuota { field: "inputs".to_owned(), needed: all, quota, limit });
         }
         if needed > 0 && needed > usage.room() {
             let lacking = needed - usage.room();

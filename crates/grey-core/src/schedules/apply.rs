@@ -116,11 +116,20 @@ pub struct SkipRuns {
 }
 
 impl Transaction<'_> {
-    /// Replaces the charge for the inputs of a schedule.
+    /// Changes the charge for the inputs of a tenant's schedules that no row of inputs charges.
     fn recharge_schedule(&mut self, tenant: TenantId, before: StoredBytes, now: StoredBytes) {
         let of_tenant = self.rows.stored.get(&tenant).copied().unwrap_or_default();
         if before != now {
             self.set_stored(tenant, of_tenant.minus(before).plus(now));
+        }
+    }
+
+    /// Ends the use of a schedule's inputs.
+    fn let_go_of_schedule(&mut self, tenant: TenantId, schedule: &Schedule) {
+        let inputs = schedule.definition.submission().map(|job| job.inputs()).unwrap_or_default();
+        // A schedule of an earlier feature level has the whole charge itself.
+        if inputs.stored() != schedule.stored {
+            self.let_go_of_inputs(tenant, None, &inputs, self.rows.meta.wall_ms);
         }
     }
 
@@ -152,7 +161,8 @@ impl Transaction<'_> {
         base.check_known_secrets(&run)?;
         base.check_networks(&run)?;
         self.check_webhook(&run)?;
-        let stored = run.stored_inputs();
+        let stored = self.hold_inputs(tenant, None, &run.inputs());
+        before.iter().for_each(|before| self.let_go_of_schedule(tenant, before));
         self.recharge_schedule(tenant, before.map_or_else(Default::default, |before| before.stored), stored);
         self.rows.schedules.insert(key.clone(), Arc::new(Schedule { definition, tasks, stored }));
         self.rows.schedule_progress.insert(key, progress);
@@ -195,6 +205,7 @@ impl Transaction<'_> {
         let Some(before) = self.rows.schedules.get(&key).cloned() else {
             return Err(Rejection::UnknownSchedule(key.1).into());
         };
+        self.let_go_of_schedule(key.0, &before);
         self.recharge_schedule(key.0, before.stored, StoredBytes::default());
         self.rows.schedules.remove(&key);
         self.rows.schedule_progress.remove(&key);

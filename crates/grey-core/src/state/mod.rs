@@ -10,7 +10,11 @@ mod mutant;
 mod refusals;
 mod transaction;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 pub(crate) use cluster_rows::*;
+use grey_proof::Digest;
 pub use indexes::*;
 pub use loader::*;
 #[cfg(feature = "mutants")]
@@ -18,13 +22,8 @@ pub use mutant::*;
 pub(crate) use refusals::*;
 pub use transaction::*;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-use grey_proof::Digest;
-
 use crate::cluster::{Drafts, Meta};
-use crate::content::{DeletedContent, StorageExpiry, StoredBytes};
+use crate::content::{DeletedContent, InputIndex, InputKey, InputRow, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{Dependents, EndedJob, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress};
 use crate::model::{Flow, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole};
@@ -35,7 +34,7 @@ use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Store
 use crate::tenants::{DisconnectSetting, Tenant};
 use crate::verification::{RequestedVerification, Verification, VerifiedJob};
 use crate::webhooks::{WebhookIndex, WebhookRow};
-use crate::workers::{CapacityIndex, Disconnection, Totals, Worker, WorkerBreakers};
+use crate::workers::{CapacityIndex, Disconnection, ParkedJobs, Totals, Worker, WorkerBreakers};
 
 /// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
 /// read the feature level.
@@ -90,6 +89,8 @@ declare::declare_state! {
         disconnections: Table<WorkerId, Disconnection> = 58;
         /// Number 0 is the cluster's.
         disconnect_settings: Table<TenantId, DisconnectSetting> = 59;
+        inputs: KeyedTable<InputKey, InputRow, InputIndex> = 60;
+        parked: KeyedTable<TaskId, JobId, ParkedJobs> = 61;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

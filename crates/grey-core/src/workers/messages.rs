@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::parking::ParkAttempt;
 use super::register::RegisterWorker;
 use super::report::Report;
 use super::revoke::Revoked;
@@ -68,6 +69,8 @@ pub enum FromWorker {
     Samples(WorkerSeries),
     /// The series of attempts whose report follows.
     Series(WorkerSeries),
+    /// Only after [`WorkerMessage::OfferSamples`], which comes with the same feature level.
+    Park(ParkAttempt),
 }
 
 /// A message of the leader to a worker.

@@ -82,6 +82,7 @@ impl Transaction<'_> {
         self.executor_given(placement.worker, spec.executor, tasks);
         self.charge_service((job, tenant_id), &spec, count, placement.worker);
         self.assigned.set(tenant_id, &spec, count, self.rows.base.limits_storage, true);
+        self.note_input_on(placement.worker, tenant_id, &spec);
         if spec.options.avoided_nodes.is_some() {
             self.keep_apart(job, placement.worker, true)?;
         }

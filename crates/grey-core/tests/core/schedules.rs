@@ -224,13 +224,17 @@ fn inputs_are_charged_while_the_schedule_exists() {
     let mut state = scheduled(Overlap::Skip);
     let with_input = |size_bytes| {
         let mut task = spec("a");
-        let blob = BlobReference { digest: Digest([1; 32]), size_bytes };
+        let blob = BlobReference { digest: Digest::of(&u64::to_le_bytes(size_bytes)), size_bytes };
         task.inputs = vec![InputFile { path: "in".to_owned(), blob, executable: false }];
         definition(submit(vec![(task, 1)]), Overlap::Skip)
     };
     set(&mut state, "b", with_input(5_000), false).unwrap();
     assert_eq!(state.stored_by(TENANT).inputs, 5_000);
     set(&mut state, "b", with_input(7_000), true).unwrap();
+    set(&mut state, "c", with_input(7_000), false).unwrap();
+    applied(&mut state, Command::RemoveSchedule(RemoveSchedule { tenant: TENANT, name: "c".to_owned() }))
+        .answer
+        .unwrap();
     assert_eq!(state.stored_by(TENANT).inputs, 7_000);
     let remove = RemoveSchedule { tenant: TENANT, name: "b".to_owned() };
     applied(&mut state, Command::RemoveSchedule(remove.clone())).answer.unwrap();

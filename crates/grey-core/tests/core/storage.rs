@@ -1,10 +1,10 @@
 //! Stored content: charges, quotas, retention and deletion.
 
 use grey_core::{
-    Answer, Command, Content, DeleteContent, Entry, Epoch, FlowSubmission, JobId, OutputFile, QuotaResource,
-    RaiseFeatureLevel, Rejection, ReleaseStorage, Retained, STORAGE_LEVEL, SetResourceQuota, SetRetention,
-    Source, StageInput, StageSubmission, State, StoredBytes, Submit, TaskId, TaskRange, TaskSpec, TenantId,
-    WorkerId, apply, plan,
+    Answer, BlobReference, Command, Content, DeleteContent, DeleteFields, Entry, Epoch, FlowSubmission,
+    JobId, OutputFile, QuotaResource, RaiseFeatureLevel, RecordUpload, Rejection, ReleaseStorage, Resources,
+    Retained, STORAGE_LEVEL, SetResourceQuota, SetRetention, Source, StageInput, StageSubmission, State,
+    StoredBytes, Submit, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply, plan,
 };
 
 use crate::support::{
@@ -72,8 +72,74 @@ fn with_input(name: &str, seed: u8, size_bytes: u64) -> TaskSpec {
     TaskSpec { stdin: Some(blob(seed, size_bytes)), ..spec(name) }
 }
 
+fn inputs(blobs: &[BlobReference]) -> DeleteFields {
+    DeleteFields { inputs: (!blobs.is_empty()).then(|| blobs.to_vec()) }
+}
+
 #[test]
-fn tenant_is_charged_for_inputs_once_a_job_and_for_output_of_each_attempt() {
+fn input_of_many_jobs_counts_once_until_the_last_one_is_deleted() {
+    let mut state = cluster();
+    limit(&mut state, Some(8 * MIB));
+    let mut listing = spec("list");
+    listing.options.listed_blobs = Some([blob(7, 5 * MIB), blob(8, 1)].into());
+    let specs = [with_input("a", 7, 5 * MIB), listing, with_input("b", 7, 5 * MIB)];
+    let jobs = specs.map(|spec| submitted(&mut state, vec![(spec, 1)]).unwrap());
+    assert_eq!(state.stored_by(TENANT).inputs, 5 * MIB + 1);
+    for (job, left) in jobs.into_iter().zip([5 * MIB + 1, 5 * MIB, 0]) {
+        place(&mut state);
+        end(&mut state, job.0, 0, 0);
+        let named = &[blob(7, 5 * MIB), blob(8, 1)][..if job.0 == 2 { 2 } else { 1 }];
+        let stored =
+            StoredBytes { inputs: named.iter().map(|blob| blob.size_bytes).sum(), ..StoredBytes::default() };
+        let tasks = TaskRange::single(TaskId(job.0));
+        let delete =
+            DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored, added: inputs(named) };
+        applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
+        assert_eq!(state.stored_by(TENANT).inputs, left);
+    }
+}
+
+#[test]
+fn upload_is_known_for_its_tenant_without_a_charge_and_outlasts_its_time_only_for_a_live_job() {
+    let mut state = cluster();
+    let blobs = [blob(7, 500), blob(8, 30)];
+    for blob in blobs {
+        applied(&mut state, Command::RecordUpload(RecordUpload { tenant: TENANT, blob, wall_ms: 10 }))
+            .answer
+            .unwrap();
+    }
+    let known = |state: &State, tenant| blobs.map(|blob| state.has_input(tenant, blob.digest));
+    assert_eq!([known(&state, TENANT), known(&state, TenantId(1))], [[true; 2], [false; 2]]);
+    assert_eq!(state.stored_by(TENANT).total(), 0);
+    submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();
+    applied(&mut state, release(&[Retained::Inputs], 100 * DAY_MS)).answer.unwrap();
+    assert_eq!((known(&state, TENANT), state.stored_by(TENANT).inputs), ([true, false], 500));
+}
+
+#[test]
+fn task_goes_to_the_worker_with_its_large_input_unless_that_has_no_room() {
+    let mut state = cluster();
+    let worker_of = |state: &mut State, spec: TaskSpec| {
+        submitted(state, vec![(spec, 1)]).unwrap();
+        let worker = plan(state, 100).placements[0].worker;
+        place(state);
+        worker.0
+    };
+    let sized = |cpu_millicores, spec: TaskSpec| TaskSpec {
+        resources: Resources { cpu_millicores, ..spec.resources },
+        ..spec
+    };
+    let (large, small) = (with_input("large", 7, 64 * MIB), with_input("small", 8, MIB));
+    assert_eq!([&large, &small].map(|spec| worker_of(&mut state, sized(250, spec.clone()))), [1, 1]);
+    applied(&mut state, register(2, 1, 64, Vec::new())).answer.unwrap();
+    // The second worker becomes the tighter fit.
+    assert_eq!(worker_of(&mut state, sized(600, spec("other"))), 2);
+    assert_eq!(worker_of(&mut state, sized(100, small)), 2);
+    assert_eq!([(); 3].map(|()| worker_of(&mut state, sized(200, large.clone()))), [1, 1, 2]);
+}
+
+#[test]
+fn tenant_is_charged_for_inputs_once_and_for_output_of_each_attempt() {
     let mut state = cluster();
     let groups =
         vec![(with_input("a", 7, 500), 2), (with_input("b", 7, 500), 1), (with_input("c", 8, 30), 1)];
@@ -130,7 +196,7 @@ fn inputs_beyond_storage_quota_are_refused_with_usage_and_time_of_release() {
     let text = "`inputs` is 4194304; the tenant's quota `max_storage_bytes` is 3145728";
     assert_eq!(refused.to_string(), text);
     submitted(&mut state, vec![(with_input("a", 1, 2 * MIB), 1)]).unwrap();
-    let refused = submitted(&mut state, vec![(with_input("a", 1, 2 * MIB), 1)]).unwrap_err();
+    let refused = submitted(&mut state, vec![(with_input("a", 2, 2 * MIB), 1)]).unwrap_err();
     assert!(matches!(refused, Rejection::QuotaInUse { used, .. } if used == 2 * MIB), "{refused}");
     assert_eq!(state.storage_is_free_at_ms(TENANT, MIB), None, "the first job has not ended");
     assert_eq!(place(&mut state), 1);
@@ -149,8 +215,16 @@ fn deleted_content_is_neither_charged_nor_used_by_later_jobs() {
     let job = submitted(&mut state, vec![(with_input("a", 7, 500), 1)]).unwrap();
     let tasks = TaskRange::single(TaskId(1));
     let stored = StoredBytes { inputs: 500, logs: 9_000, results: 800 };
-    let delete =
-        |tenant| Command::DeleteContent(DeleteContent { tenant, job, tasks, ended_at_ms: 5_007, stored });
+    let delete = |tenant| {
+        Command::DeleteContent(DeleteContent {
+            tenant,
+            job,
+            tasks,
+            ended_at_ms: 5_007,
+            stored,
+            added: inputs(&[blob(7, 500)]),
+        })
+    };
     let refused = applied(&mut state, delete(TENANT)).answer.unwrap_err();
     assert_eq!(refused.to_string(), "job j1 has not ended");
     place(&mut state);
@@ -184,7 +258,8 @@ fn range_of_earlier_tasks_cannot_reach_into_deleted_content() {
     place(&mut state);
     (1..=2).for_each(|task| end(&mut state, task, 0, 800));
     let (tasks, stored) = (TaskRange::single(TaskId(2)), StoredBytes { inputs: 0, logs: 0, results: 800 });
-    let deletion = DeleteContent { tenant: TENANT, job: jobs[1], tasks, ended_at_ms: 5_007, stored };
+    let deletion =
+        DeleteContent { tenant: TENANT, job: jobs[1], tasks, ended_at_ms: 5_007, stored, added: inputs(&[]) };
     applied(&mut state, Command::DeleteContent(deletion)).answer.unwrap();
     let mut uses_output = |count| {
         let sources = vec![Source::Tasks(TaskRange { first: TaskId(1), count })];
@@ -205,7 +280,14 @@ fn deletion_ends_the_charge_after_a_change_of_retention_times() {
     end(&mut state, 1, 9_000, 800);
     applied(&mut state, retention(30 * DAY_MS, 30 * DAY_MS, 3 * DAY_MS)).answer.unwrap();
     let (tasks, stored) = (TaskRange::single(TaskId(1)), state.stored_by(TENANT));
-    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    let delete = DeleteContent {
+        tenant: TENANT,
+        job,
+        tasks,
+        ended_at_ms: 5_007,
+        stored,
+        added: inputs(&[blob(7, 500)]),
+    };
     applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
     assert_eq!((stored.total(), state.stored_by(TENANT).total()), (10_300, 0));
 }
@@ -220,7 +302,7 @@ fn deletion_ends_the_charge_for_content_that_a_lower_time_has_expired() {
     applied(&mut state, retention(1_000, 1_000, DAY_MS)).answer.unwrap();
     applied(&mut state, release(&[Retained::Logs, Retained::Results], 60_000)).answer.unwrap();
     let (tasks, stored) = (TaskRange::single(TaskId(1)), state.stored_by(TENANT));
-    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored, added: inputs(&[]) };
     applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
     assert_eq!((stored.total(), state.stored_by(TENANT).total()), (9_800, 0));
 }
@@ -237,7 +319,7 @@ fn deletion_of_a_job_without_a_charge_leaves_those_of_later_jobs() {
     // The history of a job of an earlier feature level names content for which nobody was charged.
     let (tasks, stored) =
         (TaskRange::single(TaskId(1)), StoredBytes { inputs: 300, ..StoredBytes::default() });
-    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored };
+    let delete = DeleteContent { tenant: TENANT, job, tasks, ended_at_ms: 5_007, stored, added: inputs(&[]) };
     applied(&mut state, Command::DeleteContent(delete)).answer.unwrap();
     assert_eq!(state.stored_by(TENANT).inputs, 500);
 }

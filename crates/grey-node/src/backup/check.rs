@@ -114,7 +114,7 @@ impl Inventory {
         for part in piece.split_inclusive(|byte| *byte == b'\n') {
             line.extend(part);
             if let Some(text) = line.strip_suffix(b"\n") {
-                files.extend(item_lists::file_of(text));
+                files.extend(item_lists::file_of(text).map(|file| file.digest));
                 line.clear();
             }
         }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::Problem;
-use grey_core::WorkRow;
+use grey_core::{BlobReference, WorkRow};
 use grey_proof::Digest;
 use grey_store::{Frozen, RecordKey, SnapshotWriter, StoreError};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 
 use super::check::Header;
-use crate::blobs::{Blobs, item_lists};
+use crate::blobs::{Blobs, BlobsError, item_lists};
 use crate::clock::wall_ms;
 use crate::history::records::Records;
 use crate::proofs::{Prover, issuers};
@@ -57,12 +57,11 @@ fn write(
     required.extend(&live.blobs);
     let mut missing = 0;
     for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
-        if !is_fetched(snapshots, &digest, runtime)? {
+        let Some((_, mut pieces)) = found(&digest, runtime.block_on(snapshots.blobs.reader(&digest, 0)))?
+        else {
             missing += usize::from(required.contains(&digest));
             continue;
-        }
-        let read = runtime.block_on(snapshots.blobs.local.reader(&digest, 0));
-        let (_, mut pieces) = read.map_err(|error| error.to_string())?;
+        };
         writer.content(&digest).map_err(text)?;
         while let Some(piece) = runtime.block_on(pieces.next()) {
             writer.piece(&piece.map_err(|error| error.to_string())?).map_err(text)?;
@@ -74,14 +73,14 @@ fn write(
     writer.end().map(drop).map_err(text)
 }
 
-/// Whether this server has a blob, or has got it from another one. A lack of room fails the backup: the blob exists, and
-/// the next server in turn can write a complete one.
-fn is_fetched(snapshots: &ClusterSnapshots, digest: &Digest, runtime: &Handle) -> Result<bool, String> {
-    match runtime.block_on(snapshots.blobs.ensure(digest)) {
-        Err(error) if error.is_full() => {
+/// `None` for a blob of which there is no intact copy. Any other trouble fails the backup: the blob exists, and the next
+/// server in turn can write a complete one.
+fn found<T>(digest: &Digest, fetched: Result<T, BlobsError>) -> Result<Option<T>, String> {
+    match fetched {
+        Err(error) if error.is_full() || matches!(error, BlobsError::Bucket(_)) => {
             Err(format!("this server cannot fetch blob {digest} for the backup: {error}"))
         }
-        fetched => Ok(fetched.is_ok()),
+        fetched => Ok(fetched.ok()),
     }
 }
 
@@ -116,12 +115,15 @@ fn named(
         lists.extend(kept.role.is_list().then_some(kept.blob.digest));
     }
     for list in lists {
-        if is_fetched(snapshots, &list, runtime)? {
+        if found(&list, runtime.block_on(snapshots.blobs.ensure(&list)))?.is_some() {
             let is_required = required.contains(&list);
-            let walked = item_lists::files(&snapshots.blobs.local.path_of(&list), |digest| {
-                required.extend(is_required.then_some(digest));
-                named.insert(digest);
-            });
+            let walked = item_lists::files(
+                &snapshots.blobs.local.path_of(&list),
+                |BlobReference { digest, .. }| {
+                    required.extend(is_required.then_some(digest));
+                    named.insert(digest);
+                },
+            );
             walked.map_err(|error| error.to_string())?;
         }
     }

@@ -1,8 +1,8 @@
 //! The content that each tenant has uploaded. A blob is stored once for all tenants, under its digest. A tenant that
 //! learns another tenant's digest could refer to that content, so tenants may refer only to their own uploads.
 //!
-//! The leader keeps this list in memory. Clients upload forgotten content again, which costs time and discloses
-//! nothing.
+//! This is the leader's list in memory. The state has most of it, too, from which a new leader learns it. Clients upload
+//! forgotten content again, which costs time and discloses nothing.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! Blobs of a cluster: on this node and on other servers.
+//! Blobs of a cluster: on this node, and on other servers or in a bucket. With a bucket, a server's disk has only the
+//! lists that it reads, and content on its way.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,11 +7,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use futures_util::Stream;
-use grey_blob::{BlobError, BlobStore};
+use futures_util::{Stream, TryStreamExt};
+use grey_blob::{BlobError, BlobStore, Pieces};
 use grey_core::limits;
 use grey_proof::Digest;
 
+use super::bucket::{Bucket, BucketError, DirectError, DirectTransfers, PutError, Sender};
 use crate::membership::ServerPlace;
 use crate::node_client::{Servers, content_of};
 
@@ -21,12 +23,18 @@ pub(crate) const UPLOAD_GRACE: Duration = Duration::from_secs(48 * 3_600);
 /// less time than this.
 const SWEEP_GRACE: Duration = Duration::from_secs(3_600);
 
+/// Larger content leaves the disk as soon as the bucket has it. Smaller content waits for a sweep, because a request may
+/// be about to read it.
+const MAX_LEFT_BYTES: u64 = 1 << 20;
+
 /// The reason why a blob cannot be fetched or replicated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlobsError {
     /// The local store failed.
     #[error(transparent)]
     Local(#[from] BlobError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
     /// No server has the blob.
     #[error("this node does not have blob {digest}, and no server sent it: {reason}")]
     Elsewhere {
@@ -47,7 +55,31 @@ pub(crate) enum BlobsError {
     },
 }
 
+impl From<PutError> for BlobsError {
+    fn from(error: PutError) -> BlobsError {
+        match error {
+            PutError::Local(error) => error.into(),
+            PutError::Bucket(error) => error.into(),
+        }
+    }
+}
+
+/// The outcome of a direct transfer; `None` if a server has to relay it.
+fn directly(outcome: Result<(), DirectError>) -> Option<Result<(), BlobsError>> {
+    match outcome {
+        Ok(()) => Some(Ok(())),
+        Err(DirectError::Relay) => None,
+        Err(DirectError::Bucket(error)) => Some(Err(error.into())),
+        Err(DirectError::Local(error)) => Some(Err(error.into())),
+    }
+}
+
 impl BlobsError {
+    /// Whether no copy of the blob was found.
+    pub(crate) fn is_absent(&self) -> bool {
+        matches!(self, BlobsError::Elsewhere { .. } | BlobsError::Local(BlobError::NotFound { .. }))
+    }
+
     /// Whether a disk is full, which is a temporary condition.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, BlobsError::Local(BlobError::Full { .. }))
@@ -77,6 +109,10 @@ struct Others {
     servers: Servers,
     /// The number of this server; none on a worker.
     own: Option<u64>,
+    /// The bucket of a server.
+    bucket: Option<Arc<Bucket>>,
+    /// A worker's way to that bucket.
+    direct: DirectTransfers,
 }
 
 impl Blobs {
@@ -89,9 +125,73 @@ impl Blobs {
     pub(crate) fn among(local: Arc<BlobStore>, servers: Servers, own: Option<u64>) -> Blobs {
         Blobs {
             local,
-            others: Some(Others { servers, own }),
+            others: Some(Others { servers, own, bucket: None, direct: DirectTransfers::default() }),
             copied_among: Mutex::default(),
             fetches: Mutex::default(),
+        }
+    }
+
+    /// Lets a server keep content in a bucket.
+    pub(crate) fn with_bucket(mut self, bucket: Option<Bucket>) -> Blobs {
+        if let Some(others) = &mut self.others {
+            others.bucket = bucket.map(Arc::new);
+        }
+        self
+    }
+
+    fn shared_bucket(&self) -> Option<&Arc<Bucket>> {
+        self.others.as_ref()?.bucket.as_ref()
+    }
+
+    pub(crate) fn bucket(&self) -> Option<&Bucket> {
+        self.shared_bucket().map(Arc::as_ref)
+    }
+
+    /// The time until which this disk keeps content that the cluster keeps `until` then.
+    pub(crate) fn kept_here(&self, until: SystemTime) -> SystemTime {
+        if self.bucket().is_some() { SystemTime::now() + SWEEP_GRACE } else { until }
+    }
+
+    /// Promises to keep a blob that this server or its bucket has. Returns its length.
+    pub(crate) async fn count_on(
+        &self,
+        digest: &Digest,
+        until: SystemTime,
+    ) -> Result<Option<u64>, BlobsError> {
+        Ok(match self.bucket() {
+            Some(bucket) => bucket.count_on(*digest).await?,
+            None => self.local.count_on(digest, until).await?,
+        })
+    }
+
+    /// The length and the content of the copy on this node.
+    pub(crate) async fn own_reader(&self, digest: &Digest) -> Result<(u64, Pieces), BlobError> {
+        self.local.damage(digest).map_or(Ok(()), Err)?;
+        self.local.reader(digest, 0).await
+    }
+
+    /// The length of a blob, wherever it is, and its content from `offset` on. Content from a bucket passes no disk.
+    pub(crate) async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobsError> {
+        match self.shared_bucket() {
+            Some(bucket) if self.local.size_bytes(digest).await?.is_none() => {
+                let copy =
+                    bucket.find(*digest, |_| true).await?.ok_or(BlobError::NotFound { digest: *digest })?;
+                return Ok((copy.size_bytes, bucket.reader(copy, offset)));
+            }
+            Some(_) => {}
+            None => self.ensure(digest).await?,
+        }
+        Ok(self.local.reader(digest, offset).await?)
+    }
+
+    /// Reads a blob to check it. Another copy replaces a damaged one.
+    pub(crate) async fn verify(&self, digest: &Digest) -> Result<(), BlobsError> {
+        let read = async || {
+            Ok(self.reader(digest, 0).await?.1.try_for_each(|_| core::future::ready(Ok(()))).await?)
+        };
+        match read().await {
+            Err(BlobsError::Local(BlobError::Damaged { .. })) => read().await,
+            outcome => outcome,
         }
     }
 
@@ -127,6 +227,9 @@ impl Blobs {
     /// Fetches a missing blob that something here already names. This name alone keeps the blob, once a sweep has seen
     /// it.
     pub(crate) async fn copy_here(&self, digest: &Digest) -> Result<(), BlobsError> {
+        if self.bucket().is_some() {
+            return Ok(());
+        }
         self.fetch(digest, SystemTime::now() + SWEEP_GRACE).await
     }
 
@@ -147,7 +250,7 @@ impl Blobs {
                 .damage(digest)
                 .map_or(BlobsError::Elsewhere { digest: *digest, reason }, BlobsError::Local)
         };
-        let Some(Others { servers, own }) = &self.others else {
+        let Some(Others { servers, own, bucket, direct }) = &self.others else {
             return Err(self.local.damage(digest).unwrap_or(BlobError::NotFound { digest: *digest }).into());
         };
         let (lock, asked) = (self.fetch_lock(*digest), Instant::now());
@@ -158,6 +261,23 @@ impl Blobs {
         // Each search can take seconds, so those that have waited for a failed one do not repeat it in turn.
         if let Some((_, reason)) = failure.as_ref().filter(|(failed, _)| *failed > asked) {
             return Err(elsewhere(reason.clone()));
+        }
+        if let Some(bucket) = bucket {
+            // The first read removes a damaged copy.
+            let mut tries = 0..2;
+            loop {
+                let copy = bucket.find(*digest, |_| true).await?;
+                let copy = copy.ok_or_else(|| elsewhere("the bucket has no copy".to_owned()))?;
+                let kept = self.keep_until(*digest, bucket.reader(copy, 0), copy.size_bytes, until).await;
+                if kept.is_ok() || tries.next().is_none() {
+                    return kept;
+                }
+            }
+        }
+        if own.is_none()
+            && let Some(outcome) = directly(direct.fetch((servers, &self.local), *digest, until).await)
+        {
+            return outcome;
         }
         // A server asks each other server for its own copy. A worker asks one server, which asks the others.
         let content = match own {
@@ -188,7 +308,7 @@ impl Blobs {
         limit_bytes: u64,
         until: SystemTime,
     ) -> Result<(), BlobsError> {
-        let (found, _) = self.local.put_stream(content, limit_bytes, until).await?;
+        let (found, _) = self.local.put_stream(content, limit_bytes, self.kept_here(until)).await?;
         if found != digest {
             let reason = format!("the server sent content with digest {found}");
             return Err(BlobsError::Elsewhere { digest, reason });
@@ -196,10 +316,25 @@ impl Blobs {
         Ok(())
     }
 
-    /// Replicates a blob to a majority of the servers, and returns how many have it. A worker leaves this to a server.
-    pub(crate) async fn spread(&self, digest: &Digest) -> Result<u32, BlobsError> {
-        let Some(Others { servers, own }) = &self.others else { return Ok(1) };
+    /// Makes a blob of this node durable: in the bucket, or on a majority of the servers. Returns how many have it.
+    pub(crate) async fn spread(&self, digest: &Digest, sender: Sender) -> Result<u32, BlobsError> {
+        let Some(Others { servers, own, bucket, direct }) = &self.others else { return Ok(1) };
+        if let Some(bucket) = bucket {
+            let mut hold = self.local.hold();
+            hold.add(*digest);
+            let size_bytes = bucket.put(&self.local, *digest, sender).await?;
+            drop(hold);
+            if size_bytes > MAX_LEFT_BYTES {
+                self.local.discard(digest)?;
+            }
+            return Ok(1);
+        }
         let Some(own) = own else {
+            if let Sender::Task(task, _) = sender
+                && let Some(outcome) = directly(direct.store((servers, &self.local), *digest, task).await)
+            {
+                return outcome.map(|()| 1);
+            }
             let stored = servers.store(*digest, &self.local).await;
             return stored.map(|()| 1).map_err(|error| match error.kind() {
                 io::ErrorKind::StorageFull => {
@@ -243,8 +378,7 @@ impl Blobs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node_client::answering;
-    use crate::node_client::canned_response;
+    use crate::node_client::{answering, canned_response};
 
     /// A piece of content as a server sends it: the second field of the message.
     fn piece(content: &[u8]) -> Vec<u8> {

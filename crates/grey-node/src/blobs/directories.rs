@@ -1,13 +1,14 @@
 //! Reads directories from the blobs of a cluster.
 
-use std::io::{self, Write};
+use std::ffi::OsStr;
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 
-use grey_blob::BlobError;
+use futures_util::TryStreamExt;
+use grey_blob::{BlobError, Pieces};
 use grey_core::DirectoryReference;
 use grey_directory::{Blob, DirectoryError, Index, Kind, MAX_INDEX_BYTES, MAX_PACK_BYTES, Order, entries_of};
 use grey_proof::Digest;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use tar::{Builder, EntryType, Header};
 use tokio::runtime::Handle;
 
@@ -43,8 +44,11 @@ async fn read(blobs: &Blobs, digest: &Digest, limit_bytes: u64) -> Result<bytes:
     if let Ok(bytes) = blobs.local.get(digest, limit_bytes).await {
         return Ok(bytes);
     }
-    blobs.ensure(digest).await?;
-    Ok(blobs.local.get(digest, limit_bytes).await?)
+    let (size_bytes, pieces) = blobs.reader(digest, 0).await?;
+    if size_bytes > limit_bytes {
+        return Err(BlobError::TooLarge { digest: *digest, size_bytes, limit_bytes }.into());
+    }
+    Ok(pieces.try_collect::<bytes::BytesMut>().await?.freeze())
 }
 
 pub(crate) async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Index, ReadError> {
@@ -99,14 +103,43 @@ pub(crate) fn write_tar(
     Ok(archive.into_inner()?.flush()?)
 }
 
-fn open(blobs: &Blobs, index: &Index, blob: Blob, runtime: &Handle) -> Result<std::fs::File, ReadError> {
+/// A blob for a thread that may block.
+struct Reader<'a> {
+    pieces: Pieces,
+    rest: bytes::Bytes,
+    runtime: &'a Handle,
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.rest.is_empty() {
+            self.rest =
+                self.runtime.block_on(self.pieces.try_next()).map_err(io::Error::other)?.unwrap_or_default();
+        }
+        self.rest.split_to(into.len().min(self.rest.len())).as_ref().read(into)
+    }
+}
+
+fn open<'a>(
+    blobs: &Blobs,
+    index: &Index,
+    blob: Blob,
+    runtime: &'a Handle,
+) -> Result<Box<dyn Read + 'a>, ReadError> {
     if !index.files.contains(&blob) {
         return Err(DirectoryError::Malformed("index").into());
     }
-    runtime.block_on(blobs.ensure(&blob.digest))?;
-    let file = std::fs::File::open(runtime.block_on(blobs.local.checked_path(&blob.digest))?)?;
-    if file.metadata()?.len() != blob.size_bytes {
+    let (size_bytes, content): (u64, Box<dyn Read>) = if blobs.bucket().is_some() {
+        let (size_bytes, pieces) = runtime.block_on(blobs.reader(&blob.digest, 0))?;
+        (size_bytes, Box::new(Reader { pieces, rest: bytes::Bytes::new(), runtime }))
+    } else {
+        // The client checks the whole directory, so a file that this process has checked needs no second hash.
+        runtime.block_on(blobs.ensure(&blob.digest))?;
+        let file = std::fs::File::open(runtime.block_on(blobs.local.checked_path(&blob.digest))?)?;
+        (file.metadata()?.len(), Box::new(file))
+    };
+    if size_bytes != blob.size_bytes {
         return Err(DirectoryError::Malformed("index").into());
     }
-    Ok(file)
+    Ok(content)
 }

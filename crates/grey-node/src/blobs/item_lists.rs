@@ -4,13 +4,10 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::SystemTime;
 
 use grey_api::InputRequest;
 use grey_blob::BlobStore;
 use grey_core::{BlobReference, GroupSubmission, InputFile, limits, validate};
-use grey_proof::Digest;
 use serde::Deserialize;
 
 /// One line of a list.
@@ -75,13 +72,13 @@ pub(crate) enum WalkError<E> {
     Said(E),
 }
 
-/// The digest of the file that a line of a list names.
-pub(crate) fn file_of(line: &[u8]) -> Option<Digest> {
-    Some(parse(line).ok()?.file?.blob.digest)
+/// The file that a line of a list names.
+pub(crate) fn file_of(line: &[u8]) -> Option<BlobReference> {
+    Some(parse(line).ok()?.file?.blob)
 }
 
-/// Calls `each` with the digest of every file that a list names. Invalid lines are skipped.
-pub(crate) fn files(path: &Path, mut each: impl FnMut(Digest)) -> std::io::Result<()> {
+/// Calls `each` with every file that a list names. Invalid lines are skipped.
+pub(crate) fn files(path: &Path, mut each: impl FnMut(BlobReference)) -> std::io::Result<()> {
     let walked = walk(&File::open(path)?, |_, line| {
         file_of(line).into_iter().for_each(&mut each);
         Ok::<(), core::convert::Infallible>(())
@@ -121,28 +118,6 @@ impl UsedLines {
     }
 }
 
-/// The files that the used lines of a list name and that this node lacks. [`check`] reports a list that cannot be read.
-pub(crate) async fn missing(
-    blobs: &Arc<BlobStore>,
-    list: BlobReference,
-    used: UsedLines,
-) -> Vec<BlobReference> {
-    let blobs = blobs.clone();
-    let found = tokio::task::spawn_blocking(move || {
-        let mut missing = Vec::new();
-        let walked = walk(&File::open(blobs.path_of(&list.digest)).ok()?, |number, line| {
-            let file = parse(line)
-                .ok()
-                .and_then(|item| item.file.filter(|_| used.contains(number)))
-                .map(|file| file.blob);
-            missing.extend(file.filter(|file| !blobs.path_of(&file.digest).exists()));
-            Ok::<(), core::convert::Infallible>(())
-        });
-        walked.ok().map(|_| missing)
-    });
-    found.await.ok().flatten().unwrap_or_default()
-}
-
 /// The reason why a list is invalid for an array.
 pub(crate) enum ListProblem {
     /// A line is invalid. Lines are counted from 1.
@@ -153,32 +128,22 @@ pub(crate) enum ListProblem {
     Unreadable(String),
 }
 
-/// Checks that a list has valid items. The files of the used lines must be stored, `may_name` must allow them, and
-/// they stay until `counted_on_until`. Returns these files.
+/// Checks that a list has valid items. Returns the files of the used lines, with their lines counted from 1.
 pub(crate) async fn check(
-    blobs: &Arc<BlobStore>,
+    blobs: &BlobStore,
     list: BlobReference,
     used: UsedLines,
-    counted_on_until: SystemTime,
-    may_name: impl Fn(&Digest) -> bool + Send + 'static,
-) -> Result<Vec<BlobReference>, ListProblem> {
+) -> Result<Vec<(u32, BlobReference)>, ListProblem> {
     let unreadable = |error: String| ListProblem::Unreadable(error);
     let path = blobs.verified_path(&list.digest).await.map_err(|error| unreadable(error.to_string()))?;
-    let blobs = blobs.clone();
     let checked = tokio::task::spawn_blocking(move || {
         let file = File::open(path).map_err(|error| ListProblem::Unreadable(error.to_string()))?;
         let mut files = Vec::new();
         let lines = walk(&file, |number, line| {
-            let wrong = |what: String| (number.saturating_add(1), what);
-            let item = parse(line).map_err(wrong)?;
-            let Some(file) = item.file.filter(|_| used.contains(number)) else { return Ok(()) };
-            files.push(file.blob);
-            let found = blobs.count_on_now(&file.blob.digest, counted_on_until).ok().flatten();
-            let found = found.filter(|size_bytes| *size_bytes == file.blob.size_bytes);
-            match found.filter(|_| may_name(&file.blob.digest)) {
-                Some(_) => Ok(()),
-                None => Err(wrong(format!("names content {} that was not sent", file.blob.digest))),
-            }
+            let counted = number.saturating_add(1);
+            let item = parse(line).map_err(|what| (counted, what))?;
+            files.extend(item.file.filter(|_| used.contains(number)).map(|file| (counted, file.blob)));
+            Ok(())
         });
         match lines {
             Ok(lines) => match used {
@@ -194,6 +159,10 @@ pub(crate) async fn check(
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use grey_proof::Digest;
+
     use super::*;
 
     pub(crate) async fn kept(text: &str) -> (tempfile::TempDir, Arc<BlobStore>, BlobReference) {
@@ -206,25 +175,12 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn item_list_check_names_invalid_line() {
-        let absent = format!(r#"{{"path":"a","digest":"{}","size_bytes":1}}"#, Digest::of(b"absent"));
         let outside = format!(r#"{{"path":"../a","digest":"{}","size_bytes":1}}"#, Digest::of(b"absent"));
-        for wrong in ["7", "{}", "\"a", "", "\"a\\u0000b\"", absent.as_str(), outside.as_str()] {
+        for wrong in ["7", "{}", "\"a", "", "\"a\\u0000b\"", outside.as_str()] {
             let (_directory, blobs, list) = kept(&format!("\"right\"\n{wrong}\n\"right\"\n")).await;
-            let checked = check(&blobs, list, UsedLines::All(3), SystemTime::now(), |_| true).await;
+            let checked = check(&blobs, list, UsedLines::All(3)).await;
             assert!(matches!(checked, Err(ListProblem::Line(2, _))), "{wrong} was taken for an item");
         }
-    }
-
-    #[tokio::test]
-    async fn item_list_check_reports_disallowed_file_as_not_sent() {
-        let (_directory, blobs, list) = kept("content").await;
-        let line = format!(r#"{{"path":"a","digest":"{}","size_bytes":{}}}"#, list.digest, list.size_bytes);
-        let digest = blobs.put(line.clone().into(), None).await.unwrap();
-        let items = BlobReference { digest, size_bytes: line.len() as u64 };
-        assert!(check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| true).await.is_ok());
-        let checked = check(&blobs, items, UsedLines::All(1), SystemTime::now(), |_| false).await;
-        let Err(ListProblem::Line(1, what)) = checked else { panic!("it was named") };
-        assert!(what.ends_with("was not sent"), "{what}");
     }
 
     #[tokio::test]
@@ -236,8 +192,6 @@ pub(crate) mod tests {
         let digest = blobs.put(lines.clone().into(), None).await.unwrap();
         let (list, used) =
             (BlobReference { digest, size_bytes: lines.len() as u64 }, UsedLines::Parts(vec![1..2, 3..4]));
-        assert_eq!(missing(&blobs, list, used.clone()).await, []);
-        assert_eq!(missing(&blobs, list, UsedLines::All(4)).await.len(), 2);
-        assert_eq!(check(&blobs, list, used, SystemTime::now(), |_| true).await.ok(), Some(vec![file, file]));
+        assert_eq!(check(&blobs, list, used).await.ok(), Some(vec![(2, file), (4, file)]));
     }
 }

@@ -1,6 +1,7 @@
 //! Blobs of the cluster: on this node and on other servers.
 
 mod access;
+pub(crate) mod bucket;
 mod cluster_blobs;
 pub(crate) mod directories;
 pub(crate) mod item_lists;

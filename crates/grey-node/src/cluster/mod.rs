@@ -1,6 +1,7 @@
 //! Nodes of a real cluster: several servers and workers, each a process with a directory of its own.
 
 mod addresses;
+mod content_move;
 pub(crate) mod found;
 mod health_log;
 mod incarnation;
@@ -10,6 +11,7 @@ pub(crate) mod restore;
 mod server;
 mod worker;
 
+pub use content_move::{BucketAccess, Moved, move_content};
 pub use found::{Founded, found};
 pub use recover::{Recovery, recover};
 pub use restore::{Restored, restore};

@@ -11,8 +11,10 @@ use grey_proof::{Digest, RootClass, SigningKey};
 use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, Storage, StorageOptions};
 use grey_trust::Authority;
 
+use super::content_move::{BucketAccess, failed, open_bucket};
 use super::found::{FirstServer, Founded, Origin};
 use crate::backup::{Header, Inventory, SnapshotSummary, Visitor, damaged, walk};
+use crate::blobs::bucket::{Bucket, Sender, record_place};
 use crate::clock::wall_ms;
 use crate::config::ServerConfig;
 use crate::credentials::{NodeCredentials, certificate_id};
@@ -45,6 +47,7 @@ struct Restores<'a> {
     disk: Arc<dyn Disk>,
     runtime: &'a tokio::runtime::Runtime,
     blobs: BlobStore,
+    bucket: Option<&'a Bucket>,
     restoring: Option<Restoring>,
     content: Option<File>,
 }
@@ -78,6 +81,10 @@ impl Visitor for Restores<'_> {
         self.content = None;
         let path = self.directory.join(CONTENT_FILE);
         self.runtime.block_on(self.blobs.put_file(&path, digest, size_bytes))?;
+        if let Some(bucket) = self.bucket {
+            self.runtime.block_on(bucket.put(&self.blobs, *digest, Sender::Server)).map_err(failed)?;
+            self.blobs.discard(digest)?;
+        }
         std::fs::remove_file(&path).map_err(NodeError::io("remove", path.display()))
     }
 }
@@ -89,6 +96,7 @@ impl Visitor for Restores<'_> {
 /// When the directory is not empty, the backup is damaged, the root key is that of another cluster, or the disk fails.
 pub fn restore(
     config: &ServerConfig,
+    access: Option<BucketAccess>,
     snapshot: &Path,
     root_key: &Path,
     extends_retention: bool,
@@ -112,8 +120,25 @@ pub fn restore(
     if !contents(directory)?.iter().all(is_unused) {
         return Err(NodeError::NotEmpty { directory: directory.display().to_string() });
     }
+    let (bucket, runtime) = (open_bucket(config, access, header.cluster)?, runtime()?);
+    if let Some(bucket) = &bucket
+        && !runtime.block_on(bucket.is_empty()).map_err(failed)?
+    {
+        // The restored cluster would remove the later content of one that still runs.
+        let location = bucket.location();
+        return Err(failed(format!(
+            "{location} has content of this cluster; restore into another prefix, or empty this one"
+        )));
+    }
     let age_ms = wall_ms().saturating_sub(summary.taken_wall_ms);
-    let written = write_server(config, snapshot, &root_key, &header, extends_retention.then_some(age_ms));
+    let written = write_server(
+        config,
+        (&runtime, bucket.as_ref()),
+        snapshot,
+        &root_key,
+        &header,
+        extends_retention.then_some(age_ms),
+    );
     if written.is_err() {
         // A repetition needs an empty directory.
         for path in contents(directory).unwrap_or_default() {
@@ -140,6 +165,7 @@ fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
 /// retention time of results in the backup.
 fn write_server(
     config: &ServerConfig,
+    (runtime, bucket): (&tokio::runtime::Runtime, Option<&Bucket>),
     snapshot: &Path,
     root_key: &SigningKey,
     header: &Header,
@@ -148,13 +174,13 @@ fn write_server(
     let directory = config.data_dir.as_path();
     check_format(directory)?;
     write_new(directory, RESTORING_FILE, b"")?;
-    let runtime = runtime()?;
+    bucket.map_or(Ok(()), |bucket| record_place(directory, bucket.location()))?;
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
     let blobs = BlobStore::open(&directory.join("blobs"))?;
     let (disk_of_parts, content) = (disk.clone(), None);
     let mut restores =
-        Restores { directory, disk: disk_of_parts, runtime: &runtime, blobs, restoring: None, content };
+        Restores { directory, disk: disk_of_parts, runtime, blobs, bucket, restoring: None, content };
     walk(snapshot, &mut restores)?;
     let Some(restoring) = restores.restoring else { return Err(damaged(snapshot, "the state is missing")) };
     let rows = restoring.rows().iter().map(|(key, value)| (key.as_slice(), value.as_slice()));

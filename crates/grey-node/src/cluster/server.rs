@@ -22,11 +22,13 @@ use tokio::sync::mpsc::{Receiver, UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio_rustls::rustls::server::ResolvesServerCert;
 
+use super::content_move::{BucketAccess, open_bucket};
 use super::found::Founding;
 use super::health_log::{log_leadership, log_workers};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
 use crate::backup::{Backups, ClusterSnapshots};
+use crate::blobs::bucket::{Bucket, check_place, until_another_has_a_bucket};
 use crate::blobs::{Blobs, copy};
 use crate::catch_up::{Backfiller, catch_up, initial_sync};
 use crate::config::{Join, ServerConfig};
@@ -156,7 +158,11 @@ pub(super) fn open_or_join(
 ///
 /// # Errors
 /// When it cannot start, or fails.
-pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) -> Result<(), NodeError> {
+pub fn run_server(
+    config: &ServerConfig,
+    access: Option<BucketAccess>,
+    on_ready: impl FnOnce(&ServerReady),
+) -> Result<(), NodeError> {
     config.retention.check()?;
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
@@ -180,6 +186,9 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     must_be_free(config.listen, "--listen")?;
     config.metrics_listen.map_or(Ok(()), |address| must_be_free(address, "--metrics-listen"))?;
     let credentials = open_or_join(&runtime, directory, &joining, config.join.as_ref())?;
+    let blob_store = BlobStore::open(&directory.join("blobs"))?;
+    check_place(directory, &blob_store, config.content_store.as_ref())?;
+    let content = (blob_store, open_bucket(config, access, credentials.cluster())?);
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
     let (dial, asked) = unbounded_channel();
@@ -206,7 +215,7 @@ pub fn run_server(config: &ServerConfig, on_ready: impl FnOnce(&ServerReady)) ->
     };
     runtime.block_on(begin(&disk, &credentials))?;
     let mut threads = start_server_threads(disk.clone(), directory, options)?;
-    let orders = Orders { dial: asked, copies: copied, snapshots, disk };
+    let orders = Orders { dial: asked, copies: copied, snapshots, disk, content };
     let connections = Connections::new();
     let served =
         runtime.block_on(serve(config, credentials, joining, orders, &connections, &mut threads, on_ready));
@@ -279,6 +288,8 @@ struct Orders {
     /// Servers to fetch a snapshot from, which goes to `disk`.
     snapshots: UnboundedReceiver<u64>,
     disk: Arc<dyn Disk>,
+    /// The places of blobs.
+    content: (BlobStore, Option<Bucket>),
 }
 
 async fn serve(
@@ -316,10 +327,10 @@ async fn serve(
     spawn_task("log-leadership", log_leadership(threads.role.clone()));
     spawn_task("log-workers", log_workers(threads.control_client()));
 
-    let blob_store = BlobStore::open(&config.data_dir.join("blobs"))?;
-    let local = Arc::new(blob_store.leaving(threads.room.least_free_bytes()));
+    let (blob_store, bucket) = orders.content;
+    let local = Arc::new(blob_store.leaving(threads.room.margins()));
     let servers = Servers::new(dialler.clone(), places.clone());
-    let blobs = Arc::new(Blobs::among(local.clone(), servers, Some(own)));
+    let blobs = Arc::new(Blobs::among(local.clone(), servers, Some(own)).with_bucket(bucket));
     spawn_task("copy", copy(blobs.clone(), orders.copies));
     let issuing = Servers::new(dialler.clone(), places.clone());
     let issuing = Arc::new(Issuing::open(&credentials, threads.directory.clone(), issuing)?);
@@ -502,11 +513,12 @@ async fn serve(
         advertise: config.advertise.to_string(),
         cluster,
     });
-    let compared = Servers::new(dialler.clone(), places.clone());
+    let [compared, stores] = [(); 2].map(|()| Servers::new(dialler.clone(), places.clone()));
     let others = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), places);
     let ended = tokio::select! {
         ended = wait_for_end(&node, &threads.ended, None) => ended,
         removed = doubt.until_removed(&others, &own_key, Asker::Server { number: own }, &config.data_dir) => Err(removed),
+        apart = until_another_has_a_bucket(stores, config.content_store.as_ref()) => Err(apart),
         diverged = until_diverged(threads.control.clone(), compared, own, &config.data_dir) => Err(diverged),
     };
     // An interrupted founding would leave the new cluster below the newest feature level.

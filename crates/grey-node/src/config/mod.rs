@@ -2,6 +2,7 @@
 
 mod attestation;
 mod backup;
+mod content;
 mod host_port;
 mod intake;
 mod limits;
@@ -23,6 +24,8 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use attestation::AttestationConfig;
+pub use backup::{BackupConfig, BackupPlace};
 use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
@@ -31,9 +34,7 @@ use grey_request::text;
 use grey_request::units::{duration_ms, size_bytes};
 use grey_taskfile::document::{Section, Setting, Settings};
 pub use grey_taskfile::document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
-
-pub use attestation::AttestationConfig;
-pub use backup::{BackupConfig, BackupPlace};
+use grey_taskfile::inputs::Location;
 pub use host_port::HostPort;
 pub use intake::Intake;
 use intake::intake;
@@ -163,6 +164,8 @@ pub struct ServerConfig {
     pub traces: Option<TracesConfig>,
     /// Periodic backups of the cluster; unset, there are none.
     pub backup: Option<BackupConfig>,
+    /// The bucket with the cluster's content; unset, the servers' disks have it.
+    pub content_store: Option<Location>,
     /// The file with the key of the tenants' secrets; unset, Grey keeps one in the data directory.
     pub secrets_key_file: Option<PathBuf>,
     /// The hosts to which webhooks may go.
@@ -309,9 +312,11 @@ impl Configuration {
             let config = server(root.section("server"), log, traces);
             let secrets_key_file = secrets::key_file(root.section("secrets"));
             let webhooks = webhooks::hosts(root.section("webhooks"));
+            let content_store = content::store(root.section("content"));
             let oidc = oidc::providers(root.section("oidc"));
             let config = config.map(|config| ServerConfig {
                 backup,
+                content_store,
                 secrets_key_file,
                 webhooks,
                 oidc,
@@ -338,8 +343,8 @@ impl Configuration {
             let config = worker(root.section("worker"), of_server.as_deref(), log, traces);
             let config = config.map(|config| WorkerConfig { attestation, ..config });
             root.section("server");
-            // A worker ignores the settings for backups, the key of secrets, webhooks and logins.
-            for name in ["backup", "secrets", "webhooks", "oidc"] {
+            // A worker ignores the settings for backups, content, the key of secrets, webhooks and logins.
+            for name in ["backup", "content", "secrets", "webhooks", "oidc"] {
                 root.section(name);
             }
             root.end();
@@ -451,6 +456,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         log,
         traces,
         backup: None,
+        content_store: None,
         secrets_key_file: None,
         webhooks: WebhookHosts::default(),
         oidc: Vec::new(),

@@ -7,21 +7,30 @@ use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Query, Request, State};
 use axum::response::Response;
-use grey_api::{BlobCreated, BlobQuery, BlobsMissing, ErrorCode, Problem};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem};
 use grey_blob::{BlobError, BlobStore, Received, UploadKey};
-use grey_core::limits;
+use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
 
 use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, value, whole};
 use crate::auth::{Principal, Scope};
+use crate::blobs::BlobsError;
+use crate::blobs::bucket::{BlobCopy, BucketError, PART_BYTES, Progress, Sender, part_bytes, part_count};
 use crate::node::Node;
-use crate::problems::blob_refused;
+use crate::problems::{blob_refused, content_refused};
+use crate::submission::claims;
 
 /// The path of uploads, whose body may be as large as an output.
 pub(crate) const PATH: &str = "/v1/blobs";
 pub(crate) const MISSING_PATH: &str = "/v1/blobs/missing";
+pub(crate) const PARTS_PATH: &str = "/v1/blobs/parts";
+/// The most addresses in an answer.
+const SIGNED_PARTS: usize = 16;
+/// Blobs that are looked up at the same time.
+const CONCURRENT_CHECKS: usize = 16;
 /// The most digests in a request.
 const DIGESTS: usize = 1_000;
 
@@ -52,7 +61,7 @@ pub(crate) async fn create(
     request: Request,
 ) -> Result<Response, Refusal> {
     let _place = node.admit_upload(principal.scope()).await?;
-    let until = node.retention.promised_until();
+    let until = node.blobs.kept_here(node.retention.promised_until());
     let (digest, size_bytes) = match query.get("digest") {
         None => received(&node.blobs.local, request.into_body(), NEXT_PIECE, until).await?,
         Some(digest) => {
@@ -80,24 +89,86 @@ pub(crate) async fn create(
             }
         }
     };
-    // A majority of the servers stores the blob before the response, so the loss of any one is harmless.
-    node.blobs.spread(&digest).await.map_err(|error| {
+    // The blob is durable before the response, so the loss of any server is harmless.
+    node.blobs.spread(&digest, sender(principal.scope())).await.map_err(|error| {
         Refusal(
             Problem::new(ErrorCode::Unavailable, error.to_string())
-                .hint("send the content again when more servers can be reached")
+                .hint("send the content again when more servers or the bucket can be reached")
                 .retry_after_ms(1_000),
         )
     })?;
-    // Only the leader remembers which tenant has sent which blob. A new leader would refuse the tenant's tasks.
-    if principal.scope() != Scope::All && !node.leads() {
+    acknowledge(&node, principal.scope(), BlobReference { digest, size_bytes }).await?;
+    json(&BlobCreated { digest: digest.to_string(), size_bytes })
+}
+
+fn sender(scope: Scope) -> Sender {
+    match scope {
+        Scope::Only(tenant) => Sender::Tenant(tenant),
+        Scope::All | Scope::Nothing => Sender::Operator,
+    }
+}
+
+/// Lets the sender name a blob.
+async fn acknowledge(node: &Node, scope: Scope, blob: BlobReference) -> Result<(), Refusal> {
+    claims::record(node, scope, blob).await;
+    if scope != Scope::All && !node.leads() {
         let detail = "the leader changed during the upload, and the new leader does not know which tenant \
                       sent the content";
         return Err(Refusal(
             Problem::new(ErrorCode::Unavailable, detail).hint("send the content again").retry_after_ms(200),
         ));
     }
-    node.claims.sent(principal.scope(), digest);
-    json(&BlobCreated { digest: digest.to_string(), size_bytes })
+    Ok(())
+}
+
+/// The addresses of a copy's next parts.
+pub(super) async fn signed_parts<Signing: Future<Output = Result<String, BucketError>>>(
+    copy: &BlobCopy,
+    first: u64,
+    sign: impl Fn(u64) -> Signing,
+) -> Result<Vec<BlobPart>, Problem> {
+    let mut parts = Vec::new();
+    for number in (first..part_count(copy.size_bytes)).take(SIGNED_PARTS) {
+        let url = sign(number).await.map_err(content_refused)?;
+        parts.push(BlobPart {
+            offset: number * PART_BYTES,
+            size_bytes: part_bytes(copy.size_bytes, number),
+            url,
+        });
+    }
+    Ok(parts)
+}
+
+/// `POST /v1/blobs/parts`.
+pub(crate) async fn parts(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let BlobRequest { digest, size_bytes } = parse(&whole(body)?, "the blob")?;
+    let (blob, scope) = (BlobReference { digest: value("digest", &digest)?, size_bytes }, principal.scope());
+    let bucket = node.blobs.bucket().ok_or_else(|| {
+        Problem::new(ErrorCode::Conflict, "this cluster keeps content on the disks of its servers")
+            .hint("send it with POST /v1/blobs")
+    })?;
+    if size_bytes > limits::OUTPUT_LIMIT_BYTES {
+        return Err(Refusal(blob_refused(&BlobError::Oversized { limit_bytes: limits::OUTPUT_LIMIT_BYTES })));
+    }
+    let (_place, copy) = (node.admit_upload(scope).await?, BlobCopy::of(blob, sender(scope)));
+    let (checked, parts) = match bucket.receive(copy).await.map_err(content_refused)? {
+        Progress::Lacks(first) => {
+            (first, signed_parts(&copy, first, |part| bucket.write_address(&copy, part)).await?)
+        }
+        Progress::Checked(count) => (count, Vec::new()),
+        Progress::Whole => {
+            acknowledge(&node, scope, blob).await.map(|()| (part_count(size_bytes), Vec::new()))?
+        }
+        Progress::Mismatch => {
+            let detail = format!("the parts in the bucket do not have the digest {digest}, and are removed");
+            return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("digest")));
+        }
+    };
+    json(&BlobParts { size_bytes: size_bytes.min(checked * PART_BYTES), parts })
 }
 
 /// `POST /v1/blobs/missing`.
@@ -116,21 +187,17 @@ pub(crate) async fn missing(
     let digests = digests.collect::<Result<Vec<Digest>, Refusal>>()?;
     // The client does not send blobs that are present, so they must stay until a submission refers to them.
     let until = node.retention.promised_until();
-    let mut missing = Vec::new();
-    for digest in digests {
+    let (node, scope) = (&*node, principal.scope());
+    claims::learn(node, scope, digests.clone()).await?;
+    let lacking = |digest: Digest| async move {
         // A blob that only other tenants have sent counts as missing.
-        let here = node.claims.may_name(principal.scope(), &digest)
-            && node
-                .blobs
-                .local
-                .count_on(&digest, until)
-                .await
-                .map_err(|error| blob_refused(&error))?
-                .is_some();
-        if !here {
-            missing.push(digest);
-        }
-    }
+        let is_here =
+            node.claims.may_name(scope, &digest) && node.blobs.count_on(&digest, until).await?.is_some();
+        Ok::<_, BlobsError>((!is_here).then_some(digest))
+    };
+    let missing =
+        stream::iter(digests).map(lacking).buffered(CONCURRENT_CHECKS).try_collect::<Vec<_>>().await;
+    let missing: Vec<Digest> = missing.map_err(content_refused)?.into_iter().flatten().collect();
     let received = missing
         .iter()
         .map(|digest| (digest, node.blobs.local.received_bytes(&upload_key(principal.scope(), *digest))));
@@ -138,14 +205,16 @@ pub(crate) async fn missing(
         received.filter(|(_, bytes)| *bytes > 0).map(|(digest, bytes)| (digest.to_string(), bytes));
     json(&BlobsMissing {
         received: Some(received.collect()),
+        has_bucket: node.blobs.bucket().is_some(),
         missing: missing.iter().map(Digest::to_string).collect(),
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use futures_util::stream::{self, StreamExt};
+
+    use super::*;
 
     #[tokio::test]
     async fn stalled_upload_times_out_and_leaves_no_partial_file() {

@@ -22,11 +22,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post};
-use grey_api::{DisconnectSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
-
-use crate::auth::Entrance;
-use crate::node::Node;
 use cluster::{audit, authority, join_tokens, nodes, retention, snapshot, transfer, trust, upgrade};
+use grey_api::{DisconnectSetting, ErrorCode, LeastIsolation, Problem, WidestNetwork};
 pub(crate) use jobs::submit::submissions;
 pub(crate) use jobs::task_stream::batches;
 use jobs::{content, events, rerun, stages, submit, task_stream};
@@ -37,6 +34,9 @@ use middleware::{MiddlewareState, drain_body, guard};
 use reply::Refusal;
 use tasks::{ended, exec, logs, verification};
 use tenants::{metrics, quota, schedules, secrets, simulation, task_bounds, usage, usage_proofs};
+
+use crate::auth::Entrance;
+use crate::node::Node;
 
 /// All routes, for one listener.
 fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> Router {
@@ -61,6 +61,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tasks/{id}/logs", get(logs::logs))
         .route("/v1/tasks/{id}/outputs", get(tasks::outputs::archive))
         .route("/v1/tasks/{id}/outputs/{number}", get(tasks::output))
+        .route("/v1/tasks/{id}/outputs/{number}/parts", get(tasks::outputs::parts))
         .route("/v1/tasks/{id}/proof", get(tasks::proof))
         .route("/v1/tasks/{id}/usage", get(tasks::usage::series))
         .route("/v1/tasks/busiest", get(tasks::usage::busiest))
@@ -72,6 +73,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tasks/{id}/timeout", post(tasks::timeout))
         .route(blobs::PATH, post(blobs::create))
         .route("/v1/blobs/missing", post(blobs::missing))
+        .route(blobs::PARTS_PATH, post(blobs::parts))
         .route("/v1/events", get(events::all))
         .route("/v1/metrics", get(metrics::show))
         .route("/v1/tenants", get(tenants::list).post(tenants::create))

@@ -81,7 +81,7 @@ async fn start(
     let mut input_bytes = 0;
     let started = match submission(node, &facts, submitter).await {
         Ok(submission) => {
-            input_bytes = submission.stored_inputs().total();
+            input_bytes = submission.inputs().stored().total();
             let command =
                 |submission| Command::StartVerification(Box::new(StartVerification { task, submission }));
             let proposed = propose_as(node, Scope::All, submission, &[], Some(facts.job), command).await;

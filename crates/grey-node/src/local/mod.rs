@@ -226,7 +226,7 @@ async fn serve(
         () = threads.ended.notified() => return Ok(()),
     };
     let blobs = BlobStore::open(&options.data_dir.join("blobs"))?;
-    let blobs = Arc::new(blobs.leaving(threads.room.least_free_bytes()));
+    let blobs = Arc::new(blobs.leaving(threads.room.margins()));
     let retention = Arc::new(RetentionState::new(options.retention, threads.retention.clone()));
     let items = Arc::new(ItemLists::default());
     let (cluster, node) = (identity.cluster(), identity.signer.node);

@@ -10,14 +10,15 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use grey_agent::SecretValues;
 use grey_blob::BlobStore;
-use grey_core::{AttemptId, BlobReference, InputFile, Stage};
+use grey_core::{AttemptId, BlobReference, InputDirectory, InputFile, Stage};
 use grey_proof::Digest;
 use grey_replica::StateHash;
 use grey_wire::{
     AuthorityRequest, BlobPiece, CosignReply, CosignRequest, FetchBlobRequest, GatherRequest,
-    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlaneClient, PIECE_BYTES, SecretsKeyRequest,
-    SecretsRequest, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingRequest,
-    StateHashesRequest, WorkerAddressesRequest, decode_digest, encode_stage,
+    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlaneClient, PIECE_BYTES, PartAddress, ReadPartRequest,
+    SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest, SnapshotRequest, Standing,
+    StandingRequest, StateHashesRequest, WorkerAddressesRequest, WritePartRequest, decode_digest,
+    encode_stage,
 };
 use tokio::sync::mpsc::channel;
 use tokio::sync::watch;
@@ -29,7 +30,6 @@ use super::dial::{Dialler, root_of};
 use super::responsive::Responsive;
 use crate::error::GatherError;
 use crate::membership::{RenewalCall, ServerPlace};
-use grey_core::InputDirectory;
 
 /// Timeout for answers that need no transfer of content.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -290,6 +290,38 @@ impl Servers {
         answer.hashes.into_iter().map(hash).collect()
     }
 
+    /// The first answer of a server about its bucket. An earlier version has none.
+    async fn part_address<Asking: Future<Output = Result<tonic::Response<PartAddress>, tonic::Status>>>(
+        &self,
+        ask: impl Fn(NodePlaneClient<Channel>) -> Asking,
+    ) -> Option<PartAddress> {
+        let mut untried = self.places();
+        while let Some(place) = self.next_to_try(&mut untried).await {
+            let Ok(client) = self.to(&place).await else { continue };
+            let asking = ask(client);
+            let asked = async {
+                asking.await.or_else(|status| match status.code() {
+                    tonic::Code::Unimplemented => Ok(tonic::Response::new(PartAddress::default())),
+                    _ => Err(status),
+                })
+            };
+            if let Ok(answer) = self.answered(&place, asked).await {
+                return Some(answer);
+            }
+        }
+        None
+    }
+
+    pub(crate) async fn read_part(&self, request: ReadPartRequest) -> Option<PartAddress> {
+        let request = &request;
+        self.part_address(|mut client| async move { client.read_part(request.clone()).await }).await
+    }
+
+    pub(crate) async fn write_part(&self, request: WritePartRequest) -> Option<PartAddress> {
+        let request = &request;
+        self.part_address(|mut client| async move { client.write_part(request.clone()).await }).await
+    }
+
     /// The content of a blob from one server.
     async fn fetch_from(&self, place: &ServerPlace, digest: &Digest, anywhere: bool) -> io::Result<Content> {
         let mut client = self.to(place).await?;
@@ -523,11 +555,11 @@ impl Servers {
 
 #[cfg(test)]
 mod tests {
-    use super::super::test_server::answering;
-    use super::super::test_server::canned_response;
-    use super::*;
     use http_body_util::BodyExt;
     use tonic::Status;
+
+    use super::super::test_server::{answering, canned_response};
+    use super::*;
 
     #[test]
     fn connection_is_dropped_when_broken_or_unauthorized_only() {

@@ -2,6 +2,7 @@
 
 mod admission;
 mod appraisal;
+mod bucket_parts;
 mod listener;
 mod server_links;
 mod service;

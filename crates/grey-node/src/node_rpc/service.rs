@@ -13,12 +13,13 @@ use grey_replica::{OutgoingMessage, Peer, PeerMessage};
 use grey_wire::{
     AuthorityReply, AuthorityRequest, BlobPiece, BlobScan, CosignReply, CosignRequest, ExecPiece,
     FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, Hello, JoinMessage, KeepAuthorityReply,
-    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, ReplicateReply, ReplicateRequest,
-    STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest,
-    ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest,
-    StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
-    WorkerAddressesReply, WorkerAddressesRequest, check_hello, decode_digest, decode_from_worker,
-    decode_report_v2, decode_stage, decode_version, encode_to_worker, replicate_request, work_request,
+    KeepAuthorityRequest, NamedSecretsKeyRequest, NodePlane, PartAddress, ReadPartRequest, ReplicateReply,
+    ReplicateRequest, STREAMS_VERSION, SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply,
+    SecretsRequest, ServerAddress, ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply,
+    StandingRequest, StateHash, StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest,
+    WorkerAddressesReply, WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest,
+    decode_from_worker, decode_report_v2, decode_stage, decode_version, encode_to_worker, replicate_request,
+    work_request,
 };
 use tokio::sync::mpsc::{Sender as Channel, UnboundedReceiver, channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -26,9 +27,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::admission::Admission;
+use super::bucket_parts;
 use super::listener::Connection;
 use super::server_links::next_connection;
 use super::worker_addresses::WorkerAddresses;
+use crate::blobs::bucket::Sender as CopySender;
 use crate::blobs::{Blobs, BlobsError};
 use crate::credentials::Issuing;
 use crate::error::GatherError;
@@ -438,6 +441,12 @@ impl NodePlane for Served {
             issuer,
             appraisal_outdated,
             blob_scan,
+            content_store: self
+                .0
+                .blobs
+                .bucket()
+                .map(|bucket| bucket.location().to_string())
+                .unwrap_or_default(),
         }))
     }
 
@@ -562,15 +571,12 @@ impl NodePlane for Served {
         self.0.caller(&request)?;
         let FetchBlobRequest { digest, anywhere } = request.into_inner();
         let digest = decode_digest(&digest).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if anywhere {
-            let found = self.0.blobs.ensure(&digest).await;
-            found.map_err(|error| Status::not_found(error.to_string()))?;
-        }
-        if let Some(damage) = self.0.blobs.local.damage(&digest) {
-            // The caller then asks the next server.
-            return Err(Status::not_found(damage.to_string()));
-        }
-        let read = self.0.blobs.local.reader(&digest, 0).await;
+        let read = if anywhere {
+            self.0.blobs.reader(&digest, 0).await
+        } else {
+            self.0.blobs.own_reader(&digest).await.map_err(BlobsError::from)
+        };
+        // The caller then asks the next server.
         let (_, pieces) = read.map_err(|error| Status::not_found(error.to_string()))?;
         let pieces = pieces.flat_map(|piece| {
             let pieces = match piece {
@@ -610,13 +616,23 @@ impl NodePlane for Served {
         let full =
             |error: &BlobsError| error.is_full().then(|| Status::resource_exhausted(error.to_string()));
         kept.map_err(|error| full(&error).unwrap_or_else(|| Status::failed_precondition(error.to_string())))?;
-        let servers = if opening.replicate {
-            let spread = self.0.blobs.spread(&digest).await;
+        let servers = if opening.replicate || self.0.blobs.bucket().is_some() {
+            let spread = self.0.blobs.spread(&digest, CopySender::Server).await;
             spread.map_err(|error| full(&error).unwrap_or_else(|| Status::unavailable(error.to_string())))?
         } else {
             1
         };
         Ok(Response::new(StoreBlobReply { servers }))
+    }
+
+    async fn read_part(&self, request: Request<ReadPartRequest>) -> Answer<PartAddress> {
+        self.0.worker(&request)?;
+        bucket_parts::read(self.0.blobs.bucket(), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn write_part(&self, request: Request<WritePartRequest>) -> Answer<PartAddress> {
+        let worker = self.0.worker(&request)?.node;
+        bucket_parts::write(self.0.blobs.bucket(), worker, request.into_inner()).await.map(Response::new)
     }
 
     async fn secrets_key(&self, request: Request<SecretsKeyRequest>) -> Answer<SecretsKeyReply> {

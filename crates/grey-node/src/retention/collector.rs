@@ -7,15 +7,18 @@
 //! 3. Publish the cutoffs, and wait for submissions that refer to earlier tasks.
 //! 4. Mark the blobs of unreported results, then those of live jobs, then those of records that are kept.
 //! 5. Remove expired segments.
-//! 6. Remove the blobs without a mark, unless this server lacks records of ended jobs.
+//! 6. Remove the blobs without a mark, unless this server lacks records of ended jobs. The leader does the same in
+//!    the bucket, if there is one.
 //!
 //! Each step has small parts. After each part the thread rests for longer than it worked.
 
+mod bucket_sweep;
 mod redaction;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -27,7 +30,8 @@ use tokio::sync::{oneshot, watch};
 
 use super::agreement::Agreement;
 use super::audit::remove_expired;
-use super::live::LiveReferences;
+use super::job_sizes::JobSizes;
+use super::live::{LiveReferences, Needed};
 use super::marks::Marks;
 use super::note::{Gathered, Named, Note, Role};
 use super::stop::Stop;
@@ -60,6 +64,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// The time by which the leader's clock may be ahead of this server's.
 const CLOCK_SKEW_MS: u64 = 60_000;
+/// The largest jobs that a scan remembers. The status names the first ones that are not deleted.
+const JOBS_REMEMBERED: usize = 16;
 /// The lowest priority that a thread can have.
 const LOWEST_PRIORITY: i32 = 19;
 
@@ -120,6 +126,8 @@ struct Collector {
     lacked_history: bool,
     /// Whether the present scan could not store a copy of a blob.
     lacks_copies: bool,
+    job_sizes: JobSizes,
+    bucket_sweeps: bucket_sweep::BucketSweeps,
 }
 
 /// Starts the thread; it ends soon after the sender is dropped.
@@ -144,10 +152,15 @@ pub(crate) fn collector_thread(
             servers: Vec::new(),
             lacked_history: false,
             lacks_copies: false,
+            job_sizes: JobSizes::default(),
+            bucket_sweeps: bucket_sweep::BucketSweeps::default(),
         };
         collector.run();
     })
 }
+
+/// The lists that a scan has read, with the size of their files.
+type Lists = BTreeMap<Digest, u64>;
 
 /// The history whose retention has ended.
 #[derive(Default)]
@@ -244,18 +257,18 @@ impl Collector {
         (self.servers, self.lacks_copies) = (self.admitted_servers(), false);
         self.wiring.agreement.release(wall_ms())?;
         self.lacked_history = self.lacks_history();
-        let mut sweep = self.wiring.blobs.begin_sweep();
+        let (mut sweep, begin) = (self.wiring.blobs.begin_sweep(), self.begin_bucket_sweep());
         let cutoffs = self.wiring.retention.announce(wall_ms()).past_horizon(&self.records);
         let begun = SystemTime::now();
-        let (marks, over, oldest_started_ms) = loop {
-            let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), BTreeSet::new());
+        let (marks, lists, over, Needed { oldest_started_ms, live, .. }) = loop {
+            let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), Lists::new());
             self.mark_unreported(&mut marks)?;
-            let (needed, oldest_started_ms) = self.mark_needed(&mut marks, &mut lists)?;
-            let over = self.mark_recorded(&cutoffs, &needed, &mut marks, &mut lists)?;
+            let (used_jobs, needed) = self.mark_needed(&mut marks, &mut lists)?;
+            let over = self.mark_recorded(&cutoffs, &used_jobs, &mut marks, &mut lists)?;
             self.marks_bytes = marks.next_bytes();
             // The first scan does not know the number of blobs, and an overfull filter would keep nearly all of them.
             if !marks.is_too_small() {
-                break (marks, over, oldest_started_ms);
+                break (marks, lists, over, needed);
             }
         };
         let unreported_since = oldest_started_ms.map_or(begun, |created_at_ms| {
@@ -268,18 +281,30 @@ impl Collector {
         {
             blobs.set_copied_among(self.servers.clone());
         }
-        let segments = self.remove_segments(&over)?;
+        let largest = core::mem::take(&mut self.job_sizes).largest(JOBS_REMEMBERED);
+        *self.wiring.retention.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner) = largest;
+        let (segments, mut in_bucket) = (self.remove_segments(&over)?, None);
         self.remove_audit_records()?;
         // Records that this server lacks may refer to blobs without a mark.
         if !self.lacked_history && !self.lacks_history() {
+            let has_bucket = self.bucket().is_some();
+            if has_bucket {
+                let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
+                warned(
+                    "removing expired content from the bucket failed",
+                    swept.map(|swept| in_bucket = Some(swept)),
+                )?;
+            }
             self.remove_deleted_blobs(&marks, unreported_since)?;
-            self.remove_blobs(&cutoffs, &marks, &mut sweep)?;
+            let stays =
+                |digest: &Digest| if has_bucket { lists.contains_key(digest) } else { marks.has(digest) };
+            self.remove_blobs(&cutoffs, stays, &mut sweep)?;
             for (number, jobs) in &over.kept {
                 let redacted = self.redact_expired(*number, jobs, cutoffs.horizons.history_ms);
                 warned("removing expired output from history failed", redacted)?;
             }
         }
-        self.wiring.retention.looked(wall_ms(), &sweep.swept, segments);
+        self.wiring.retention.looked(wall_ms(), &in_bucket.unwrap_or(sweep.swept), segments);
         Ok(())
     }
 
@@ -297,13 +322,8 @@ impl Collector {
         self.rest()
     }
 
-    /// Marks the blobs of live jobs, and returns the earlier jobs whose output files they use, and
-    /// [`Needed::oldest_started_ms`](super::Needed).
-    fn mark_needed(
-        &mut self,
-        marks: &mut Marks,
-        lists: &mut BTreeSet<Digest>,
-    ) -> Result<(BTreeSet<u64>, Option<u64>), Stop> {
+    /// Marks the blobs of live jobs, and returns the earlier jobs whose output files they use.
+    fn mark_needed(&mut self, marks: &mut Marks, lists: &mut Lists) -> Result<(BTreeSet<u64>, Needed), Stop> {
         let ended = &self.ended;
         let needed =
             self.wiring.references.needed(|| match ended.recv_timeout(Duration::from_millis(1)) {
@@ -314,38 +334,51 @@ impl Collector {
             marks.insert(digest);
             self.copy_here(digest)?;
         }
-        for list in needed.lists {
-            self.mark_list(list, marks, lists)?;
+        for list in &needed.lists {
+            self.mark_list(*list, marks, lists)?;
         }
         let jobs = self.records.clone().jobs_of(&needed.tasks, || self.rest())?;
-        Ok((jobs, needed.oldest_started_ms))
+        Ok((jobs, needed))
     }
 
-    /// Marks the files that a list of items refers to, and fetches those that this server lacks.
-    fn mark_list(
-        &mut self,
-        list: Digest,
-        marks: &mut Marks,
-        lists: &mut BTreeSet<Digest>,
-    ) -> Result<(), Stop> {
-        if !lists.insert(list) {
-            return Ok(());
-        }
-        // No job can read a damaged or missing list, so its files need no marks.
-        match self.wiring.references.runtime.block_on(self.wiring.blobs.verified_path(&list)) {
-            Err(BlobError::NotFound { .. } | BlobError::Damaged { .. }) => return Ok(()),
-            Err(error) => return Err(error.into()),
-            Ok(path) => {
-                let mut files = Vec::new();
-                let walked = item_lists::files(&path, |digest| files.push(digest));
-                walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
-                for digest in files {
-                    marks.insert(&digest);
-                    self.copy_here(&digest)?;
+    /// The file of a list. `None` for a damaged or missing one: no job can read it, so its files need no marks.
+    fn list_path(&self, list: &Digest) -> Result<Option<PathBuf>, Stop> {
+        let (runtime, local) = (&self.wiring.references.runtime, &self.wiring.blobs);
+        let mut verified = runtime.block_on(local.verified_path(list));
+        if let Some(blobs) =
+            self.wiring.among_others.as_ref().filter(|blobs| verified.is_err() && blobs.bucket().is_some())
+        {
+            match runtime.block_on(blobs.ensure(list)) {
+                Err(error) if !error.is_absent() && !error.is_damage() => {
+                    return Err(Stop::Failed(error.to_string()));
                 }
+                _ => verified = runtime.block_on(local.verified_path(list)),
             }
         }
-        self.rest()
+        match verified {
+            Err(BlobError::NotFound { .. } | BlobError::Damaged { .. }) => Ok(None),
+            verified => Ok(Some(verified?)),
+        }
+    }
+
+    /// Marks the files that a list refers to, and fetches those that this server lacks. Returns their size.
+    fn mark_list(&mut self, list: Digest, marks: &mut Marks, lists: &mut Lists) -> Result<u64, Stop> {
+        if let Some(size_bytes) = lists.get(&list) {
+            return Ok(*size_bytes);
+        }
+        let mut files = Vec::new();
+        if let Some(path) = self.list_path(&list)? {
+            let walked = item_lists::files(&path, |file| files.push(file));
+            walked.map_err(|error| Stop::Failed(format!("a list of items: {error}")))?;
+            self.rest()?;
+        }
+        for file in &files {
+            marks.insert(&file.digest);
+            self.copy_here(&file.digest)?;
+        }
+        Ok(*lists
+            .entry(list)
+            .or_insert(files.iter().map(|file| file.size_bytes).fold(0, u64::saturating_add)))
     }
 
     /// Marks the blobs of kept records, and returns the expired history.
@@ -354,11 +387,12 @@ impl Collector {
         cutoffs: &Cutoffs,
         needed: &BTreeSet<u64>,
         marks: &mut Marks,
-        lists: &mut BTreeSet<Digest>,
+        lists: &mut Lists,
     ) -> Result<ExpiredHistory, Stop> {
         let (mut over, mut wants_checkpoint) = (ExpiredHistory::default(), false);
         let applied = self.wiring.retention.applied.view();
         self.deleted_blobs.clear();
+        self.job_sizes = JobSizes::default();
         let segments = self.wiring.history.segments();
         let exists = |number: &u32| segments.iter().any(|segment| segment.number == *number);
         self.passing.retain(|number, _| exists(number));
@@ -403,7 +437,7 @@ impl Collector {
                     if named.role.is_list() {
                         // The list is missing once this deletion has been carried out.
                         let list = self.wiring.blobs.path_of(&named.blob.digest);
-                        drop(item_lists::files(&list, |digest| digests.push(digest)));
+                        drop(item_lists::files(&list, |file| digests.push(file.digest)));
                     }
                     for digest in digests {
                         let latest = self.deleted_blobs.entry(digest).or_insert(*deleted_at);
@@ -414,8 +448,10 @@ impl Collector {
             for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
                 marks.insert(&named.blob.digest);
                 self.copy_here(&named.blob.digest)?;
-                if named.role.is_list() {
-                    self.mark_list(named.blob.digest, marks, lists)?;
+                let listed_bytes =
+                    if named.role.is_list() { self.mark_list(named.blob.digest, marks, lists)? } else { 0 };
+                if is_output(&named) {
+                    self.job_sizes.add(JobId(named.job), named.blob.size_bytes.saturating_add(listed_bytes));
                 }
             }
             self.keep_note(&segment, note);
@@ -430,7 +466,7 @@ impl Collector {
     /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.
     fn copy_here(&mut self, digest: &Digest) -> Result<(), Stop> {
         let Some(blobs) = &self.wiring.among_others else { return Ok(()) };
-        if blobs.local.path_of(digest).exists() {
+        if blobs.bucket().is_some() || blobs.local.path_of(digest).exists() {
             return Ok(());
         }
         let Err(error) = self.wiring.references.runtime.block_on(blobs.copy_here(digest)) else {
@@ -527,7 +563,12 @@ impl Collector {
         self.rest()
     }
 
-    fn remove_blobs(&mut self, cutoffs: &Cutoffs, marks: &Marks, sweep: &mut Sweep) -> Result<(), Stop> {
+    fn remove_blobs(
+        &mut self,
+        cutoffs: &Cutoffs,
+        stays: impl Fn(&Digest) -> bool,
+        sweep: &mut Sweep,
+    ) -> Result<(), Stop> {
         for folder in 0..FOLDERS {
             let (ended, history) = (&self.ended, &self.wiring.history);
             let mut since = self.working_since;
@@ -542,7 +583,7 @@ impl Collector {
             let horizons = Horizons { history_ms: 0, ..cutoffs.horizons };
             let before_first = || Ok(history.move_horizons(horizons)?);
             let folder = u8::try_from(folder).unwrap_or(u8::MAX);
-            sweep.folder::<Stop>(folder, |digest| marks.has(digest), rest, before_first)?;
+            sweep.folder::<Stop>(folder, &stays, rest, before_first)?;
             self.rest()?;
         }
         let (blobs, bytes) = (sweep.swept.removed, sweep.swept.removed_bytes);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use grey_core::{Items, JobId, State, TaskId, TaskSpec, TenantId, WorkRow};
+use grey_core::{Items, JobId, State, TaskId, TaskRange, TaskSpec, TenantId, WorkRow};
 use grey_proof::Digest;
 use grey_replica::Replica;
 use tokio::sync::{oneshot, watch};
@@ -33,6 +33,7 @@ const SCHEDULES_READ: usize = 100;
 struct Part {
     rows: Vec<WorkRow>,
     oldest_started_ms: Option<u64>,
+    live: Vec<TaskRange>,
     next: Option<JobId>,
 }
 
@@ -47,6 +48,8 @@ pub(crate) struct Needed {
     pub(crate) tasks: BTreeSet<(TaskId, u32)>,
     /// The creation of the oldest job that has an attempt, wall clock.
     pub(crate) oldest_started_ms: Option<u64>,
+    /// The tasks of live jobs, ascending.
+    pub(crate) live: Vec<TaskRange>,
 }
 
 impl Needed {
@@ -97,6 +100,7 @@ fn part(state: &State, from: JobId) -> Part {
             part.oldest_started_ms = part.oldest_started_ms.into_iter().chain([job.info.created_at_ms]).min();
         }
         let tasks = job.info.tasks;
+        part.live.push(tasks);
         for first in state.groups().range(tasks.first..tasks.end()).map(|(first, _)| *first) {
             looked_at += 1;
             let names_some = |spec: &&Arc<TaskSpec>| spec.blobs().next().is_some();
@@ -135,6 +139,20 @@ impl LiveReferences {
         }
     }
 
+    /// The term and the next task if this server leads, as a majority confirms.
+    pub(crate) async fn leadership(&self) -> Option<(u64, TaskId)> {
+        let (reply, answer) = oneshot::channel();
+        let read: LinearizableRead = Box::new(move |replica: Result<&Replica, _>| {
+            let leader = replica.ok().filter(|replica| replica.leads());
+            let next_task =
+                |replica: &Replica| TaskId(replica.state().meta().tasks_submitted.saturating_add(1));
+            // A requester that has disconnected needs no answer.
+            let _ = reply.send(leader.map(|replica| (replica.term(), next_task(replica))));
+        });
+        self.control.send(Message::ReadLinearizable(read)).ok()?;
+        answer.await.ok()?
+    }
+
     /// Waits until history is written up to entry `index`.
     fn catch_up(&self, index: u64) -> Result<(), Stop> {
         let mut kept = self.kept.clone();
@@ -151,6 +169,7 @@ impl LiveReferences {
             part.rows.iter().try_for_each(|row| needed.add(row)).map_err(Stop::Failed)?;
             needed.oldest_started_ms =
                 needed.oldest_started_ms.into_iter().chain(part.oldest_started_ms).min();
+            needed.live.extend(part.live);
             match part.next {
                 Some(next) => from = next,
                 None => {

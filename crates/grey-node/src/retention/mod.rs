@@ -7,6 +7,7 @@
 mod agreement;
 mod audit;
 mod collector;
+mod job_sizes;
 mod live;
 mod marks;
 mod note;
@@ -17,20 +18,20 @@ mod stopwatch;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+pub(crate) use agreement::Agreement;
+pub(crate) use collector::{CollectorWiring, collector_thread};
 use grey_api::{ErrorCode, Problem, RetentionStatus};
 use grey_blob::Swept;
 use grey_core::{JobId, Retained};
 use grey_store::Horizons;
+pub(crate) use live::{LiveReferences, Needed};
+pub(crate) use note::Gathered;
+pub(crate) use required::required_blobs;
 
 use crate::clock::wall_ms;
 use crate::config::{Retention, SECOND_MS, shown};
 use crate::history::applied_retention::{AppliedRetention, RetentionView};
 use crate::history::records::Records;
-pub(crate) use agreement::Agreement;
-pub(crate) use collector::{CollectorWiring, collector_thread};
-pub(crate) use live::{LiveReferences, Needed};
-pub(crate) use note::Gathered;
-pub(crate) use required::required_blobs;
 
 /// The scan interval is the shortest retention time divided by this. An open segment is sealed when its
 /// oldest record is older than the retention time of history divided by this.
@@ -119,6 +120,7 @@ pub(crate) struct RetentionState {
     /// and before it reads the live jobs, so it sees each such job.
     naming: tokio::sync::RwLock<()>,
     status: Mutex<RetentionStatus>,
+    largest_jobs: Mutex<Vec<(JobId, u64)>>,
 }
 
 impl RetentionState {
@@ -129,6 +131,7 @@ impl RetentionState {
             cutoffs: Mutex::default(),
             naming: tokio::sync::RwLock::new(()),
             status: Mutex::default(),
+            largest_jobs: Mutex::default(),
         }
     }
 
@@ -183,6 +186,24 @@ impl RetentionState {
         let released_ms =
             released_ms.min(self.policy().cutoffs(wall_ms() + CLOCK_SKEW_MS).horizons.history_ms);
         ended_at_ms > history_ms.max(released_ms) && (are_small || ended_at_ms > results_ms)
+    }
+
+    /// Whether the retention time of a job's logs or output files is over.
+    pub(crate) fn has_expired(&self, records: &Records, ended_at_ms: Option<u64>, class: Class) -> bool {
+        let (horizons, policy) = (records.horizons(), self.policy());
+        let (horizon_ms, kept_ms) = match class {
+            Class::Logs => (horizons.logs_ms, policy.logs_ms),
+            _ => (horizons.results_ms, policy.results_ms),
+        };
+        // A server that has just joined has not moved its own horizon yet.
+        let horizon_ms = horizon_ms.max(wall_ms().saturating_sub(kept_ms));
+        ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= horizon_ms)
+    }
+
+    /// The jobs with the most output as of the last scan, largest first.
+    pub(crate) fn largest_jobs(&self) -> Vec<(JobId, u64)> {
+        let largest = self.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        largest.into_iter().filter(|(job, _)| !self.applied.is_deleted(*job)).collect()
     }
 
     /// The retention times, and the amount of data as of the last scan.

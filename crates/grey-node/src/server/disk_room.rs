@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grey_api::{ErrorCode, Problem};
+use grey_blob::Margins;
 use grey_store::StoreError;
 use rustix::fs::FallocateFlags;
 
@@ -56,10 +57,10 @@ impl DiskRoom {
         self.floor_bytes
     }
 
-    /// The free space that output files and inputs leave to the log and the history. Without it, a large output could
-    /// end the server.
-    pub(crate) fn least_free_bytes(&self) -> u64 {
-        self.floor_bytes / 4
+    /// The free space that inputs and outputs leave. Small ones leave some to the log and the history, without which the
+    /// server would end. Large ones stop well above the floor, so that new work is still accepted.
+    pub(crate) fn margins(&self) -> Margins {
+        Margins { small_bytes: self.floor_bytes / 4, large_bytes: self.floor_bytes * 2 }
     }
 
     /// The reason to refuse new work, if there is one. Each call queries the file system, which takes about 1 µs.

@@ -5,18 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, Problem};
 use grey_core::{
-    BlobReference, Items, JobId, LISTED_FILES_LEVEL, Resources, Submit, TaskSpec, amount, validate,
+    BlobReference, INPUTS_LEVEL, Items, JobId, LISTED_FILES_LEVEL, Resources, Submit, TaskSpec, amount,
+    limits, validate,
 };
+use grey_directory::MAX_INDEX_BYTES;
 use grey_proof::Digest;
 use grey_request::{placed, rejected};
 
-use super::{outputs, webhook};
+use super::{claims, outputs, webhook};
 use crate::auth::Scope;
 use crate::blobs::item_lists::{self, ListProblem, UsedLines};
 use crate::node::Node;
-use crate::problems::blob_refused;
+use crate::problems::content_refused;
 use crate::retention::Class;
-use grey_directory::MAX_INDEX_BYTES;
 
 /// Checks that enough workers could run a task besides the one on `except`.
 pub(crate) async fn must_have_workers(
@@ -56,8 +57,8 @@ pub(crate) async fn must_have_workers(
         .hint("`grey node list` shows the workers; add one, loosen the task's constraints, or verify less"))
 }
 
-/// Files of a rerun that are fetched from other servers at the same time.
-const CONCURRENT_FETCHES: usize = 8;
+/// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.
+const CONCURRENT_CHECKS: usize = 16;
 
 /// Checks the limits of a submission, and the content that it refers to, and notes the size of the files in its lists
 /// of items. The arguments are those of [`super::propose`].
@@ -75,37 +76,44 @@ pub(crate) async fn validate_and_measure(
             fits(at(number), &group.spec.resources, capacity)?;
         }
     }
-    let mut checked = BTreeSet::new();
+    let (mut known, mut blobs) = (BTreeSet::new(), Vec::new());
     for (number, group) in submission.groups.iter().enumerate() {
         let inputs = group.spec.inputs.iter().map(|input| ("inputs", input.blob));
         let trees = group.spec.options.trees.iter().flatten().map(|tree| ("trees", tree.blob));
+        let layers = group.spec.options.image_layers.iter().flatten().map(|layer| ("image_layers", *layer));
         let stdin = group.spec.stdin.map(|stdin| ("stdin", stdin));
-        for (field, blob) in stdin.into_iter().chain(inputs).chain(trees) {
-            if checked.insert((blob.digest, blob.size_bytes)) {
-                let field = format!("tasks[{}].{field}", at(number));
-                check_blob(node, scope, &field, &blob.digest, blob.size_bytes, again).await?;
+        for (field, blob) in stdin.into_iter().chain(inputs).chain(trees).chain(layers) {
+            if known.insert((blob.digest, blob.size_bytes)) {
+                blobs.push((format!("tasks[{}].{field}", at(number)), blob));
             }
         }
     }
-    let listed_bytes = check_item_lists(node, scope, submission, at, again).await?;
-    if listed_bytes > 0
-        && node.control.feature_level().await? >= LISTED_FILES_LEVEL
-        && let Some(first) = submission.groups.first_mut()
-    {
-        first.spec.options.listed_bytes = Some(listed_bytes);
+    let check = |(field, blob): (String, BlobReference)| async move {
+        check_blob(node, scope, &field, &blob.digest, blob.size_bytes, again).await
+    };
+    stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
+    let mut listed = check_item_lists(node, scope, submission, at, again).await?;
+    let level = if listed.is_empty() { 0 } else { node.control.feature_level().await? };
+    if let Some(first) = submission.groups.first_mut().filter(|_| level >= LISTED_FILES_LEVEL) {
+        listed.sort_by_key(|blob| core::cmp::Reverse(blob.size_bytes));
+        let others =
+            listed.split_off(if level >= INPUTS_LEVEL { listed.len().min(limits::LISTED_BLOBS) } else { 0 });
+        let other_bytes = others.iter().map(|blob| blob.size_bytes).fold(0, u64::saturating_add);
+        first.spec.options.listed_bytes = Some(other_bytes).filter(|bytes| *bytes > 0);
+        first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);
     }
     webhook::check(node, submission).await
 }
 
-/// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the size of the
-/// blobs that only they name.
+/// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that
+/// only they name.
 async fn check_item_lists(
     node: &Node,
     scope: Scope,
     submission: &Submit,
     at: impl Fn(usize) -> usize,
     again: Option<JobId>,
-) -> Result<u64, Problem> {
+) -> Result<Vec<BlobReference>, Problem> {
     let (mut group, mut lists, mut indexes, mut listed) = (0, Vec::new(), BTreeSet::new(), BTreeMap::new());
     for stage in &submission.flow.stages {
         let first = group;
@@ -127,24 +135,20 @@ async fn check_item_lists(
     }
     for (field, list, used) in lists {
         check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
-        let until = node.retention.promised_until();
-        if again.is_some() {
-            // Only a majority of the servers has each file, and nobody can send it again.
-            let missing =
-                stream::iter(item_lists::missing(&node.blobs.local, list, used.clone()).await).map(Ok);
-            let field = &field;
-            let fetch = |file: BlobReference| async move {
-                check_blob(node, scope, field, &file.digest, file.size_bytes, again).await
-            };
-            missing.try_for_each_concurrent(CONCURRENT_FETCHES, fetch).await?;
-        }
-        let claims = node.claims.clone();
-        let may_name = move |digest: &Digest| again.is_some() || claims.may_name(scope, digest);
-        let problem = match item_lists::check(&node.blobs.local, list, used, until, may_name).await {
-            Ok(files) => {
-                listed.extend(files.iter().map(|file| (file.digest, file.size_bytes)));
-                continue;
-            }
+        node.blobs.ensure(&list.digest).await.map_err(content_refused)?;
+        let problem = match item_lists::check(&node.blobs.local, list, used).await {
+            Ok(files) => match first_unsent(node, scope, &files, again).await? {
+                None => {
+                    listed.extend(files.iter().map(|(_, file)| (file.digest, file.size_bytes)));
+                    continue;
+                }
+                Some((line, digest)) => {
+                    let detail = format!("line {line} of the list names content {digest} that was not sent");
+                    let expired =
+                        |job| node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+                    again.map_or_else(|| Problem::new(ErrorCode::InvalidRequest, detail), expired)
+                }
+            },
             Err(ListProblem::Line(line, what)) => {
                 Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
             }
@@ -156,10 +160,48 @@ async fn check_item_lists(
         };
         return Err(problem.field(field));
     }
-    for blob in submission.blobs() {
+    let direct = submission.groups.iter().flat_map(|group| group.spec.blobs());
+    for blob in direct {
         listed.remove(&blob.digest);
     }
-    Ok(listed.into_values().fold(0, u64::saturating_add))
+    let listed = listed.into_iter().map(|(digest, size_bytes)| BlobReference { digest, size_bytes });
+    Ok(listed.filter(|blob| blob.size_bytes > 0).collect())
+}
+
+/// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
+/// checked that the sender may access a job that is run `again`, so the blobs of that job need no claim.
+async fn usable(
+    node: &Node,
+    scope: Scope,
+    digest: &Digest,
+    again: Option<JobId>,
+) -> Result<Option<u64>, Problem> {
+    if again.is_none() && !node.claims.may_name(scope, digest) {
+        return Ok(None);
+    }
+    let until = node.retention.promised_until();
+    let found = node.blobs.count_on(digest, until).await.map_err(content_refused)?;
+    // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
+    if found.is_some() || node.blobs.bucket().is_some() || node.blobs.ensure(digest).await.is_err() {
+        return Ok(found);
+    }
+    node.blobs.count_on(digest, until).await.map_err(content_refused)
+}
+
+/// The line and the digest of the first file of a list that the sender cannot name.
+async fn first_unsent(
+    node: &Node,
+    scope: Scope,
+    files: &[(u32, BlobReference)],
+    again: Option<JobId>,
+) -> Result<Option<(u32, Digest)>, Problem> {
+    claims::learn(node, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
+    let unsent = |(line, file): (u32, BlobReference)| async move {
+        let found = usable(node, scope, &file.digest, again).await?;
+        Ok((found != Some(file.size_bytes)).then_some((line, file.digest)))
+    };
+    let checked = stream::iter(files.to_vec()).map(unsent).buffered(CONCURRENT_CHECKS);
+    checked.try_filter_map(|unsent| core::future::ready(Ok(unsent))).try_next().await
 }
 
 /// Refuses a task that needs more than the largest worker has.
@@ -184,8 +226,8 @@ fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Pr
     Ok(())
 }
 
-/// Refuses a submission that refers to a missing blob, or to one of another size. A present blob stays until
-/// the submission is applied, and far longer. `again` is the job that is run again, if any: its blobs were present.
+/// Refuses a submission that refers to a missing blob, or to one of another size. `again` is the job that is run again,
+/// if any: its blobs were present.
 pub(crate) async fn check_blob(
     node: &Node,
     scope: Scope,
@@ -194,14 +236,10 @@ pub(crate) async fn check_blob(
     size_bytes: u64,
     again: Option<JobId>,
 ) -> Result<(), Problem> {
-    let until = node.retention.promised_until();
-    // An earlier leader stored its blobs on a majority of the servers, which may not include this one.
-    drop(node.blobs.ensure(digest).await);
-    let found = node.blobs.local.count_on(digest, until).await.map_err(|error| blob_refused(&error))?;
-    // `guard` has checked that the sender may access the job, so the job's blobs need no claim.
-    let mut found = found.filter(|_| again.is_some() || node.claims.may_name(scope, digest));
+    claims::learn(node, scope, vec![*digest]).await?;
+    let mut found = usable(node, scope, digest, again).await?;
     if found.is_none() && again.is_none() && outputs::provide(node, scope, digest).await? {
-        found = node.blobs.local.count_on(digest, until).await.map_err(|error| blob_refused(&error))?;
+        found = usable(node, scope, digest, again).await?;
     }
     if found == Some(size_bytes) {
         return Ok(());

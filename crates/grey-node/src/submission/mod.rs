@@ -2,6 +2,7 @@
 
 mod after_jobs;
 pub(crate) mod checks;
+pub(crate) mod claims;
 pub(crate) mod flow;
 pub(crate) mod outputs;
 pub(crate) mod rerun_spec;
@@ -10,17 +11,17 @@ pub(crate) mod task_ranges;
 pub(crate) mod webhook;
 
 use axum::http::HeaderMap;
+use checks::validate_and_measure;
 use grey_api::{ErrorCode, JobCreated, Problem};
 use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup, TenantSettings, placed, rejected, submission};
+use source_tasks::{check_outputs_retained, check_source_tasks, earlier};
 
 use crate::auth::{Scope, Submitter};
 use crate::clock::wall_ms;
 use crate::node::Node;
-use checks::validate_and_measure;
-use source_tasks::{check_outputs_retained, check_source_tasks, earlier};
 
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
@@ -118,7 +119,7 @@ pub(crate) async fn propose_as(
     command: impl FnOnce(Submit) -> Command,
 ) -> Result<(JobCreated, Level), Problem> {
     if let Err(problem) = validate_and_measure(node, scope, &mut submission, positions, again).await {
-        // A new leader does not know the uploads of a submission that its predecessor has accepted.
+        // The content of a submission that was accepted before may be gone.
         return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
     }
     let earlier = earlier(&submission);

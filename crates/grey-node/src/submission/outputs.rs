@@ -7,6 +7,7 @@ use grey_proof::Digest;
 
 use crate::auth::Scope;
 use crate::blobs::OutputPlace;
+use crate::blobs::bucket::Sender;
 use crate::history::reports::Attempt;
 use crate::node::Node;
 use crate::views;
@@ -32,14 +33,14 @@ pub(crate) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     match file.map(|file| &file.content) {
         Some(Content::Inline(bytes)) => {
-            let until = node.retention.promised_until();
+            let until = node.blobs.kept_here(node.retention.promised_until());
             let stored = node.blobs.local.put(Bytes::copy_from_slice(bytes), Some(until)).await;
             stored.map_err(|error| {
                 tracing::error!(%error, "storing an output file as a blob failed");
                 Problem::new(ErrorCode::Internal, error.to_string())
             })?;
             // As after an upload, the loss of any server is harmless.
-            node.blobs.spread(digest).await.map_err(|error| {
+            node.blobs.spread(digest, Sender::Server).await.map_err(|error| {
                 Problem::new(ErrorCode::Unavailable, error.to_string())
                     .hint("send the request again when more servers can be reached")
                     .retry_after_ms(1_000)

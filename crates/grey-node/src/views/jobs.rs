@@ -27,7 +27,15 @@ pub(crate) fn job_status(
     info: &JobInfo,
     total: &Counts,
     ended_at_ms: Option<u64>,
+    (log_bytes, file_bytes): (u64, u64),
 ) -> JobStatus {
+    let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
+    let kept = |bytes: u64, class| {
+        let is_gone =
+            bytes == 0 || content_deleted || node.retention.has_expired(&node.records, ended_at_ms, class);
+        if is_gone { 0 } else { bytes }
+    };
+    let stored_bytes = kept(log_bytes, Class::Logs).saturating_add(kept(file_bytes, Class::Results));
     JobStatus {
         id: id.to_string(),
         name: info.name.clone(),
@@ -41,7 +49,8 @@ pub(crate) fn job_status(
         tasks: info.tasks.count,
         created_at_ms: info.created_at_ms,
         ended_at_ms,
-        content_deleted: ended_at_ms.is_some() && node.retention.applied.is_deleted(id),
+        content_deleted,
+        stored_bytes: Some(stored_bytes).filter(|bytes| *bytes > 0),
         verification: None,
         webhook: None,
     }
@@ -118,13 +127,22 @@ pub(crate) async fn tenant_of_task(node: &Node, task: TaskId) -> Result<Option<T
 pub(crate) async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
     let live = node
         .control
-        .find_live(move |state| state.jobs().get(&id).map(|job| (job.info.clone(), job.counts)))
+        .find_live(move |state| {
+            state.jobs().get(&id).map(|job| (job.info.clone(), job.counts, state.output_bytes(id)))
+        })
         .await?;
     match live {
-        Some((info, total)) => Ok(job_status(node, id, &info, &total, None)),
+        Some((info, total, output)) => Ok(job_status(node, id, &info, &total, None, output)),
         None => {
             let record = ended_job(node, id).await?;
-            Ok(job_status(node, id, &record.info, &record.counts, Some(record.ended_at_ms)))
+            Ok(job_status(
+                node,
+                id,
+                &record.info,
+                &record.counts,
+                Some(record.ended_at_ms),
+                record.output_bytes(),
+            ))
         }
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod isolation;
 mod jobs;
 mod quota_wait;
 mod results;
+pub(crate) mod storage;
 mod task_end;
 mod task_facts;
 pub(crate) mod task_filter;

@@ -31,7 +31,12 @@ impl TaskItems {
         let position = facts.index.unwrap_or(0);
         match items {
             Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
-            Items::Listed(list) => Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text),
+            Items::Listed(list) => {
+                if node.blobs.bucket().is_some() {
+                    node.blobs.ensure(&list.digest).await.ok()?;
+                }
+                Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text)
+            }
         }
     }
 }

@@ -48,6 +48,10 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
             return format!("{most} task(s) of its job run, which is the limit of the job");
         }
     }
+    if state.group_of(task).is_some_and(|(_, group)| state.has_parked(group.job)) {
+        return "the output of another task of its job waits for room on the servers, or for the bucket"
+            .to_owned();
+    }
     if let Some(reason) = secrets_reason(state, spec) {
         return reason;
     }

@@ -111,8 +111,6 @@ impl List {
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
-
     use super::*;
     use crate::blobs::item_lists::tests::kept;
     use crate::blobs::item_lists::{ListProblem, UsedLines, check};
@@ -127,8 +125,8 @@ mod tests {
                 assert_eq!(item.text, expected);
             }
             assert!(matches!(lists.item(&blobs, list, 3).await, Err(GatherError::Refused(_))));
-            assert!(check(&blobs, list, UsedLines::All(3), SystemTime::now(), |_| true).await.is_ok());
-            let counted = check(&blobs, list, UsedLines::All(4), SystemTime::now(), |_| true).await;
+            assert!(check(&blobs, list, UsedLines::All(3)).await.is_ok());
+            let counted = check(&blobs, list, UsedLines::All(4)).await;
             assert!(matches!(counted, Err(ListProblem::Count { tasks: 4, lines: 3 })));
         }
     }

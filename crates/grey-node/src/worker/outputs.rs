@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grey_agent::{Captured, CapturedFile, Executed};
 use grey_blob::{BlobError, Hold};
-use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, limits};
+use grey_core::{AttemptResult, BlobReference, Content, Outcome, OutputFile, TaskId, limits};
 use grey_proof::Digest;
 
 use super::contact::Contact;
-use super::room_wait::{RoomWait, could_hold, waits_for_room};
+use super::room_wait::{RoomWait, could_hold, waits_after, waits_for_room};
 use crate::blobs::Blobs;
+use crate::blobs::bucket::Sender;
 
 /// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -52,12 +53,12 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
 }
 
 /// Stores the large outputs of an attempt here and on the servers. A cancelled attempt does not wait for disk space,
-/// because its end frees some.
+/// because its end frees some. `park` is called again and again while the outputs wait for the cluster.
 pub(super) async fn keep(
     (blobs, contact): (&Blobs, Contact),
     hold: &mut Hold,
     executed: Executed,
-    is_cancelled: &AtomicBool,
+    (is_cancelled, park): (&AtomicBool, impl Fn()),
 ) -> AttemptResult {
     let parts = executed.files.iter().flat_map(|file| match &file.content {
         Captured::Directory(_, blobs) => blobs.as_slice(),
@@ -65,40 +66,41 @@ pub(super) async fn keep(
     });
     let parts =
         parts.filter_map(|part| if let Captured::File { digest, .. } = part { Some(*digest) } else { None });
-    let mut named: Vec<Digest> = parts.collect();
+    let (mut named, task): (Vec<Digest>, _) = (parts.collect(), executed.attempt.task);
     let result = store(hold, executed, is_cancelled).await;
     named.retain(|_| result.directory().is_some());
     named.extend(result.blobs().map(|(_, blob)| blob.digest));
-    let mut result = spread(blobs, contact, (result, named), is_cancelled).await;
+    let mut result = spread((blobs, contact), task, (result, named), (is_cancelled, park)).await;
     if result.outcome == Outcome::Infrastructure && is_cancelled.load(Ordering::Relaxed) {
         result.outcome = Outcome::Cancelled;
     }
     result
 }
 
-/// Stores the blobs of a result on a majority of the servers, before the result is reported. Failures are retried for
-/// `SPREAD_TIMEOUT`, and without limit while a disk is full or the servers are away, because nobody could read blobs that only this worker has.
+/// Makes the blobs of a result durable, before the result is reported. Failures are retried for `SPREAD_TIMEOUT`, and
+/// without limit while a disk is full or the servers or the bucket are away, because nobody could read blobs that only this
+/// worker has.
 async fn spread(
-    blobs: &Blobs,
-    mut contact: Contact,
+    (blobs, mut contact): (&Blobs, Contact),
+    task: TaskId,
     (result, named): (AttemptResult, Vec<Digest>),
-    is_cancelled: &AtomicBool,
+    (is_cancelled, park): (&AtomicBool, impl Fn()),
 ) -> AttemptResult {
     for digest in named {
-        let (mut begun, mut session) = (Instant::now(), contact.session());
-        while let Err(error) = blobs.spread(&digest).await {
-            if error.is_full() {
-                waits_for_room(&error);
+        let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::new());
+        while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {
+            let is_waiting = waits_after(&error);
+            if is_waiting {
+                park();
                 begun = Instant::now();
             } else if contact.was_interrupted(session).await {
                 (begun, session) = (Instant::now(), contact.session());
             }
-            if begun.elapsed() >= SPREAD_TIMEOUT || (error.is_full() && is_cancelled.load(Ordering::Relaxed))
-            {
-                tracing::error!(%error, "storing an attempt's outputs on a majority of servers failed");
+            if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_cancelled.load(Ordering::Relaxed)) {
+                tracing::error!(%error, "storing an attempt's outputs in the cluster failed");
                 return lost(&result, &format!("its outputs could not be stored: {error}"));
             }
-            tokio::time::sleep(SPREAD_RETRY_INTERVAL).await;
+            if is_waiting { room.wait().await } else { tokio::time::sleep(SPREAD_RETRY_INTERVAL).await }
         }
     }
     result

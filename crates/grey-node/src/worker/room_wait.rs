@@ -1,10 +1,12 @@
-//! Waiting for disk space, for the results and inputs of tasks.
+//! Waiting for disk space or a bucket, for the results and inputs of tasks.
 
 use core::fmt::Display;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use crate::blobs::BlobsError;
 
 /// The first and the longest delay before a retry on a full disk.
 pub(crate) const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -46,11 +48,33 @@ pub(crate) fn waits_for_room(error: &dyn Display) {
     static SAID: Mutex<Option<Instant>> = Mutex::new(None);
     LACKS_ROOM.store(true, Ordering::Relaxed);
     *LAST_WAIT.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-    let mut said = SAID.lock().unwrap_or_else(PoisonError::into_inner);
-    if said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-        *said = Some(Instant::now());
+    if is_time_to_say(&SAID) {
         tracing::warn!(%error, "the disk is full; results or inputs of tasks wait for space");
     }
+}
+
+/// Whether a transfer has to wait, because a disk is full or the bucket fails. Logs the reason at most once per minute.
+pub(super) fn waits_after(error: &BlobsError) -> bool {
+    static SAID: Mutex<Option<Instant>> = Mutex::new(None);
+    if error.is_full() {
+        waits_for_room(error);
+    } else if let BlobsError::Bucket(_) = error {
+        if is_time_to_say(&SAID) {
+            tracing::warn!(%error, "results or inputs of tasks wait for the bucket");
+        }
+    } else {
+        return false;
+    }
+    true
+}
+
+fn is_time_to_say(said: &Mutex<Option<Instant>>) -> bool {
+    let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_time = said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL);
+    if is_time {
+        *said = Some(Instant::now());
+    }
+    is_time
 }
 
 /// Whether the disk of a directory could hold this size if it were empty.

@@ -15,6 +15,7 @@ use grey_core::{
     AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, Items, Outcome, SandboxLevel, Stage,
     TaskSpec, Usage, UsageSource, limits,
 };
+use grey_proof::Digest;
 use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
@@ -33,7 +34,6 @@ use crate::error::{GatherError, NodeError};
 use crate::messages::{Message, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
-use grey_proof::Digest;
 
 /// Attempts that the worker gives to its executors at once; their resources bound them further.
 pub(crate) const MAX_ATTEMPTS: u32 = 1_024;
@@ -250,6 +250,7 @@ impl Worker {
                 self.storing.remove(&attempt);
                 self.has_result(attempt, *result, usage);
             }
+            WorkerMessage::Park(attempt) => self.agent.park(attempt),
             WorkerMessage::Persisted => self.agent.persisted(),
             WorkerMessage::Certified(certificate, tier) => self.agent.certified(certificate, tier),
             WorkerMessage::Unreported(reply) => {
@@ -259,8 +260,9 @@ impl Worker {
                 let indexes: Vec<PathBuf> =
                     self.agent.unreported_indexes().map(|index| blobs.path_of(&index.digest)).collect();
                 self.wiring.runtime.spawn_blocking(move || {
-                    let listed =
-                        indexes.iter().map(|index| item_lists::files(index, |digest| digests.push(digest)));
+                    let listed = indexes
+                        .iter()
+                        .map(|index| item_lists::files(index, |file| digests.push(file.digest)));
                     // Without an answer, no blob is removed. A requester that has disconnected needs none.
                     if listed
                         .filter_map(Result::err)
@@ -310,7 +312,8 @@ impl Worker {
                 let contact = self.contact();
                 self.wiring.runtime.spawn(async move {
                     let mut hold = blobs.local.hold();
-                    let retention = keep((&blobs, contact), &mut hold, *executed, &is_cancelled);
+                    let park = || drop(itself.send(WorkerMessage::Park(attempt)));
+                    let retention = keep((&blobs, contact), &mut hold, *executed, (&is_cancelled, park));
                     let span = tracing::info_span!("attempt", task = %attempt.task, epoch = %attempt.epoch);
                     let result = retention.instrument(span).await;
                     drop(itself.send(WorkerMessage::Stored(attempt, Box::new(result), usage)));

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use grey_agent::{Execution, ShownTree};
-use grey_core::BlobReference;
-use grey_proof::Digest;
+use grey_core::{BlobReference, TaskSpec, TaskTree};
+use grey_proof::{Digest, DigestBuilder};
 use grey_tree::{ImageSettings, Tree, TreeCache, TreeError};
 
 use super::inputs::Inputs;
@@ -19,6 +19,27 @@ const DIRECTORY: &str = "trees";
 const DISK_PART: u64 = 4;
 /// The place of a container image.
 const IMAGE: &str = "/";
+
+/// An archive that a task sees.
+struct Wanted {
+    /// The name of its tree in the cache.
+    key: Digest,
+    place: String,
+    archive: BlobReference,
+    layers: Vec<BlobReference>,
+}
+
+fn wanted(spec: &TaskSpec) -> Vec<Wanted> {
+    let one = |tree: &TaskTree| {
+        let layers = spec.options.image_layers.clone().filter(|_| tree.place == IMAGE).unwrap_or_default();
+        // A tenant that has only the manifest of an image must not get the layers that another one has brought.
+        let mut hash = DigestBuilder::domain("grey/image/v1");
+        [tree.blob].iter().chain(&layers).for_each(|blob| hash.field(&blob.digest.0));
+        let key = if layers.is_empty() { tree.blob.digest } else { hash.finish() };
+        Wanted { key, place: tree.place.clone(), archive: tree.blob, layers }
+    };
+    spec.options.trees.iter().flatten().map(one).collect()
+}
 
 /// The unpacked trees of this worker.
 pub(crate) struct Trees {
@@ -58,21 +79,24 @@ impl Trees {
     async fn unpack(
         self: &Arc<Trees>,
         inputs: &Inputs,
-        (blob, place): (&BlobReference, &str),
+        Wanted { key, place, archive, layers }: &Wanted,
         earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
-        let only = Arc::new(self.only(blob.digest).lock_owned().await);
+        let only = Arc::new(self.only(*key).lock_owned().await);
         let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
         let (mut room, mut is_logged) = (RoomWait::new(), false);
-        while self.cache.get(&blob.digest).is_none() {
+        while self.cache.get(key).is_none() {
             let mut hold = inputs.blobs.local.hold();
-            let archive = inputs.path(blob, &mut hold).await?;
-            let (trees, digest, others, only) = (self.clone(), blob.digest, others.clone(), only.clone());
+            let archive = inputs.path(archive, &mut hold).await?;
+            let layers = inputs
+                .paths_by_digest(layers.iter().map(|layer| (layer.digest, *layer)).collect(), &mut hold)
+                .await?;
+            let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
             let unpacking = move || {
                 // The thread goes on after a cancel of this task, and the next task must wait for it.
                 let _held = (only, hold);
-                trees.cache.unpack_beside(&digest, &archive, &others)
+                trees.cache.unpack_beside(&digest, (&archive, &layers), &others)
             };
             let unpacked = tokio::task::spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
@@ -105,17 +129,17 @@ impl Trees {
         inputs: &Inputs,
         execution: &mut Execution,
     ) -> Result<(), GatherError> {
-        let wanted = execution.spec.options.trees.clone().unwrap_or_default();
+        let wanted = wanted(&execution.spec);
         let mut turn = None;
         let trees: Vec<Tree> = loop {
-            match wanted.iter().map(|wanted| self.cache.get(&wanted.blob.digest).ok_or(wanted)).collect() {
+            match wanted.iter().map(|wanted| self.cache.get(&wanted.key).ok_or(wanted)).collect() {
                 Ok(trees) => break trees,
                 Err(missing) => {
-                    let digests = wanted.iter().map(|wanted| wanted.blob.digest);
+                    let digests = wanted.iter().map(|wanted| wanted.key);
                     let earlier: BTreeSet<Digest> =
-                        digests.take_while(|digest| *digest != missing.blob.digest).collect();
+                        digests.take_while(|digest| *digest != missing.key).collect();
                     let may_wait = earlier.is_empty() || turn.is_some();
-                    if !self.unpack(inputs, (&missing.blob, &missing.place), &earlier, may_wait).await? {
+                    if !self.unpack(inputs, missing, &earlier, may_wait).await? {
                         turn = Some(self.turn.lock().await);
                     }
                 }
@@ -132,8 +156,8 @@ impl Trees {
 
     /// Keeps the trees of an attempt that runs already.
     pub(crate) fn hold(&self, execution: &mut Execution) {
-        for wanted in execution.spec.options.trees.clone().unwrap_or_default() {
-            if let Some(tree) = self.cache.get(&wanted.blob.digest) {
+        for wanted in wanted(&execution.spec) {
+            if let Some(tree) = self.cache.get(&wanted.key) {
                 add(execution, tree, wanted.place);
             }
         }

@@ -148,10 +148,8 @@ pub(super) fn converted(document: &Node) -> Option<Converted> {
         if at(container, &["command"]).is_none() {
             converted.note(format!("`command` has to begin with the program that `{image}` starts"));
         }
-        converted.note(format!(
-            "the workers need the programs of `{image}`: install them, or name its file in `image`, as `docker save` \
-             writes it"
-        ));
+        converted
+            .note(format!("the workers need the programs of `{image}`: install them, or name it in `image`"));
         let variables = variables(container, &mut converted);
         let parts = ["command", "args"].into_iter().filter_map(|key| at(container, &[key]));
         let command: Vec<String> = parts.flat_map(texts).map(|word| expanded(&word, &variables)).collect();

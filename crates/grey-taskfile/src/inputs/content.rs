@@ -8,20 +8,19 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use grey_api::{BlobRequest, InputRequest};
+use grey_api::{BlobRequest, DirectoryRequest, InputRequest};
+use grey_directory::{Blob, Index, Merkle, Summary};
 use grey_proof::{DIRECTORY_MARK, Digest};
 
 use super::archives;
 use super::directories::{PackPlan, Part, blob_of, scan};
+use super::images::{ImageName, Registries};
 use super::memory::Memory;
 use super::objects::{Location, Objects};
 use super::platform::{is_executable, is_pipe, private};
-use super::reading::digest_of;
-use super::reading::unreadable;
+use super::reading::{digest_of, unreadable};
 use super::walk::Purpose;
 use crate::error::Error;
-use grey_api::DirectoryRequest;
-use grey_directory::{Blob, Index, Merkle, Summary};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -45,6 +44,17 @@ pub struct Inputs {
     /// The same for directories.
     scanned: Rc<RefCell<BTreeMap<(PathBuf, Purpose), DirectoryRequest>>>,
     memory: Rc<Memory>,
+    registries: Option<Rc<RefCell<dyn Registries>>>,
+    /// The images that were named, with the digests that they have now.
+    pinned: Vec<(ImageName, Digest)>,
+}
+
+/// The content of an image.
+#[derive(Clone)]
+pub(crate) struct Image {
+    pub(crate) archive: BlobRequest,
+    /// The layers that the archive lacks.
+    pub(crate) layers: Vec<BlobRequest>,
 }
 
 enum Source {
@@ -56,6 +66,8 @@ enum Source {
     /// The copy of an object, by its place among all copies.
     Object(u64),
     Pack(PackPlan),
+    /// A layer of this image, which is fetched only if the cluster lacks it.
+    Layer(ImageName),
 }
 
 /// Content to upload.
@@ -118,6 +130,12 @@ impl Inputs {
     /// Empty inputs that read objects from this source. The default ones take only local files.
     pub fn with_objects(objects: impl Objects + 'static) -> Inputs {
         Inputs { objects: Some(Rc::new(RefCell::new(objects))), ..Inputs::default() }
+    }
+
+    /// Takes images that are no files from these registries.
+    #[must_use]
+    pub fn pulling_from(self, registries: impl Registries + 'static) -> Inputs {
+        Inputs { registries: Some(Rc::new(RefCell::new(registries))), ..self }
     }
 
     /// Remembers the digests of files in a directory, and reads those only once that do not change.
@@ -402,13 +420,34 @@ impl Inputs {
         Ok(BlobRequest { digest, size_bytes })
     }
 
-    /// Adds the file of a container image. `name` is its path as the user wrote it.
-    pub(crate) fn add_image(&mut self, path: &Path, name: &str) -> Result<BlobRequest, Error> {
-        let is_missing = !path.exists() && !path.starts_with("s3:");
-        self.add_archive(path).map_err(|error| match is_missing {
-            true => error.hint(format!("an image is a file: `docker save {name} -o image.tar` writes one")),
-            false => error,
-        })
+    /// Adds a container image: the file at `path`, or else the one with the `name` that the user wrote.
+    pub(crate) fn add_image(&mut self, path: &Path, name: &str) -> Result<Image, Error> {
+        let is_file = path.symlink_metadata().is_ok();
+        let named = ImageName::parse(name).filter(|_| !is_file);
+        let Some((name, registries)) = named.zip(self.registries.clone()) else {
+            let archive = self.add_archive(path).map_err(|error| match is_file || path.starts_with("s3:") {
+                true => error,
+                false => error.hint(
+                    "an image is a file as `docker save` writes it, or a name such as python:3.12-slim",
+                ),
+            });
+            return Ok(Image { archive: archive?, layers: Vec::new() });
+        };
+        if self.is_without_content {
+            return Ok(Image { archive: self.add_bytes(name.to_string().into_bytes()), layers: Vec::new() });
+        }
+        let image = registries.borrow_mut().resolve(&name)?;
+        let archive = image.archive().map_err(|error| Error::io("pack", &name, &error))?;
+        for layer in &image.layers {
+            self.sources.insert(layer.digest.clone(), (Source::Layer(name.clone()), layer.size_bytes));
+        }
+        self.pinned.push((name, image.digest));
+        Ok(Image { archive: self.add_bytes(archive), layers: image.layers })
+    }
+
+    /// The images that were named, with the digests that they have now.
+    pub fn pinned_images(&self) -> &[(ImageName, Digest)] {
+        &self.pinned
     }
 
     /// Copies standard input to an unlinked file: it can be read only once, and the request needs its digest first.
@@ -438,9 +477,9 @@ impl Inputs {
         !self.scanned.borrow().is_empty()
     }
 
-    /// Whether any content is the copy of an object.
-    pub fn has_objects(&self) -> bool {
-        self.sources.values().any(|(source, _)| matches!(source, Source::Object(_)))
+    /// Whether blobs must be sent one by one: copies of objects share one file, and opening a layer waits for its download.
+    pub fn is_sent_in_turn(&self) -> bool {
+        self.sources.values().any(|(source, _)| matches!(source, Source::Object(_) | Source::Layer(_)))
     }
 
     /// The digests of all content.
@@ -463,6 +502,17 @@ impl Inputs {
             Source::Object(offset) => {
                 let file = self.objects()?.at(*offset);
                 file.map_err(|error| Error::io("read", "the copy of an object", &error))?
+            }
+            Source::Layer(name) => {
+                let (mut file, layer) = (
+                    unnamed(|_| Ok(()))?,
+                    BlobRequest { digest: digest.to_owned(), size_bytes: *size_bytes },
+                );
+                self.registries
+                    .iter()
+                    .try_for_each(|registries| registries.borrow_mut().copy_layer(name, &layer, &mut file))?;
+                file.rewind().map_err(|error| Error::io("read the copy of a layer of", name, &error))?;
+                file
             }
             Source::Spooled(file) => {
                 let copy = file.try_clone().and_then(|mut copy| copy.rewind().map(|()| copy));

@@ -3,14 +3,17 @@
 mod archives;
 mod content;
 mod directories;
+mod images;
 mod memory;
 pub(crate) mod objects;
 pub(crate) mod platform;
 pub(crate) mod reading;
 mod walk;
 
+pub(crate) use content::Image;
 pub use content::{Inputs, Upload};
 pub use directories::summary_of_results;
+pub use images::{DEFAULT_REGISTRY, ImageName, Registries, ResolvedImage};
 pub use objects::{Location, ObjectCopy, Objects, is_object};
 pub use platform::{identity, is_executable, is_pipe, private};
 pub use reading::{read_all, read_bounded};

@@ -19,8 +19,8 @@ use crate::document::problems::{Problems, Step, shown};
 use crate::document::spelling::written;
 use crate::document::syntax::Format;
 use crate::error::Error;
-use crate::inputs::Inputs;
 use crate::inputs::objects::{Location, SCHEME, is_object};
+use crate::inputs::{Image, Inputs};
 use crate::keys::options::{self, Options};
 use crate::keys::tables::key_of_api;
 
@@ -144,7 +144,7 @@ struct Builder<'a> {
     /// The position in the file of each task of the request.
     positions: Vec<usize>,
     /// Archives that were read, because many tasks may name the same one.
-    archives: BTreeMap<(bool, String), BlobRequest>,
+    archives: BTreeMap<(bool, String), Image>,
     empty: EmptyTasks,
     /// The size of the request's tasks as JSON.
     tasks_bytes: usize,
@@ -282,7 +282,7 @@ impl<'a> Builder<'a> {
         let (image, trees) = (options.remove("image"), options.remove("trees"));
         let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
         let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
-            let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file.as_str()?)?;
+            let BlobRequest { digest, size_bytes } = self.archive(position, "trees", file.as_str()?)?.archive;
             Some(TreeRequest { path: path.clone(), digest, size_bytes })
         });
         let trees: Vec<TreeRequest> = trees.collect();
@@ -307,7 +307,8 @@ impl<'a> Builder<'a> {
             stdin: inputs.stdin.clone(),
             inputs: inputs.files.clone(),
             inputs_from,
-            image,
+            image: image.as_ref().map(|image| image.archive.clone()),
+            image_layers: image.map(|image| image.layers).unwrap_or_default(),
             trees,
             ..with_options
         };
@@ -361,14 +362,16 @@ impl<'a> Builder<'a> {
     }
 
     /// The content of an archive or an image.
-    fn archive(&mut self, position: usize, key: &'static str, file: &str) -> Option<BlobRequest> {
+    fn archive(&mut self, position: usize, key: &'static str, file: &str) -> Option<Image> {
         let (path, is_image) = (self.path(file), key == "image");
         let known = (is_image, file.to_owned());
         if let Some(read) = self.archives.get(&known) {
             return Some(read.clone());
         }
         let inputs = &mut self.prepared.inputs;
-        match if is_image { inputs.add_image(&path, &known.1) } else { inputs.add_archive(&path) } {
+        let whole = |archive| Image { archive, layers: Vec::new() };
+        match if is_image { inputs.add_image(&path, &known.1) } else { inputs.add_archive(&path).map(whole) }
+        {
             Ok(read) => {
                 self.archives.insert(known, read.clone());
                 Some(read)

@@ -85,8 +85,10 @@ impl FlaggedTask {
         (task.inputs, task.stdin) = (inputs.files.clone(), inputs.stdin.clone());
         self.paths("project").try_for_each(|project| inputs.add_project(project))?;
         task.directories.clone_from(&inputs.directories);
-        let image = self.paths("image").next();
-        task.image = image.map(|image| inputs.add_image(image, &image.display().to_string())).transpose()?;
+        if let Some(path) = self.paths("image").next() {
+            let image = inputs.add_image(path, &path.display().to_string())?;
+            (task.image, task.image_layers) = (Some(image.archive), image.layers);
+        }
         for (path, file) in trees.iter().filter_map(Json::as_object).flatten() {
             let BlobRequest { digest, size_bytes } =
                 inputs.add_archive(Path::new(file.as_str().unwrap_or_default()))?;
@@ -141,7 +143,6 @@ fn input(path: &Path) -> Result<Json, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
     use crate::job::file::read;
     use crate::keys::flags::task_flags;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::TaskRequest;
-use grey_request::limits;
+use grey_directory::MAX_FILES;
 use serde_json::json;
 
 use super::places::Places;
@@ -58,11 +58,10 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
                 found.push((position, message));
             }
             total += source.files;
-            if total > limits::GATHERED_FILES as u64 {
+            if total > MAX_FILES {
                 let message = format!(
-                    "the tasks leave at least {total} files, and a task can get {}; gather them in several tasks \
-                     first, or pack the files of each task into an archive",
-                    limits::GATHERED_FILES
+                    "the tasks leave at least {total} files, and a task can get {MAX_FILES}; gather them in several \
+                     tasks first, or pack the files of each task into an archive"
                 );
                 found.push((position, message));
                 break;
@@ -126,8 +125,9 @@ fn same_name(format: Format, from: &str, file: &str, count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_api::OutputsRequest;
+
+    use super::*;
 
     /// A job in which one task gathers the output files of others.
     fn gathered(sources: &[(u32, &[&str])]) -> Vec<(usize, String)> {
@@ -175,7 +175,9 @@ mod tests {
 
     #[test]
     fn more_gathered_files_than_the_limit_are_refused() {
-        assert!(gathered(&[(9_000, &["*"])]).remove(0).1.contains("at least 9000 files"));
+        assert!(
+            gathered(&[(600_000, &["*"]), (600_000, &["*"])]).remove(0).1.contains("at least 1200000 files")
+        );
         assert_eq!(gathered(&[(8_192, &["*"])]), []);
     }
 }

@@ -85,8 +85,8 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
         }
         "args" | "arguments" => "`command` has the program and its arguments in one list".to_owned(),
         "container" | "docker" => format!(
-            "`image` has the file of an image, as `docker save` writes it: {}",
-            write("image", json!("image.tar"))
+            "`image` has the name of an image, or its file as `docker save` writes it: {}",
+            write("image", json!("python:3.12-slim"))
         ),
         "gpu" | "gpus" => {
             format!("`devices` reserves them: {}", write("devices", json!({ "gpu": count.unwrap_or(1) })))

@@ -156,14 +156,13 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("project", "DIR", FILES).form(Form::Path)),
     field(
         "image",
-        "File with a container image, as `docker save` writes it. The task sees its files instead of the \
-         worker's programs.",
+        "A container image: a name such as `python:3.12-slim`, or a file as `docker save` writes it. The task sees its \
+         files instead of the worker's programs.",
         Shape::Text(&ANY),
     )
-    .flag(flag("image", "FILE", FILES).form(Form::Path).help(
-        "File with a container image, as `docker save` and `buildah push IMAGE oci-archive:FILE` \
-             write it, or an OCI layout. The task sees its files instead of the worker's programs. It \
-             demands the sandbox level `full`",
+    .flag(flag("image", "IMAGE", FILES).form(Form::Path).help(
+        "Container image: a name such as python:3.12-slim, a file as `docker save` writes it, or an OCI layout. The \
+         task sees its files instead of the worker's programs. It demands the sandbox level `full`",
     )),
     field(
         "trees",

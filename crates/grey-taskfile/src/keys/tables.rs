@@ -264,7 +264,8 @@ fn output_pattern(pattern: &str) -> Result<serde_json::Value, String> {
 }
 
 /// Fields of the API's task that a key fills beside its own, with that key.
-const FURTHER_FIELDS: [(&str, &str); 2] = [("inputs_from", "inputs"), ("first_item", "each")];
+const FURTHER_FIELDS: [(&str, &str); 3] =
+    [("inputs_from", "inputs"), ("first_item", "each"), ("image_layers", "image")];
 
 /// The key of a task that fills a field of the HTTP API.
 pub fn key_of_api(name: &str) -> Option<&'static str> {
@@ -274,11 +275,11 @@ pub fn key_of_api(name: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     use std::collections::BTreeSet;
 
     use serde_json::Value as Json;
+
+    use super::*;
 
     /// The keys of a table that the API has as an object.
     fn inner(shape: &'static Shape) -> Option<&'static Table> {

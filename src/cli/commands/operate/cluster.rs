@@ -17,7 +17,8 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::files::root;
 use crate::cli::hosting::{
-    IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, SnapshotArguments,
+    IS_ABSENT, InitArguments, RecoverArguments, RekeyArguments, RestoreArguments, ServerArguments,
+    SnapshotArguments,
 };
 use crate::cli::output::{Output, harmless};
 use crate::cli::system::runtime;
@@ -63,6 +64,9 @@ const RESTORE_EXAMPLES: &str = "\
 Examples:
   grey cluster restore monday.snapshot --root-key /safe/root.key --data-dir /var/lib/grey --advertise 10.0.0.1:7654
   grey server --data-dir /var/lib/grey --advertise 10.0.0.1:7654";
+const MOVE_CONTENT_EXAMPLES: &str = "\
+Examples:
+  grey cluster move-content --config /etc/grey/grey.toml";
 const RECOVER_EXAMPLES: &str = "\
 Examples:
   grey cluster recover --yes --data-dir /var/lib/grey
@@ -205,6 +209,9 @@ pub enum ClusterCommand {
     /// Create the first server of a cluster from a backup in the data directory. Start it with `grey server`
     #[command(after_help = RESTORE_EXAMPLES, hide = IS_ABSENT)]
     Restore(Box<RestoreArguments>),
+    /// Move the content of a stopped server from its disk into the bucket that its configuration names
+    #[command(after_help = MOVE_CONTENT_EXAMPLES, hide = IS_ABSENT)]
+    MoveContent(Box<ServerArguments>),
     /// Continue the cluster with only the server in the data directory, after a permanent loss of the majority.
     /// Start it with `grey server`
     #[command(after_help = RECOVER_EXAMPLES, hide = IS_ABSENT)]
@@ -292,6 +299,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             ClusterCommand::Init(_)
             | ClusterCommand::Snapshot(_)
             | ClusterCommand::Restore(_)
+            | ClusterCommand::MoveContent(_)
             | ClusterCommand::Rekey(_)
             | ClusterCommand::Recover(_) => {}
             ClusterCommand::Token(arguments) => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use grey_api::{
     Client, ClientError, ClusterStatus, ErrorCode, RetentionStatus, RetryOptions, SecretsKeyStatus,
+    StorageStatus,
 };
 use serde::Serialize;
 
@@ -134,6 +135,24 @@ fn is_without_leader(error: &ClientError) -> bool {
         ClientError::Broken { .. } => true,
         ClientError::Unreachable { .. } | ClientError::Unreadable { .. } => false,
     }
+}
+
+/// The bucket, and the largest users of a disk that is nearly full, as lines.
+fn storage(storage: &StorageStatus) -> String {
+    let bucket = storage.bucket.iter().map(|bucket| format!("content   in {}\n", harmless(bucket)));
+    let mut text: String = bucket.collect();
+    if storage.holds_back {
+        text.push_str("storage   nearly full: large inputs are refused, and large outputs wait; `grey job delete` makes room\n");
+        for (kind, users) in [("tenants", &storage.largest_tenants), ("jobs", &storage.largest_jobs)] {
+            let named = users
+                .iter()
+                .map(|user| format!("{} {}", harmless(&user.name), units::shown_size(user.stored_bytes)));
+            if !users.is_empty() {
+                text.push_str(&format!("largest   {kind}: {}\n", named.collect::<Vec<_>>().join(", ")));
+            }
+        }
+    }
+    text
 }
 
 /// Retention of a node in two sentences: records, and blobs.
@@ -301,6 +320,7 @@ fn text(shown: &Shown) -> String {
     if let Some(backup) = &status.backup {
         text.push_str(&format!("backup    {}\n", backup::shown(backup)));
     }
+    text.push_str(&status.storage.as_ref().map(storage).unwrap_or_default());
     if let Some(refusing) = &status.refusing {
         text.push_str(&format!("refusing  new work: {}\n", harmless(refusing)));
     }

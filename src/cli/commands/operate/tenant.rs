@@ -169,11 +169,16 @@ fn listed(tenants: &[TenantStatus]) -> String {
             tenant.running_tasks.unwrap_or(tenant.held_tasks).to_string(),
             format!("{}m", tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores)),
             units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
+            units::shown_size(
+                tenant
+                    .stored
+                    .map_or(0, |stored| stored.logs_bytes + stored.results_bytes + stored.inputs_bytes),
+            ),
             limits_text(&tenant.quota.in_force()),
         ]
     };
     let rows: Vec<Vec<String>> = tenants.iter().map(row).collect();
-    table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "QUOTA"], &rows)
+    table(&["TENANT", "STANDING", "WEIGHT", "WAITING", "RUNNING", "CPU", "MEMORY", "STORED", "QUOTA"], &rows)
 }
 
 /// Runs a subcommand of `grey tenant`.

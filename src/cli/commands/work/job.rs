@@ -228,7 +228,7 @@ pub fn jobs_header(wide: bool) -> Vec<&'static str> {
     let mut header =
         vec!["JOB", "STATE", "TASKS", "WAITING", "RUNNING", "COMPLETED", "FAILED", "CANCELLED", "NAME"];
     if wide {
-        header.extend(["TENANT", "SUBMITTER", "FIRST", "TOOK", "LABELS"]);
+        header.extend(["TENANT", "SUBMITTER", "FIRST", "TOOK", "STORED", "LABELS"]);
     }
     header
 }
@@ -251,6 +251,7 @@ pub fn jobs_rows(jobs: &[JobStatus], wide: bool) -> Vec<Vec<String>> {
             row.push(harmless(&job.submitter));
             row.push(job.first_task.clone());
             row.push(took_ms.map_or_else(|| "-".to_owned(), |ms| units::shown_time(ms * 1_000)));
+            row.push(job.stored_bytes.map_or_else(|| "-".to_owned(), units::shown_size));
             row.push(labels.join(","));
         }
         row

@@ -20,7 +20,7 @@ Examples:
   grey run --project . --results out -- python3 train.py
   grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
   grey run --in s3://bucket/data.csv -- wc -l data.csv
-  grey run --image app.tar -- python3 -c 'print(1)'
+  grey run --image python:3.12-slim -- python3 -c 'print(1)'
   sort names | grey run --stdin - -- uniq -c
   grey run --secret DB_PASSWORD -- ./migrate
   grey run --after j12 -- ./publish

@@ -97,6 +97,12 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
 impl Bucket {
     /// The bucket of a location, with the settings of the environment. Sends nothing.
     pub fn open(location: &Location) -> Result<Bucket, CliError> {
+        let store = Bucket::access(location)?.build().map_err(|error| refused(location, "use", &error))?;
+        Ok(Bucket { store: Arc::new(store) })
+    }
+
+    /// The address and the keys of a location's bucket, from the environment.
+    pub fn access(location: &Location) -> Result<AmazonS3Builder, CliError> {
         let settings = Settings::read()?;
         // The library asks a cloud's metadata service when it has no credentials. So it always gets some, and does not use
         // them for requests without a signature.
@@ -123,8 +129,7 @@ impl Bucket {
         if let Some(endpoint) = settings.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
-        let store = builder.build().map_err(|error| refused(location, "use", &error))?;
-        Ok(Bucket { store: Arc::new(store) })
+        Ok(builder)
     }
 
     /// Facts about an object. The error for a missing one names the prefix or the bucket, if that is the cause.

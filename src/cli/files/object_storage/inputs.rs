@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
+use std::path::PathBuf;
 
 use grey_proof::StreamDigest;
 use grey_taskfile::Error;
 use grey_taskfile::inputs::{Inputs, Location, ObjectCopy, Objects};
-use tokio::runtime::Runtime;
 
 use super::bucket::Bucket;
 use crate::cli::error::CliError;
+use crate::cli::files::blocking::Blocking;
+use crate::cli::files::registry::Pulls;
 use crate::cli::system::home;
-use crate::cli::system::runtime;
-use std::path::PathBuf;
 
-/// Empty inputs that can take objects.
+/// Empty inputs that can take objects, and images by name.
 pub fn with_objects() -> Inputs {
-    let inputs = Inputs::with_objects(ObjectInputs::default());
+    let inputs = Inputs::with_objects(ObjectInputs::default()).pulling_from(Pulls::default());
     let given =
         std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|directory| directory.is_absolute());
     match given.or_else(|| Some(home()?.join(".cache"))) {
@@ -29,8 +29,7 @@ pub fn with_objects() -> Inputs {
 /// Objects that a command has read.
 #[derive(Default)]
 struct ObjectInputs {
-    /// Connections to the storage belong to it, so all requests run in the same one.
-    runtime: Option<Runtime>,
+    requests: Blocking,
     buckets: BTreeMap<String, Bucket>,
     /// The copies of all objects, one behind the other.
     spool: Option<File>,
@@ -38,26 +37,7 @@ struct ObjectInputs {
     copies: BTreeMap<Location, ObjectCopy>,
 }
 
-impl Drop for ObjectInputs {
-    fn drop(&mut self) {
-        // An asynchronous task may drop the inputs, and must not wait for another runtime.
-        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
-    }
-}
-
 impl ObjectInputs {
-    fn wait<T: Send>(
-        &mut self,
-        work: impl Future<Output = Result<T, CliError>> + Send,
-    ) -> Result<T, CliError> {
-        let runtime = self.runtime.take().map_or_else(runtime, Ok)?;
-        // The caller may be an asynchronous task, whose thread cannot enter another runtime.
-        let done = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(work)).join());
-        let done = done.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        self.runtime = Some(runtime);
-        done
-    }
-
     fn bucket(&mut self, location: &Location) -> Result<Bucket, CliError> {
         if let Some(bucket) = self.buckets.get(&location.bucket) {
             return Ok(bucket.clone());
@@ -71,7 +51,7 @@ impl ObjectInputs {
 impl Objects for ObjectInputs {
     fn list(&mut self, prefix: &Location, limit: usize) -> Result<Vec<(Location, String)>, Error> {
         let bucket = self.bucket(prefix)?;
-        let keys = self.wait(bucket.list(prefix, limit))?;
+        let keys = self.requests.wait(bucket.list(prefix, limit))?;
         if keys.is_empty() {
             return Err(CliError::usage(format!("there are no objects below {prefix}")).into());
         }
@@ -82,7 +62,7 @@ impl Objects for ObjectInputs {
 
     fn find(&mut self, location: &Location) -> Result<(), Error> {
         let bucket = self.bucket(location)?;
-        self.wait(bucket.find(location))?;
+        self.requests.wait(bucket.find(location))?;
         Ok(())
     }
 
@@ -102,7 +82,7 @@ impl Objects for ObjectInputs {
         };
         let mut digest = StreamDigest::new();
         file.seek(SeekFrom::Start(offset)).map_err(failed)?;
-        self.wait(bucket.read(location, |piece| {
+        self.requests.wait(bucket.read(location, |piece| {
             digest.update(piece);
             file.write_all(piece).map_err(failed)
         }))?;

@@ -17,6 +17,7 @@ use crate::types::disconnect::DisconnectSetting;
 use crate::types::page::CommitTimes;
 use crate::types::retention::RetentionStatus;
 use crate::types::secrets::SecretsKeyStatus;
+use crate::types::storage::StorageStatus;
 use crate::types::words::{
     ClosureName, NetworkName, PresenceName, PressureLevel, RootClassName, SandboxName, TierName,
 };
@@ -154,6 +155,9 @@ pub struct ClusterStatus {
     /// Automatic backups; absent when none are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// The place of content, and its largest users. Older servers do not send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageStatus>,
     /// The key of the tenants' secrets; absent while there are no secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secrets: Option<SecretsKeyStatus>,

@@ -14,13 +14,13 @@ use super::job_options::{AfterJob, JobWebhook};
 use super::mounts::TaskMounts;
 use super::sandbox::TaskLimits;
 use super::secrets::TaskSecrets;
-use super::spec::TaskSpec;
+use super::spec::{BlobReference, TaskSpec};
 use super::trees::TaskTree;
 use crate::model::ids::JobId;
 use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, LISTED_FILES_LEVEL,
-    MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL,
-    TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
+    LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL,
+    TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -96,6 +96,8 @@ task_options! {
         directories: Vec<InputDirectory> = 22, since DIRECTORY_LEVEL;
         /// Patterns of output files that need no match.
         optional_outputs: Vec<String> = 23, since DIRECTORY_LEVEL;
+        /// The layers that the archive of its image names and does not contain.
+        image_layers: Vec<BlobReference> = 24, since INPUTS_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -120,6 +122,10 @@ task_options! {
         listed_bytes: u64 = 19, since LISTED_FILES_LEVEL;
         /// A fixed tolerance of each attempt for lost contact, in milliseconds.
         disconnect_ms: u64 = 21, since TOLERANCE_LEVEL;
+        /// The largest blobs that only the job's lists and directories name. `listed_bytes` then has the others.
+        listed_blobs: Arc<[BlobReference]> = 25, since INPUTS_LEVEL;
+        /// The size of the job's logs and that of its output files. The state sets them in the first group of its record.
+        output_bytes: (u64, u64) = 26, since INPUTS_LEVEL;
     }
 }
 

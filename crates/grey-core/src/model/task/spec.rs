@@ -179,11 +179,12 @@ impl TaskSpec {
         self.resources.fits(&other.resources) && self.is_of_same_kind(other)
     }
 
-    /// The blobs of its standard input, its input files and its trees, and the indexes of its directories.
+    /// The blobs of its standard input, its input files, its trees and layers, and the indexes of its directories.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
+        let layers = self.options.image_layers.iter().flatten().copied();
         let files = self.inputs.iter().map(|input| input.blob);
-        self.stdin.into_iter().chain(files).chain(trees).chain(self.indexes())
+        self.stdin.into_iter().chain(files).chain(trees).chain(layers).chain(self.indexes())
     }
 
     /// The blobs that list the content of its directories.

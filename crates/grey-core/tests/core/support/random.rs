@@ -342,6 +342,7 @@ fn random_storage(kind: u8, number: u8, ms: u64) -> Command {
             tasks: TaskRange { first: TaskId(u64::from(number % 8) * 5), count: 5 },
             ended_at_ms: ms,
             stored: StoredBytes { logs: ms * 1_000, results: 1, inputs: 5_000 },
+            added: Default::default(),
         }),
     }
 }

@@ -1,8 +1,8 @@
-//! Random tolerances, waits for disconnected attempts, and series.
+//! Random tolerances, waits for disconnected attempts, parked attempts, and series.
 
 use grey_core::{
-    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, RecordSeries, Sample, Series,
-    SetDisconnect, State, TenantId, WorkerSeries,
+    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, ParkAttempt, RecordSeries, Sample,
+    Series, SetDisconnect, State, TenantId, WorkerSeries,
 };
 
 use super::{held_by, pick_worker};
@@ -19,6 +19,10 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
             },
         }),
         1 => Command::DeclareOff(DeclareOff { node: row.node }),
+        2 if ms.is_multiple_of(2) => attempts
+            .map(|attempt| Command::ParkAttempt(ParkAttempt { worker, attempt }))
+            .next()
+            .unwrap_or(Command::Tick),
         2 => {
             let mut series = Series::default();
             series.push(Sample { age_ms: ms, ..Sample::default() });

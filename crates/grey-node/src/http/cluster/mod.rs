@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{Query, State};
+use axum::extract::{Extension, Query, State};
 use axum::response::Response;
 use grey_api::{ClusterStatus, DeviceStatus, ErrorCode, Problem, ServiceHalfLife, WorkerStatus};
 use grey_core::{Command, SandboxLevel, SetServiceHalfLife, TenantId, WorkerDevices};
@@ -23,6 +23,7 @@ use grey_replica::Replica;
 
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
+use crate::auth::Principal;
 use crate::followers;
 use crate::messages::Role;
 use crate::metrics::known_workers;
@@ -47,6 +48,7 @@ fn unisolated_tenants(state: &grey_core::State) -> Option<u64> {
 /// `GET /v1/cluster`.
 pub(crate) async fn show(
     State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let stale = query.get("stale").map(|text| value::<bool>("stale", text)).transpose()?.unwrap_or(false);
@@ -59,6 +61,7 @@ pub(crate) async fn show(
     let commit_times = node.meters.commit_times();
     let backup = node.backups.as_ref().map(|backups| backups.status());
     let (secrets, full) = (node.keyring.status(), node.full_servers());
+    let storage = crate::views::storage::status(&node, principal.scope());
     let read = move |replica: &Replica| {
         let state = replica.state();
         let mut membership = replica.membership();
@@ -112,6 +115,7 @@ pub(crate) async fn show(
             service_half_life_ms: state.service_half_life_ms(),
             issuing_key: issuing.as_ref().and_then(|issuing| issuing.status()),
             backup,
+            storage: Some(storage(state)),
             secrets,
             applied_index: state.applied_index(),
             state_hash: state.hash().to_string(),

@@ -7,8 +7,8 @@ use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use grey_api::{ContentDeleted, ErrorCode, Problem};
 use grey_core::{
-    BlobReference, Command, DeleteContent, Flow, Items, JobId, JobInfo, JobRecord, Rejection, StoredBytes,
-    TaskId, TaskRange,
+    Command, DeleteContent, DeleteFields, INPUTS_LEVEL, JobId, JobInfo, JobInputs, JobRecord, Rejection,
+    StoredBytes, TaskId, TaskRange,
 };
 use grey_request::rejected;
 
@@ -61,9 +61,12 @@ async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusa
     }
     let flow = views::flow(node, job).await?;
     let records = node.records.clone();
-    let stored = blocking(move || stored_by(&records, job, &record, flow.as_ref())).await?;
+    let inputs = JobInputs::of_job(record.groups.iter().map(|(_, spec)| spec), flow.as_ref());
+    let stored = blocking(move || output_of(&records, job, &record)).await?.plus(inputs.stored());
+    let is_shared = |inputs: &Vec<_>| !inputs.is_empty() && node.directory().feature_level >= INPUTS_LEVEL;
+    let added = DeleteFields { inputs: Some(inputs.blobs().collect()).filter(is_shared) };
     let deleted_bytes = stored.total();
-    let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored };
+    let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored, added };
     node.control.propose(Command::DeleteContent(command)).await?;
     Ok((info, deleted_bytes))
 }
@@ -107,20 +110,9 @@ async fn ended_reexecutions(node: &Node, job: JobId, info: &JobInfo) -> Result<V
     Ok(found)
 }
 
-/// The content for which a job's tenant was charged, from the job's records.
-fn stored_by(
-    records: &Records,
-    job: JobId,
-    record: &JobRecord,
-    flow: Option<&Flow>,
-) -> Result<StoredBytes, Problem> {
-    let lists = flow.into_iter().flat_map(|flow| &flow.stages).filter_map(|stage| match stage.items {
-        Some(Items::Listed(list)) => Some(list),
-        _ => None,
-    });
-    let inputs = record.groups.iter().flat_map(|(_, spec)| spec.blobs());
-    let mut stored = StoredBytes::of_inputs(inputs.chain(lists).collect::<Vec<BlobReference>>())
-        .with_listed(record.groups.first().map(|(_, spec)| spec));
+/// The output for which a job's tenant was charged, from the job's records.
+fn output_of(records: &Records, job: JobId, record: &JobRecord) -> Result<StoredBytes, Problem> {
+    let mut stored = StoredBytes::default();
     let positions = records.report_positions(record.info.tasks).map_err(|error| unreadable(&error))?;
     for position in positions {
         let Some(report) = records.report(position).map_err(|error| unreadable(&error))? else { continue };

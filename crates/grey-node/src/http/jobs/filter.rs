@@ -73,7 +73,7 @@ pub(crate) struct JobFilter {
 }
 
 /// A job, and when it ended.
-type Found = (JobId, Arc<JobInfo>, Counts, Option<u64>);
+type Found = (JobId, Arc<JobInfo>, Counts, Option<u64>, (u64, u64));
 
 impl JobFilter {
     fn matches(&self, id: JobId, info: &JobInfo, counts: &Counts) -> bool {
@@ -103,7 +103,7 @@ impl JobFilter {
                         return (found, last);
                     }
                     if of_live.matches(*id, &job.info, &job.counts) {
-                        found.push((*id, job.info.clone(), job.counts, None));
+                        found.push((*id, job.info.clone(), job.counts, None, state.output_bytes(*id)));
                     }
                     last = Some(*id);
                 }
@@ -126,7 +126,8 @@ impl JobFilter {
         found.truncate(limit);
         let next = if is_more { found.last().map(|(id, ..)| *id) } else { until };
         let jobs = found.iter();
-        let jobs = jobs.map(|(id, info, counts, ended)| job_status(node, *id, info, counts, *ended));
+        let jobs = jobs
+            .map(|(id, info, counts, ended, output)| job_status(node, *id, info, counts, *ended, *output));
         Ok((jobs.collect(), next))
     }
 
@@ -149,7 +150,8 @@ impl JobFilter {
             checked += page.len();
             for (id, record) in page {
                 if record.ended_at_ms > horizon_ms && self.matches(id, &record.info, &record.counts) {
-                    found.push((id, Arc::new(record.info), record.counts, Some(record.ended_at_ms)));
+                    let output = record.output_bytes();
+                    found.push((id, Arc::new(record.info), record.counts, Some(record.ended_at_ms), output));
                 }
             }
         }

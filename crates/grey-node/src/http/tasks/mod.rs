@@ -16,17 +16,17 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskResources};
-use grey_blob::BlobError;
 use grey_core::{AttemptId, Content, Epoch, StatementVersion, Target, TaskId, TaskSpec};
-use grey_proof::{Digest, LeafSalts, Proof};
+use grey_proof::{LeafSalts, Proof};
 
 use super::jobs::{cancel_target, change_timeout, has_ended, task_page, task_state};
 use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::Principal;
-use crate::clock::wall_ms;
+use crate::blobs::BlobsError;
 use crate::history::reports::LastReport;
 use crate::node::Node;
+use crate::problems::content_refused;
 use crate::proofs::ReportProof;
 use crate::retention::Class;
 use crate::submission::outputs::note_shown;
@@ -130,27 +130,29 @@ pub(crate) async fn output(
     Path((id, number)): Path<(String, String)>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let id: TaskId = value("id", &id)?;
-    let number: usize = value("number", &number)?;
-    let (facts, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
+    let (facts, content, offset) = output_file(&node, &id, &number, &query).await?;
+    serve(&node, &facts, Class::Results, &content, offset).await
+}
+
+/// The task, the output file and the offset that a request names.
+async fn output_file(
+    node: &Node,
+    id: &str,
+    number: &str,
+    query: &Parameters,
+) -> Result<(views::TaskFacts, Content, u64), Refusal> {
+    let id: TaskId = value("id", id)?;
+    let number: usize = value("number", number)?;
+    let (facts, attempt) = views::ended_attempt(node, id, epoch(query)?).await?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     let file = file.ok_or_else(|| views::no_such("output file", format!("{number} of task {id}")))?;
     let offset = query.get("offset").map(|text| value::<u64>("offset", text)).transpose()?.unwrap_or(0);
-    serve(&node, &facts, Class::Results, &file.content, offset).await
+    Ok((facts, file.content.clone(), offset))
 }
 
 /// Clients print a log while it arrives, and resume it after a broken connection. So a log is verified before its
 /// first byte is sent, unless that would take longer than clients wait.
 const MAX_VERIFIED_AHEAD_BYTES: u64 = 4 << 30;
-
-/// Verifies this server's copy of a blob. A copy of another server replaces a damaged one.
-async fn verify_or_replace(node: &Node, digest: &Digest) -> Result<(), BlobError> {
-    if node.blobs.local.verified_path(digest).await.is_ok() {
-        return Ok(());
-    }
-    drop(node.blobs.ensure(digest).await);
-    node.blobs.local.verified_path(digest).await.map(drop)
-}
 
 /// The content of a stream or a file of a task.
 pub(super) async fn serve(
@@ -182,20 +184,19 @@ pub(super) async fn serve(
             Err(Refusal(node.retention.not_retained(format!("{what} of task {}", facts.task), class)))
         }
         Content::Blob(blob) => {
-            // Another server may have the blob. If no server has it, opening it fails below.
-            drop(node.blobs.ensure(&blob.digest).await);
             let opened = async {
                 if class == Class::Logs && blob.size_bytes <= MAX_VERIFIED_AHEAD_BYTES {
-                    verify_or_replace(node, &blob.digest).await?;
+                    node.blobs.verify(&blob.digest).await?;
                 }
-                node.blobs.local.reader(&blob.digest, offset).await
+                node.blobs.reader(&blob.digest, offset).await
             };
             let (_, pieces) = opened.await.map_err(|error| {
                 tracing::error!(%error, "reading a blob failed");
                 let detail = format!("{what} of task {} cannot be read: {error}", facts.task);
                 let problem = Problem::new(ErrorCode::Internal, detail);
                 Refusal(match error {
-                    BlobError::NotFound { .. } => problem.hint(MISSING_BLOB),
+                    BlobsError::Bucket(_) => content_refused(error),
+                    _ if error.is_absent() => problem.hint(MISSING_BLOB),
                     _ => problem,
                 })
             })?;
@@ -216,14 +217,7 @@ pub(super) async fn serve(
 
 /// Whether the retention time of a class of the task's job is over.
 fn has_expired(node: &Node, facts: &views::TaskFacts, class: Class) -> bool {
-    let (horizons, policy) = (node.records.horizons(), node.retention.policy());
-    let (horizon_ms, kept_ms) = match class {
-        Class::Logs => (horizons.logs_ms, policy.logs_ms),
-        _ => (horizons.results_ms, policy.results_ms),
-    };
-    // A server that has just joined has not moved its own horizon yet.
-    let horizon_ms = horizon_ms.max(wall_ms().saturating_sub(kept_ms));
-    facts.ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= horizon_ms)
+    node.retention.has_expired(&node.records, facts.ended_at_ms, class)
 }
 
 /// `GET /v1/tasks/{id}/proof`.

@@ -1,4 +1,4 @@
-//! Output files that are too many to list.
+//! Output files that are too many to list, and those in a bucket.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -7,16 +7,19 @@ use axum::body::Body;
 use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use bytes::Bytes;
-use grey_api::{ErrorCode, Problem};
-use grey_core::TaskId;
+use grey_api::{BlobParts, ErrorCode, Problem};
+use grey_core::{Content, TaskId};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{epoch, has_expired};
+use super::{epoch, has_expired, output_file};
+use crate::blobs::bucket::{PART_BYTES, Sender as CopySender};
 use crate::blobs::directories;
+use crate::http::blobs::signed_parts;
 use crate::http::query::Parameters;
-use crate::http::reply::{Refusal, typed, value};
+use crate::http::reply::{Refusal, json, typed, value};
 use crate::node::Node;
+use crate::problems::content_refused;
 use crate::retention::Class;
 use crate::views;
 
@@ -73,4 +76,26 @@ pub(crate) async fn archive(
         }
     });
     Ok(typed("application/x-tar", Body::from_stream(ReceiverStream::new(body))))
+}
+
+/// `GET /v1/tasks/{id}/outputs/{number}/parts`.
+pub(crate) async fn parts(
+    State(node): State<Arc<Node>>,
+    Path((id, number)): Path<(String, String)>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let (facts, content, offset) = output_file(&node, &id, &number, &query).await?;
+    let mut answer = BlobParts { size_bytes: content.size_bytes(), parts: Vec::new() };
+    // The request for the file itself explains a refusal.
+    let is_kept =
+        !node.retention.applied.is_deleted(facts.job) && !has_expired(&node, &facts, Class::Results);
+    if let (Some(bucket), Content::Blob(blob), true) = (node.blobs.bucket(), content, is_kept) {
+        // The address of another copy would show that another tenant has the same content.
+        let is_own = |sender| matches!(sender, CopySender::Task(task, _) if task == facts.task);
+        if let Some(copy) = bucket.find(blob.digest, is_own).await.map_err(content_refused)? {
+            answer.parts =
+                signed_parts(&copy, offset / PART_BYTES, |part| bucket.read_address(&copy, part)).await?;
+        }
+    }
+    json(&answer)
 }

@@ -1,0 +1,301 @@
+//! The inputs of each tenant, by digest. A row lets the tenant name the content, charges it once for all jobs that do,
+//! and tells the planner which workers have it.
+//!
+//! The number of rows is limited. An input without a row is charged for each job, and only the leader that took its
+//! upload knows that the tenant may name it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::rows::StoredBytes;
+use crate::model::{
+    Answer, BlobReference, Flow, INPUTS_LEVEL, Items, JobId, Rejection, TaskId, TaskSpec, TenantId, WorkerId,
+    limits,
+};
+use crate::state::{State, Stop, Transaction};
+use crate::table::{RowIndex, RowKey};
+
+/// Smaller inputs get only half of the rows, so that a flood of them leaves rows for those whose charge matters.
+const SMALL_BYTES: u64 = 256 << 10;
+/// The size from which the transfer of an input matters to the planner.
+const LARGE_BYTES: u64 = 16 << 20;
+/// The most workers that a row names.
+const MAX_WORKERS: usize = 32;
+/// The most rows that one entry removes.
+const MAX_EXPIRED: usize = 65_536;
+
+pub(crate) type InputKey = (TenantId, Digest);
+
+/// Content that a tenant has uploaded or named.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InputRow {
+    size_bytes: u64,
+    /// Wall clock of its last upload, or of the last end of a job that named it.
+    used_ms: u64,
+    /// Live jobs and schedules that name it.
+    live: u64,
+    /// Ended jobs that name it, without deleted ones.
+    ended: u64,
+    /// Earlier jobs are not among those.
+    first_job: JobId,
+    /// The last workers that got it as the largest input of a task.
+    workers: Vec<WorkerId>,
+}
+
+impl InputRow {
+    fn is_charged(&self) -> bool {
+        self.live > 0 || self.ended > 0
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct InputIndex {
+    /// The number of rows of each tenant, and the bytes of those that are charged.
+    tenants: BTreeMap<TenantId, (usize, u64)>,
+    /// Rows without a live user, by their last use.
+    idle: BTreeSet<(u64, InputKey)>,
+    /// The number of rows that name workers.
+    placed: usize,
+}
+
+impl RowIndex<InputKey, InputRow> for InputIndex {
+    fn set(&mut self, key: &InputKey, row: &InputRow, present: bool) {
+        let (rows, bytes) = self.tenants.entry(key.0).or_default();
+        let charged = if row.is_charged() { row.size_bytes } else { 0 };
+        let placed = usize::from(!row.workers.is_empty());
+        if present {
+            (*rows, *bytes, self.placed) = (*rows + 1, bytes.wrapping_add(charged), self.placed + placed);
+            self.idle.extend((row.live == 0).then_some((row.used_ms, *key)));
+        } else {
+            (*rows, *bytes, self.placed) = (*rows - 1, bytes.wrapping_sub(charged), self.placed - placed);
+            self.idle.remove(&(row.used_ms, *key));
+        }
+        if *rows == 0 {
+            self.tenants.remove(&key.0);
+        }
+    }
+}
+
+impl RowKey for InputKey {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+        out.extend_from_slice(&self.1.0);
+    }
+
+    fn read(bytes: &[u8]) -> Option<InputKey> {
+        let (tenant, digest) = bytes.split_first_chunk::<4>()?;
+        Some((TenantId::read(tenant)?, Digest(digest.try_into().ok()?)))
+    }
+}
+
+/// Notes that a tenant has uploaded content. It is not charged until a job names it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordUpload {
+    pub tenant: TenantId,
+    pub blob: BlobReference,
+    /// Wall clock of the proposer, milliseconds since 1970.
+    pub wall_ms: u64,
+}
+
+/// The distinct inputs of a job.
+#[derive(Debug, Default)]
+pub struct JobInputs {
+    sizes: BTreeMap<Digest, u64>,
+    /// The size of the files that lists name and that the job does not name by digest.
+    unnamed_bytes: u64,
+}
+
+impl JobInputs {
+    pub(crate) fn of<'a>(
+        specs: impl Iterator<Item = &'a TaskSpec>,
+        items: impl Iterator<Item = Items>,
+    ) -> JobInputs {
+        let (mut inputs, mut specs) = (JobInputs::default(), specs.peekable());
+        let first = specs.peek().copied().map(|first| &first.options);
+        inputs.unnamed_bytes = first.and_then(|options| options.listed_bytes).unwrap_or(0);
+        let listed = first.and_then(|options| options.listed_blobs.as_deref()).unwrap_or_default();
+        let lists = items.filter_map(|items| if let Items::Listed(list) = items { Some(list) } else { None });
+        let blobs = specs.flat_map(TaskSpec::blobs).chain(lists).chain(listed.iter().copied());
+        inputs.sizes.extend(blobs.map(|blob| (blob.digest, blob.size_bytes)));
+        inputs
+    }
+
+    /// The inputs of a job that was accepted.
+    pub fn of_job<'a>(specs: impl Iterator<Item = &'a TaskSpec>, flow: Option<&Flow>) -> JobInputs {
+        JobInputs::of(specs, flow.iter().flat_map(|flow| &flow.stages).filter_map(|stage| stage.items))
+    }
+
+    /// Those that have a charge.
+    pub fn blobs(&self) -> impl Iterator<Item = BlobReference> {
+        let blobs = self.sizes.iter().map(|(&digest, &size_bytes)| BlobReference { digest, size_bytes });
+        blobs.filter(|blob| blob.size_bytes > 0)
+    }
+
+    /// The size of all.
+    pub fn stored(&self) -> StoredBytes {
+        let inputs = self.sizes.values().copied().fold(self.unnamed_bytes, u64::saturating_add);
+        StoredBytes { inputs, ..StoredBytes::default() }
+    }
+}
+
+/// The largest input of a task, if it is large. Its index stands for a directory.
+fn largest_input(spec: &TaskSpec) -> Option<Digest> {
+    let directories = spec.options.directories.iter().flatten().map(|directory| &directory.content);
+    let directories = directories.map(|content| (content.size_bytes, content.index.digest));
+    let (size_bytes, digest) =
+        spec.blobs().map(|blob| (blob.size_bytes, blob.digest)).chain(directories).max()?;
+    (size_bytes >= LARGE_BYTES).then_some(digest)
+}
+
+impl State {
+    /// Whether a tenant has uploaded or named this content within the retention time of inputs.
+    pub fn has_input(&self, tenant: TenantId, digest: Digest) -> bool {
+        self.inputs.contains_key(&(tenant, digest))
+    }
+
+    /// The size of the rows for which a tenant is charged.
+    pub(crate) fn charged_inputs(&self, tenant: TenantId) -> u64 {
+        self.inputs.index.tenants.get(&tenant).map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// The bytes by which a job with these inputs raises the charge of its tenant.
+    pub(crate) fn new_input_bytes(&self, tenant: TenantId, inputs: &JobInputs) -> u64 {
+        let is_new =
+            |blob: &BlobReference| !self.inputs.get(&(tenant, blob.digest)).is_some_and(InputRow::is_charged);
+        inputs
+            .blobs()
+            .filter(is_new)
+            .map(|blob| blob.size_bytes)
+            .fold(inputs.unnamed_bytes, u64::saturating_add)
+    }
+
+    /// The last use and the size of each charged row of a tenant that no live job names.
+    pub(crate) fn idle_inputs(&self, tenant: TenantId) -> impl Iterator<Item = (u64, u64)> {
+        let rows =
+            self.inputs.range((tenant, Digest::ZERO)..=(tenant, Digest([u8::MAX; 32]))).map(|(_, row)| row);
+        rows.filter(|row| row.live == 0 && row.ended > 0).map(|row| (row.used_ms, row.size_bytes))
+    }
+
+    /// The workers that probably have the largest input of a group's tasks.
+    pub(crate) fn workers_with_input(&self, tenant: TenantId, group: TaskId) -> Option<&[WorkerId]> {
+        if self.inputs.index.placed == 0 {
+            return None;
+        }
+        let row = self.inputs.get(&(tenant, largest_input(self.spec(group)?)?))?;
+        Some(row.workers.as_slice()).filter(|workers| !workers.is_empty())
+    }
+
+    /// Whether a tenant can have a row for content of this size, after `added` others.
+    fn has_row_for(&self, tenant: TenantId, size_bytes: u64, added: usize) -> bool {
+        let part = if size_bytes < SMALL_BYTES { 2 } else { 1 };
+        let own = self.inputs.index.tenants.get(&tenant).map_or(0, |(rows, _)| *rows);
+        own + added < limits::TENANT_INPUTS / part && self.inputs.len() + added < limits::INPUTS / part
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn record_upload(&mut self, body: RecordUpload) -> Result<Answer, Stop> {
+        let RecordUpload { tenant, blob: BlobReference { digest, size_bytes }, wall_ms } = body;
+        if !self.rows.tenants.contains(&tenant) {
+            return Err(Rejection::UnknownTenant(tenant).into());
+        }
+        if let Some(row) = self.rows.inputs.get_mut(&(tenant, digest)) {
+            row.used_ms = row.used_ms.max(wall_ms);
+        } else if self.rows.base.has_row_for(tenant, size_bytes, 0) {
+            self.rows
+                .inputs
+                .insert((tenant, digest), InputRow { size_bytes, used_ms: wall_ms, ..InputRow::default() });
+        }
+        Ok(Answer::Done)
+    }
+
+    /// Counts a new job as a user of its inputs; without one, a schedule. Returns the part that no row charges.
+    pub(crate) fn hold_inputs(
+        &mut self,
+        tenant: TenantId,
+        job: Option<JobId>,
+        inputs: &JobInputs,
+    ) -> StoredBytes {
+        let (mut rest, mut added) = (inputs.stored(), 0);
+        if self.rows.meta.feature_level < INPUTS_LEVEL {
+            return rest;
+        }
+        for blob in inputs.blobs() {
+            let key = (tenant, blob.digest);
+            // A schedule has no number that tells later which rows count it. The size of schedules bounds their rows.
+            if !self.rows.inputs.contains(&key)
+                && (job.is_none() || self.rows.base.has_row_for(tenant, blob.size_bytes, added))
+            {
+                self.rows.inputs.insert(key, InputRow::default());
+                added += 1;
+            }
+            let next_job = JobId(self.rows.meta.jobs_submitted.saturating_add(1));
+            let Some(row) = self.rows.inputs.get_mut(&key) else { continue };
+            if !row.is_charged() {
+                (row.first_job, row.size_bytes) = (job.unwrap_or(next_job), blob.size_bytes);
+            }
+            row.live += 1;
+            rest.inputs = rest.inputs.saturating_sub(blob.size_bytes);
+        }
+        rest
+    }
+
+    /// The row that counts a job among its users; without a job, any row.
+    fn input_of(&mut self, key: &InputKey, job: Option<JobId>) -> Option<&mut InputRow> {
+        self.rows
+            .inputs
+            .get(key)
+            .filter(|row| row.is_charged() && job.is_none_or(|job| row.first_job <= job))?;
+        self.rows.inputs.get_mut(key)
+    }
+
+    /// Begins the retention of the inputs of a job that has ended. Those of a removed schedule have none.
+    pub(crate) fn let_go_of_inputs(
+        &mut self,
+        tenant: TenantId,
+        job: Option<JobId>,
+        inputs: &JobInputs,
+        wall_ms: u64,
+    ) {
+        for blob in inputs.blobs() {
+            if let Some(row) = self.input_of(&(tenant, blob.digest), job) {
+                row.live = row.live.saturating_sub(1);
+                row.ended += u64::from(job.is_some());
+                row.used_ms = row.used_ms.max(wall_ms);
+            }
+        }
+    }
+
+    /// Removes a deleted job from the users of its inputs. Returns the size of those that rows had charged.
+    pub(crate) fn delete_inputs(&mut self, tenant: TenantId, job: JobId, blobs: &[BlobReference]) -> u64 {
+        let mut bytes = 0u64;
+        for blob in blobs {
+            if let Some(row) = self.input_of(&(tenant, blob.digest), Some(job)) {
+                row.ended = row.ended.saturating_sub(1);
+                bytes = bytes.saturating_add(blob.size_bytes);
+            }
+        }
+        bytes
+    }
+
+    /// Removes the rows that nothing has used after a time.
+    pub(crate) fn expire_inputs(&mut self, until_ms: u64) {
+        let idle = self.rows.base.inputs.index.idle.iter();
+        for (_, key) in idle.take_while(|(used_ms, _)| *used_ms <= until_ms).take(MAX_EXPIRED) {
+            self.rows.inputs.remove(key);
+        }
+    }
+
+    /// Notes that a worker fetches the largest input of a task.
+    pub(crate) fn note_input_on(&mut self, worker: WorkerId, tenant: TenantId, spec: &TaskSpec) {
+        let Some(key) = largest_input(spec).map(|digest| (tenant, digest)) else { return };
+        if self.rows.inputs.get(&key).is_some_and(|row| !row.workers.contains(&worker))
+            && let Some(row) = self.rows.inputs.get_mut(&key)
+        {
+            row.workers.insert(0, worker);
+            row.workers.truncate(MAX_WORKERS);
+        }
+    }
+}

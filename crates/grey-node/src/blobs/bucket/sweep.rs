@@ -1,0 +1,162 @@
+//! Removes the objects that nothing needs. Only the leader does this, after a scan has marked the blobs in use.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::TryStreamExt;
+use grey_blob::Swept;
+use grey_core::TaskId;
+use grey_proof::Digest;
+use object_store::ObjectStore;
+
+use super::layout::{COPIES, PARTS};
+use super::{ADDRESS_LIFETIME, BlobCopy, Bucket, BucketError, PROMISE, Sender};
+
+/// Copies of ended tasks that stay of a blob in use. Tasks can write the same output for ever.
+const KEPT_COPIES: usize = 2;
+
+/// The facts of a scan that decide on removals.
+pub(crate) trait Garbage {
+    /// Whether a job, a schedule or a kept record names a blob.
+    fn is_named(&self, digest: &Digest) -> bool;
+    /// Whether a task's job had not ended at the begin of the scan, so that its report may still come.
+    fn is_live(&self, task: TaskId) -> bool;
+    /// The time before which a client or a server must have written a copy that may go.
+    fn written_before(&self, copy: &BlobCopy) -> SystemTime;
+    /// Whether this server has led since the begin of the scan. Another leader may have named more blobs.
+    async fn still_leads(&self) -> bool;
+}
+
+fn is_unused(garbage: &impl Garbage, copy: &BlobCopy, written: SystemTime) -> bool {
+    !garbage.is_named(&copy.digest)
+        && match copy.sender {
+            Sender::Task(task, _) => !garbage.is_live(task),
+            _ => written < garbage.written_before(copy),
+        }
+}
+
+/// The copies of one blob that may go.
+fn unneeded(garbage: &impl Garbage, copies: &mut [(SystemTime, BlobCopy)]) -> Vec<BlobCopy> {
+    copies.sort_unstable_by(|left, right| right.cmp(left));
+    let mut ended = 0;
+    let goes = |(written, copy): &&(SystemTime, BlobCopy)| {
+        let has_ended = matches!(copy.sender, Sender::Task(task, _) if !garbage.is_live(task));
+        ended += usize::from(has_ended);
+        (has_ended && ended > KEPT_COPIES) || is_unused(garbage, copy, *written)
+    };
+    copies.iter().filter(goes).map(|(_, copy)| *copy).collect()
+}
+
+impl Bucket {
+    fn is_promised(&self, digest: &Digest) -> bool {
+        let promises = self.promises();
+        promises.dropped_at.is_some_and(|at| at.elapsed() < ADDRESS_LIFETIME)
+            || promises.blobs.get(digest).is_some_and(|(at, _)| at.elapsed() < PROMISE)
+    }
+
+    /// Removes the copies that are not needed, and counts the others.
+    pub(crate) async fn sweep(&self, garbage: &impl Garbage) -> Result<Swept, BucketError> {
+        self.promises().blobs.retain(|_, (at, _)| at.elapsed() < PROMISE);
+        let mut marks = self.store.list(Some(&self.root.clone().join(COPIES)));
+        let (mut swept, mut copies) = (Swept::default(), Vec::<(SystemTime, BlobCopy)>::new());
+        loop {
+            let mark = marks.try_next().await?;
+            let next = mark
+                .as_ref()
+                .and_then(|mark| Some((mark.last_modified.into(), BlobCopy::of_object(&mark.location)?)));
+            // The copies of a blob follow one another.
+            let digest = copies.first().map(|(_, copy)| copy.digest);
+            if let Some(digest) = digest.filter(|digest| next.is_none_or(|(_, copy)| copy.digest != *digest))
+            {
+                let (before, mut bytes) = (
+                    swept.removed,
+                    copies.iter().map(|(_, copy)| copy.size_bytes).fold(0, u64::saturating_add),
+                );
+                for copy in unneeded(garbage, &mut copies) {
+                    let _turn = self.turn(&digest).await;
+                    if !self.is_promised(&digest) && garbage.still_leads().await {
+                        self.remove(&copy).await?;
+                        swept.removed += 1;
+                        swept.removed_bytes = swept.removed_bytes.saturating_add(copy.size_bytes);
+                        bytes = bytes.saturating_sub(copy.size_bytes);
+                    }
+                }
+                swept.blobs += u64::from(swept.removed - before < copies.len() as u64);
+                swept.bytes = swept.bytes.saturating_add(bytes);
+                copies.clear();
+            }
+            if mark.is_none() {
+                return Ok(swept);
+            }
+            copies.extend(next);
+        }
+    }
+
+    /// Removes the parts that broken uploads have left before `age`.
+    pub(crate) async fn sweep_parts(&self, garbage: &impl Garbage, age: Duration) -> Result<(), BucketError> {
+        let mut parts = self.store.list(Some(&self.root.clone().join(PARTS)));
+        while let Some(part) = parts.try_next().await? {
+            let written = SystemTime::from(part.last_modified);
+            let is_left =
+                |copy: &BlobCopy| written + age < SystemTime::now() && is_unused(garbage, copy, written);
+            let Some(copy) = BlobCopy::of_object(&part.location).filter(is_left) else { continue };
+            let _turn = self.turn(&copy.digest).await;
+            if !self.is_promised(&copy.digest) && !self.is_whole(&copy).await? && garbage.still_leads().await
+            {
+                self.delete(vec![part.location]).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Tasks from 10 on are live, and copies from second 100 on are young.
+    struct Scan {
+        is_named: bool,
+    }
+
+    fn at(seconds: u64) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
+    }
+
+    impl Garbage for Scan {
+        fn is_named(&self, _: &Digest) -> bool {
+            self.is_named
+        }
+        fn is_live(&self, task: TaskId) -> bool {
+            task.0 >= 10
+        }
+        fn written_before(&self, _: &BlobCopy) -> SystemTime {
+            at(100)
+        }
+        async fn still_leads(&self) -> bool {
+            true
+        }
+    }
+
+    #[test]
+    fn named_blob_loses_only_surplus_copies_and_another_one_all_but_young_and_unreported_ones() {
+        let task = |number| Sender::Task(TaskId(number), 0);
+        let copies = [
+            (1, task(1)),
+            (2, task(2)),
+            (3, task(3)),
+            (4, task(10)),
+            (5, Sender::Server),
+            (100, Sender::Operator),
+        ];
+        let copies = copies
+            .map(|(second, sender)| (at(second), BlobCopy { digest: Digest::ZERO, sender, size_bytes: 1 }));
+        let gone = |is_named| {
+            unneeded(&Scan { is_named }, &mut copies.clone())
+                .iter()
+                .map(|copy| copy.sender)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(gone(true), [task(1)]);
+        assert_eq!(gone(false), [Sender::Server, task(3), task(2), task(1)]);
+    }
+}

@@ -1,0 +1,140 @@
+//! The part of a scan that removes content from the bucket.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::{Duration, Instant, SystemTime};
+
+use grey_blob::Swept;
+use grey_core::{TaskId, TaskRange};
+use grey_proof::Digest;
+
+use super::{CHECK_INTERVAL, Collector};
+use crate::blobs::UPLOAD_GRACE;
+use crate::blobs::bucket::{BlobCopy, Bucket, Garbage, Sender};
+use crate::retention::live::LiveReferences;
+use crate::retention::marks::Marks;
+use crate::retention::stop::Stop;
+
+/// The interval of searches for the parts of broken uploads, which list every object.
+const PARTS_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+
+/// The last sweeps of the bucket. Each listing costs money, so they are rarer than scans.
+#[derive(Default)]
+pub(super) struct BucketSweeps {
+    /// The time of the last one, and the number of deleted jobs at the begin of its scan.
+    last: Option<(Instant, usize)>,
+    parts_at: Option<Instant>,
+    /// The blobs that it has kept.
+    kept: Swept,
+}
+
+/// The facts from the begin of a scan on the leader.
+pub(super) struct Begin {
+    term: u64,
+    next_task: TaskId,
+    deleted_jobs: usize,
+}
+
+struct Scan<'a> {
+    begin: Begin,
+    marks: &'a Marks,
+    live: &'a [TaskRange],
+    deleted: &'a BTreeMap<Digest, SystemTime>,
+    unreported_since: SystemTime,
+    input_time: Duration,
+    references: &'a LiveReferences,
+}
+
+impl Garbage for Scan<'_> {
+    fn is_named(&self, digest: &Digest) -> bool {
+        self.marks.has(digest)
+    }
+
+    fn is_live(&self, task: TaskId) -> bool {
+        let range = self.live.get(self.live.partition_point(|range| range.end() <= task));
+        task >= self.begin.next_task || range.is_some_and(|range| range.contains(task))
+    }
+
+    fn written_before(&self, copy: &BlobCopy) -> SystemTime {
+        let ago = |time| SystemTime::now().checked_sub(time).unwrap_or(SystemTime::UNIX_EPOCH);
+        match (copy.sender, self.deleted.get(&copy.digest)) {
+            (Sender::Server, Some(deleted_at)) => {
+                self.unreported_since.min(*deleted_at).max(ago(UPLOAD_GRACE))
+            }
+            (Sender::Server, None) => ago(UPLOAD_GRACE),
+            _ => ago(self.input_time),
+        }
+    }
+
+    async fn still_leads(&self) -> bool {
+        self.references.leadership().await.is_some_and(|(term, _)| term == self.begin.term)
+    }
+}
+
+/// Returns when the node ends.
+async fn until_ended(ended: &Receiver<()>) {
+    while ended.try_recv() == Err(TryRecvError::Empty) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+impl Collector {
+    pub(super) fn bucket(&self) -> Option<&Bucket> {
+        self.wiring.among_others.as_ref()?.bucket()
+    }
+
+    /// `None` unless this scan sweeps a bucket.
+    pub(super) fn begin_bucket_sweep(&self) -> Option<Begin> {
+        self.bucket()?;
+        let (references, retention) = (&self.wiring.references, &self.wiring.retention);
+        let deleted_jobs = retention.applied.view().deleted.len();
+        let is_recent = |(at, deleted): (Instant, usize)| {
+            at.elapsed() < retention.policy().pause() && deleted == deleted_jobs
+        };
+        if self.bucket_sweeps.last.is_some_and(is_recent) {
+            return None;
+        }
+        let (term, next_task) = references.runtime.block_on(references.leadership())?;
+        Some(Begin { term, next_task, deleted_jobs })
+    }
+
+    /// Sweeps the bucket if the scan has a `begin`. Returns what the bucket keeps, and what was removed now.
+    pub(super) fn sweep_bucket(
+        &mut self,
+        begin: Option<Begin>,
+        (marks, live): (&Marks, &[TaskRange]),
+        unreported_since: SystemTime,
+    ) -> Result<Swept, Stop> {
+        let Some((bucket, begin)) = self.bucket().zip(begin) else { return Ok(self.bucket_sweeps.kept) };
+        let (references, deleted, deleted_jobs) =
+            (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
+        let input_time = Duration::from_millis(self.wiring.retention.policy().inputs_ms);
+        let scan = Scan { begin, marks, live, deleted, unreported_since, input_time, references };
+        let has_parts = self.bucket_sweeps.parts_at.is_none_or(|at| at.elapsed() >= PARTS_INTERVAL);
+        let sweep = async {
+            if has_parts {
+                bucket.sweep_parts(&scan, UPLOAD_GRACE).await?;
+            }
+            bucket.sweep(&scan).await
+        };
+        let swept = references.runtime.block_on(async {
+            tokio::select! {
+                swept = sweep => swept.map_err(|error| Stop::Failed(error.to_string())),
+                () = until_ended(&self.ended) => Err(Stop::Ended),
+            }
+        })?;
+        if swept.removed > 0 {
+            tracing::info!(
+                blobs = swept.removed,
+                bytes = swept.removed_bytes,
+                "removed expired blobs from the bucket"
+            );
+        }
+        self.bucket_sweeps = BucketSweeps {
+            last: Some((Instant::now(), deleted_jobs)),
+            parts_at: self.bucket_sweeps.parts_at.filter(|_| !has_parts).or(Some(Instant::now())),
+            kept: Swept { removed: 0, removed_bytes: 0, ..swept },
+        };
+        Ok(swept)
+    }
+}

@@ -1,0 +1,154 @@
+//! Transfers with the bucket of a cluster, at addresses that its leader signs. If this machine cannot reach them, the
+//! content goes through a server.
+
+use std::cell::Cell;
+use std::io::{Read, Seek, SeekFrom};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
+use grey_api::{BlobPart, BlobParts, BlobRequest, Client, FileStatus};
+use grey_proof::StreamDigest;
+use grey_taskfile::inputs::Upload;
+
+use crate::cli::error::CliError;
+
+/// Parts of a blob that are transferred at the same time.
+const CONCURRENT_PARTS: usize = 3;
+/// The most bytes of a part, which is in memory.
+const MAX_PART_BYTES: u64 = 64 << 20;
+/// Tries without progress, and the pause between them.
+const TRIES: usize = 3;
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const PART_TIMEOUT: Duration = Duration::from_secs(600);
+/// A smaller output file is not worth a request for its addresses.
+const MIN_DIRECT_BYTES: u64 = 1 << 20;
+
+/// Set once transfers have failed although the leader reaches the bucket.
+static IS_OUT_OF_REACH: AtomicBool = AtomicBool::new(false);
+
+/// Whether content has to go through a server.
+pub fn is_out_of_reach() -> bool {
+    IS_OUT_OF_REACH.load(Ordering::Relaxed)
+}
+
+/// Reads or writes a part; `None` after a failure.
+async fn exchange(part: &BlobPart, written: Option<Vec<u8>>) -> Option<Bytes> {
+    static CLIENT: OnceLock<Option<reqwest::Client>> = OnceLock::new();
+    let build =
+        || reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).timeout(PART_TIMEOUT).build().ok();
+    let (client, is_read) = (CLIENT.get_or_init(build).as_ref()?, written.is_none());
+    let request = written.map_or_else(|| client.get(&part.url), |bytes| client.put(&part.url).body(bytes));
+    let answer = request.send().await.ok().filter(|answer| answer.status().is_success())?;
+    if !is_read {
+        return Some(Bytes::new());
+    }
+    Some(answer).filter(|answer| answer.content_length() == Some(part.size_bytes))?.bytes().await.ok()
+}
+
+fn read_part(upload: &Upload, start: u64, part: &BlobPart) -> std::io::Result<Vec<u8>> {
+    let mut bytes = vec![0; part.size_bytes.min(MAX_PART_BYTES) as usize];
+    match upload {
+        Upload::Bytes(all) => all.get(part.offset as usize..).unwrap_or_default().read_exact(&mut bytes)?,
+        Upload::File(file, _) => {
+            let mut file: &std::fs::File = file;
+            file.seek(SeekFrom::Start(start + part.offset))?;
+            file.read_exact(&mut bytes)?;
+        }
+    }
+    Ok(bytes)
+}
+
+/// Writes a blob to the bucket, and adds its progress to `sent_bytes`. Returns false if a server has to take it.
+pub async fn upload(
+    client: &Client,
+    blob: &BlobRequest,
+    upload: &Upload,
+    sent_bytes: &Cell<u64>,
+) -> Result<bool, CliError> {
+    let unreadable = |error| CliError::io("read", "an input", &error);
+    let start = if let Upload::File(file, _) = upload {
+        Seek::stream_position(&mut &*file).map_err(unreadable)?
+    } else {
+        0
+    };
+    let (mut checked_bytes, mut tries) = (0, 0);
+    while !is_out_of_reach() {
+        // While the bucket fails for the leader too, this request waits.
+        let next: BlobParts = client.post_repeatable("/v1/blobs/parts", blob).await?;
+        if next.size_bytes == blob.size_bytes {
+            return Ok(true);
+        }
+        tries = if next.size_bytes == checked_bytes { tries + 1 } else { 1 };
+        checked_bytes = next.size_bytes;
+        if tries > TRIES {
+            IS_OUT_OF_REACH.store(true, Ordering::Relaxed);
+            break;
+        }
+        let send = async |part: &BlobPart| {
+            let is_sent =
+                exchange(part, Some(read_part(upload, start, part).map_err(unreadable)?)).await.is_some();
+            sent_bytes.set(sent_bytes.get() + if is_sent { part.size_bytes } else { 0 });
+            Ok::<_, CliError>(is_sent)
+        };
+        let sent = stream::iter(&next.parts).map(send).buffered(CONCURRENT_PARTS);
+        if !sent.try_all(core::future::ready).await? {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+    if let Upload::File(file, _) = upload {
+        Seek::seek(&mut &*file, SeekFrom::Start(start)).map_err(unreadable)?;
+    }
+    Ok(false)
+}
+
+/// The content of an output file from the bucket, checked at its end; `None` if it has to come from a server. `source` is
+/// the path of the file in the API. After an error of the stream, a server has to send the file.
+pub async fn download<'a>(
+    client: &'a Client,
+    source: &str,
+    file: &'a FileStatus,
+) -> Option<LocalBoxStream<'a, Result<Bytes, CliError>>> {
+    if file.size_bytes < MIN_DIRECT_BYTES || is_out_of_reach() {
+        return None;
+    }
+    let path = source.replacen('?', "/parts?", 1);
+    // An earlier version does not know the path.
+    let first = client.get::<BlobParts>(&path).await.ok().filter(|first| !first.parts.is_empty())?;
+    let failed = || CliError::unreachable("the download from the cluster's bucket failed");
+    let batches = stream::try_unfold((Some(first), 0), move |(known, offset): (Option<BlobParts>, u64)| {
+        let path = format!("{path}&offset={offset}");
+        async move {
+            if offset >= file.size_bytes {
+                return Ok(None);
+            }
+            let parts = if let Some(known) = known {
+                known.parts
+            } else {
+                client.get::<BlobParts>(&path).await?.parts
+            };
+            let end = parts
+                .last()
+                .map(|last| last.offset + last.size_bytes)
+                .filter(|end| *end > offset)
+                .ok_or_else(failed)?;
+            Ok::<_, CliError>(Some((stream::iter(parts).map(Ok::<_, CliError>), (None, end))))
+        }
+    });
+    let read = move |part: BlobPart| async move { exchange(&part, None).await.ok_or_else(failed) };
+    let (mut hash, mut left_bytes) = (StreamDigest::new(), file.size_bytes);
+    let checked = batches.try_flatten().map_ok(read).try_buffered(CONCURRENT_PARTS).map(move |piece| {
+        let piece = piece.inspect_err(|_| IS_OUT_OF_REACH.store(true, Ordering::Relaxed))?;
+        hash.update(&piece);
+        left_bytes = left_bytes.saturating_sub(piece.len() as u64);
+        if left_bytes == 0 && hash.clone().finish().1.to_string() != file.digest {
+            Err(failed())
+        } else {
+            Ok(piece)
+        }
+    });
+    Some(checked.boxed_local())
+}
