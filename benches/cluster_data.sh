@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# An input and an output through 3 servers and a worker on this machine: the bytes that each node writes for each byte of
+# content, and the time of other submissions beside such a transfer.
+# With GREY_CONTENT_STORE and the AWS variables, it uses that bucket.
+# benches/cluster_data.sh GREY [MIB] [FIRST_PORT]
+set -euo pipefail
+grey=$(realpath "$1") mib=${2:-256} port=${3:-7700}
+folder=$(mktemp -d)
+declare -A nodes
+trap 'kill "${nodes[@]}"; wait; rm -rf "$folder"' EXIT
+cd "$folder"
+unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA GREY_DATA
+export XDG_CACHE_HOME=$folder/cache
+
+start() { # NAME ROLE OPTION...
+  "$grey" "$2" --name "$1" --data-dir "$1" "${@:3}" >"$1.log" 2>&1 &
+  nodes[$1]=$!
+}
+join() { # NAME ROLE OPTION...
+  "$grey" cluster token --quiet --role "$2" >"$1.token"
+  start "$@" --join "127.0.0.1:$port" --join-token-file "$1.token"
+}
+status() { "$grey" cluster status --quiet --json | python3 -c "import json, sys; status = json.load(sys.stdin); print($1)"; }
+await() { # EXPRESSION
+  for _ in {1..200}; do
+    [ "$(status "$1" 2>/dev/null)" != True ] || return 0
+    sleep 0.3
+  done
+  echo "the cluster did not start: $1" >&2
+  return 1
+}
+written() { awk '$1 == "write_bytes:" { print $2 }' "/proc/${nodes[$1]}/io"; }
+# Submits 20 tasks a second while a command runs, and prints the 99th percentile of their times.
+beside() { # COMMAND...
+  python3 - "$@" <<'END'
+import http.client, os, ssl, subprocess, sys, time
+server = http.client.HTTPSConnection(os.environ["GREY_ADDR"].removeprefix("https://"), context=ssl.create_default_context(cafile="s1/ca.pem"))
+headers = {"Authorization": "Bearer " + os.environ["GREY_TOKEN"], "Content-Type": "application/json"}
+command, times, begun = subprocess.Popen(sys.argv[1:]), [], time.monotonic()
+while command.poll() is None:
+    sent = time.monotonic()
+    server.request("POST", "/v1/tasks", '{"executor": "noop"}', headers)
+    answer = server.getresponse()
+    assert answer.read() and answer.status == 200, answer.status
+    times.append(time.monotonic() - sent)
+    time.sleep(0.05)
+print(f"{time.monotonic() - begun:.1f} s, submissions p99 {sorted(times)[len(times) * 99 // 100] * 1000:.1f} ms of {len(times)}")
+sys.exit(command.returncode)
+END
+}
+row() { # NAME COMMAND...
+  local -A before
+  local name
+  sync
+  for name in s1 s2 s3 w1; do before[$name]=$(written $name); done
+  "${@:2}"
+  printf 'written for each byte of %s:' "$1"
+  # The last server can take a minute to fetch its copy.
+  [ -n "${GREY_CONTENT_STORE:-}" ] || for _ in {1..90}; do
+    [ "$(for name in s?; do find "$name"/blobs/?? -type f 2>/dev/null | wc -l; done | uniq | wc -l)" != 1 ] || break
+    sleep 1
+  done
+  for name in s1 s2 s3 w1; do
+    awk "BEGIN { printf \" $name %.3f\", ($(written $name) - ${before[$name]}) / ($mib * 2 ^ 20) }"
+  done
+  echo
+}
+
+"$grey" cluster init --quiet --name s1 --data-dir s1 --listen "127.0.0.1:$port" >/dev/null
+start s1 server --listen "127.0.0.1:$port"
+GREY_TOKEN=$(cat s1/operator.token)
+export GREY_ADDR=https://127.0.0.1:$port GREY_CA=s1/ca.pem GREY_TOKEN
+await 'status["leader"] == 1'
+join s2 server --listen "127.0.0.1:$((port + 1))"
+join s3 server --listen "127.0.0.1:$((port + 2))"
+join w1 worker
+await 'len(status["voters"]) == 3 and len(status["workers"]) == 1'
+head -c "${mib}M" /dev/urandom >large
+term=$(status 'status["term"]')
+rewrite=("$grey" run --quiet --in large --out o --output-limit "$((2 * mib))MiB" --results results -- sh -c '{ echo; cat large; } >$GREY_OUT/o')
+row "an input" "$grey" run --quiet --in large -- test -s large
+row "an output" "${rewrite[@]}"
+echo changed >>large
+sync
+echo "idle: $(beside sleep 15)"
+echo "beside a new input and its output: $(beside "${rewrite[@]}")"
+echo "elections: $(($(status 'status["term"]') - term))"
