@@ -292,7 +292,7 @@ impl Collector {
                 let swept = self.sweep_bucket(begin, (&marks, &live), unreported_since);
                 warned(
                     "removing expired content from the bucket failed",
-                    swept.map(|swept| in_bucket = Some(swept)),
+                    swept.map(|swept| in_bucket = swept),
                 )?;
             }
             self.remove_deleted_blobs(&marks, unreported_since)?;
@@ -304,7 +304,8 @@ impl Collector {
                 warned("removing expired output from history failed", redacted)?;
             }
         }
-        self.wiring.retention.looked(wall_ms(), &in_bucket.unwrap_or(sweep.swept), segments);
+        let swept = if self.bucket().is_some() { in_bucket } else { Some(sweep.swept) };
+        self.wiring.retention.looked(wall_ms(), swept, segments);
         Ok(())
     }
 

@@ -155,12 +155,14 @@ impl RetentionState {
     }
 
     /// Records the result of a scan.
-    fn looked(&self, now_ms: u64, swept: &Swept, removed_segments: u64) {
+    fn looked(&self, now_ms: u64, swept: Option<Swept>, removed_segments: u64) {
         let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        status.removed_segments += removed_segments;
+        // Not every scan counts the blobs of a bucket.
+        let Some(swept) = swept else { return };
         status.blobs = Some(swept.blobs);
         status.blob_bytes = Some(swept.bytes);
         status.looked_at_ms = Some(now_ms);
-        status.removed_segments += removed_segments;
         status.removed_blobs += swept.removed;
         status.removed_blob_bytes += swept.removed_bytes;
     }

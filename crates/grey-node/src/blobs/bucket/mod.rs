@@ -54,6 +54,8 @@ impl From<object_store::Error> for BucketError {
         let cause = text.rsplit_once(" - ").map_or(text.as_str(), |(_, cause)| cause);
         let code =
             cause.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
+        let cause =
+            if cause.contains("error sending request") { "no server answers at its address" } else { cause };
         BucketError(code.unwrap_or(cause).chars().take(300).collect())
     }
 }

@@ -24,8 +24,6 @@ pub(super) struct BucketSweeps {
     /// The time of the last one, and the number of deleted jobs at the begin of its scan.
     last: Option<(Instant, usize)>,
     parts_at: Option<Instant>,
-    /// The blobs that it has kept.
-    kept: Swept,
 }
 
 /// The facts from the begin of a scan on the leader.
@@ -98,14 +96,14 @@ impl Collector {
         Some(Begin { term, next_task, deleted_jobs })
     }
 
-    /// Sweeps the bucket if the scan has a `begin`. Returns what the bucket keeps, and what was removed now.
+    /// Sweeps the bucket if the scan has a `begin`.
     pub(super) fn sweep_bucket(
         &mut self,
         begin: Option<Begin>,
         (marks, live): (&Marks, &[TaskRange]),
         unreported_since: SystemTime,
-    ) -> Result<Swept, Stop> {
-        let Some((bucket, begin)) = self.bucket().zip(begin) else { return Ok(self.bucket_sweeps.kept) };
+    ) -> Result<Option<Swept>, Stop> {
+        let Some((bucket, begin)) = self.bucket().zip(begin) else { return Ok(None) };
         let (references, deleted, deleted_jobs) =
             (&self.wiring.references, &self.deleted_blobs, begin.deleted_jobs);
         let input_time = Duration::from_millis(self.wiring.retention.policy().inputs_ms);
@@ -133,8 +131,7 @@ impl Collector {
         self.bucket_sweeps = BucketSweeps {
             last: Some((Instant::now(), deleted_jobs)),
             parts_at: self.bucket_sweeps.parts_at.filter(|_| !has_parts).or(Some(Instant::now())),
-            kept: Swept { removed: 0, removed_bytes: 0, ..swept },
         };
-        Ok(swept)
+        Ok(Some(swept))
     }
 }
