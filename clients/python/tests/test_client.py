@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import json
+import shutil
 import signal
 import subprocess
 import time
@@ -176,12 +177,13 @@ def test_loopback_address_needs_its_token(tmp_path):
         assert refused.value.code == "unauthorized"
 
 
-def test_executor_of_a_tenant_uploads_again_after_each_restart(tmp_path, monkeypatch):
+def test_executor_of_a_tenant_uploads_again_after_each_loss_of_its_content(tmp_path, monkeypatch):
     listen = f"127.0.0.1:{free_port()}"
     with contextlib.ExitStack() as node:
 
         def restart():
             node.close()
+            shutil.rmtree(tmp_path / "blobs", ignore_errors=True)
             process = node.enter_context(running("--data-dir", str(tmp_path), "dev", "--listen", listen, "-o", "jsonl"))
             return json.loads(process.stdout.readline())
 
