@@ -37,6 +37,12 @@ pub(super) fn storm(cluster: &TestCluster, blobs: impl Fn(&TestCluster, &str) ->
         cluster.kill_9(name);
         if name == "w1" { cluster.restart_worker(name) } else { cluster.start_server(name) }
     }
+    for task in ["t1", "t2"] {
+        let state = || Some(cluster.json(&["task", "status", task])?["state"].as_str()?.to_owned());
+        wait_until("the task has ended", || {
+            !matches!(state().as_deref(), Some("pending" | "assigned" | "running"))
+        });
+    }
     // A command may give up in such a storm. Its repetition continues the same job.
     finish(first);
     let ran = finish(submit());

@@ -19,7 +19,7 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use grey_proof::{Digest, StreamDigest};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Location;
-use object_store::{ObjectStoreExt, WriteMultipart};
+use object_store::{GetResult, GetResultPayload, ObjectStoreExt, WriteMultipart};
 use tokio::io::AsyncReadExt;
 
 use crate::error::BlobError;
@@ -29,6 +29,8 @@ use crate::sweep::Watch;
 
 /// How much of a file is read and written at once, in bytes.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;
+/// How much of a blob is read and hashed at once, in bytes.
+const READ_BYTES: usize = 256 * 1024;
 /// Pieces that may be written at the same time.
 const MAX_PIECES: usize = 4;
 
@@ -391,7 +393,7 @@ impl BlobStore {
         let reading = Reading {
             digest,
             watch: self.watch.clone(),
-            pieces: opened.into_stream(),
+            pieces: pieces_of(opened),
             hash: Some(StreamDigest::new()),
             skip: offset,
             held: None,
@@ -409,6 +411,21 @@ impl BlobStore {
         }
         Ok(missing)
     }
+}
+
+/// The content of an open blob. The library's own stream changes threads for every 8 KiB, which is slow on a busy machine.
+fn pieces_of(opened: GetResult) -> BoxStream<'static, object_store::Result<Bytes>> {
+    let GetResultPayload::File(file, _) = opened.payload else { return opened.into_stream() };
+    let read = |file: File| {
+        let mut piece = Vec::with_capacity(READ_BYTES);
+        std::io::Read::read_to_end(&mut std::io::Read::take(&file, READ_BYTES as u64), &mut piece)
+            .map(|read| (read > 0).then(|| (Bytes::from(piece), file)))
+    };
+    let next = move |file| async move {
+        let read = tokio::task::spawn_blocking(move || read(file)).await?;
+        read.map_err(|error| object_store::Error::Generic { store: "the disk", source: error.into() })
+    };
+    stream::try_unfold(file, next).boxed()
 }
 
 /// A verified read in progress.
