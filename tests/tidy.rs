@@ -4,6 +4,7 @@ mod folder_tests;
 mod folders;
 mod imports;
 mod shells;
+mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -4,13 +4,10 @@ on:
   pull_request:
     paths:
       - benches/**
-      - crates/grey-agent/**
-      - crates/grey-core/**
-      - crates/grey-health/**
-      - crates/grey-node/**
-      - crates/grey-replica/**
-      - crates/grey-store/**
-      - crates/grey-wire/**
+      - crates/**
+      # These crates take no part in a benchmark.
+      - "!crates/grey-fuzz/**"
+      - "!crates/grey-ui/**"
       - Cargo.lock
   schedule:
     - cron: "0 4 * * *"
@@ -93,7 +90,7 @@ jobs:
           retention-days: 90
   notify:
     needs: [check, compare, report]
-    if: failure() && github.ref == 'refs/heads/main'
+    if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

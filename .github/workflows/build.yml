@@ -51,7 +51,7 @@ jobs:
       - run: cargo xtask security --only advisories
   notify:
     needs: [stage]
-    if: failure() && github.ref == 'refs/heads/main'
+    if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

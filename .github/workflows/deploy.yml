@@ -49,7 +49,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
       # A later push cancels the pipelines of this commit, which is no reason for an alert.
       - id: newest
-        if: failure()
+        if: failure() && github.ref_type == 'branch'
         run: |
           newest=$(gh api "repos/$GITHUB_REPOSITORY/commits/main" --jq .sha)
           [ "$newest" = "$GITHUB_SHA" ] || echo superseded=true >>"$GITHUB_OUTPUT"
@@ -64,6 +64,9 @@ jobs:
       contents: read
       id-token: write
       packages: write
+    env:
+      # A private repository can sign only with Enterprise Cloud.
+      ATTEST: ${{ !github.event.repository.private || vars.GREY_ATTEST == 'true' }}
     outputs:
       version: ${{ steps.build.outputs.version }}
     steps:
@@ -94,15 +97,18 @@ jobs:
           REGISTRY_USER: ${{ github.actor }}
           VERSION: ${{ steps.build.outputs.version }}
       - name: Sign the origin of the images
+        if: env.ATTEST == 'true'
         uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
           subject-checksums: target/ci/images.txt
       - name: Sign their bill of materials
+        if: env.ATTEST == 'true'
         uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
           subject-checksums: target/ci/images.txt
           sbom-path: target/artifacts/grey/sbom.json
       - name: Sign the origin of the other artifacts
+        if: env.ATTEST == 'true'
         uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
         with:
           subject-checksums: target/artifacts/grey/SHA256SUMS
@@ -119,7 +125,7 @@ jobs:
           retention-days: 30
   staging:
     needs: dev
-    if: github.event_name == 'push' || inputs.environment == 'staging'
+    if: github.event_name == 'push' || inputs.environment != 'dev'
     runs-on: ubuntu-latest
     timeout-minutes: 60
     environment: staging
@@ -144,9 +150,7 @@ jobs:
   production:
     # The environment's reviewers approve this job. A push to main ends in staging.
     needs: [dev, staging]
-    if: >-
-      !cancelled() && needs.dev.result == 'success' && (inputs.environment == 'production'
-      || startsWith(github.ref, 'refs/tags/v') && needs.staging.result == 'success')
+    if: inputs.environment == 'production' || github.event_name == 'push' && github.ref_type == 'tag'
     runs-on: ubuntu-latest
     timeout-minutes: 180
     environment: production
@@ -195,7 +199,7 @@ jobs:
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
   notify:
     needs: [gate, dev, staging, production, rollback]
-    if: failure() && github.ref == 'refs/heads/main' && !needs.gate.outputs.superseded
+    if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag') && !needs.gate.outputs.superseded
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

@@ -1,4 +1,4 @@
-# Posts a failure on the main branch to the channel #grey-alerts, if the repository has the webhook's secret.
+# Posts a failure on the main branch or a tag to the channel #grey-alerts, if the repository has the webhook's secret.
 name: notify
 on:
   workflow_call:
@@ -14,7 +14,7 @@ jobs:
       - name: Post to Slack
         if: env.WEBHOOK != ''
         run: |
-          printf '{"text": "%s failed on main: %s"}' "$GITHUB_WORKFLOW" "$RUN" |
+          jq --null-input --arg text "$GITHUB_WORKFLOW failed on $GITHUB_REF_NAME: $RUN" '{text: $text}' |
             curl --silent --show-error --fail --max-time 20 --data-binary @- --header 'Content-Type: application/json' "$WEBHOOK"
         env:
           RUN: ${{ github.server_url }}/${{ github.repository }}/actions/runs/${{ github.run_id }}

@@ -8,7 +8,7 @@ on:
   workflow_dispatch:
     inputs:
       deep_scan:
-        description: Also fuzz every parser
+        description: Scan test code and findings of every severity, search images for secrets, and fuzz every parser
         type: boolean
         default: false
 permissions:
@@ -23,10 +23,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        scan: [advisories, image, licenses, secrets, sbom, static]
+        scan: [advisories, gosec, govulncheck, image, licenses, secrets, sbom, static]
     name: ${{ matrix.scan }}
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
@@ -36,8 +36,9 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           cache: security
-      - run: cargo xtask security --only "$SCAN"
+      - run: cargo xtask security ${DEEP:+--deep} --only "$SCAN"
         env:
+          DEEP: ${{ (github.event_name == 'schedule' || inputs.deep_scan) && 'yes' || '' }}
           SCAN: ${{ matrix.scan }}
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         if: always()
@@ -95,7 +96,7 @@ jobs:
           retention-days: 30
   notify:
     needs: [scan, test, fuzz]
-    if: failure() && github.ref == 'refs/heads/main'
+    if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

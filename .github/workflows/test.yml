@@ -129,7 +129,7 @@ jobs:
           retention-days: 7
   notify:
     needs: [suite, client, coverage, nightly]
-    if: failure() && github.ref == 'refs/heads/main'
+    if: failure() && (github.ref == 'refs/heads/main' || github.ref_type == 'tag')
     uses: ./.github/workflows/notify.yml
     secrets:
       webhook: ${{ secrets.SLACK_ALERTS_WEBHOOK }}

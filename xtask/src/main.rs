@@ -47,7 +47,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask release [--client] [--trial] [--as-task] [--key FILE] [--to DIR]
        cargo xtask release --binary FILE [--client] [--to DIR]
        cargo xtask release check DIR [--key FILE]
-       cargo xtask security [--only SCAN] [--database URL]
+       cargo xtask security [--deep] [--only SCAN] [--database URL]
        cargo xtask static [--client] [--trial] [--to DIR]
        cargo xtask test [--suite NAME | --client go|python|web]
        cargo xtask upgrade [--from REVISION]
@@ -70,7 +70,8 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   release   a static binary with its image, Debian package, bill of materials and provenance, in DIR
             (target/artifacts/grey); --as-task builds it as a task of Grey, with its proof; FILE is a private key in PEM
             that signs the provenance; check compares files, image and provenance, and FILE is the public key
-  security  scans: advisories, image, licenses, secrets, sbom, static; URL is another database of advisories
+  security  scans: advisories, gosec, govulncheck, image, licenses, secrets, sbom, static; --deep adds test code and
+            minor findings; URL is another database of advisories
   static    a binary that needs no other file, in DIR (target/static/grey); --client leaves out what runs nodes,
             and --trial the optimisation
   test      the 6 integration suites, one suite, or the tests of a client, each within its time limit
@@ -202,12 +203,14 @@ fn parse(words: &[&str]) -> Option<Work> {
             Box::new(move || release::run_request(&request))
         }
         "security" => {
-            let [only, database] = options(rest, ["--only", "--database"])?;
+            let is_deep = rest.contains(&"--deep");
+            let rest: Vec<&str> = rest.iter().copied().filter(|word| *word != "--deep").collect();
+            let [only, database] = options(&rest, ["--only", "--database"])?;
             if only.is_some_and(|only| !security::SCANS.contains(&only)) {
                 return None;
             }
             let (only, database) = (owned(only), owned(database));
-            Box::new(move || security::security(only.as_deref(), database.as_deref()))
+            Box::new(move || security::security(only.as_deref(), database.as_deref(), is_deep))
         }
         "test" => {
             if let ["--client", client] = *rest {
@@ -292,6 +295,7 @@ mod tests {
             "nightly seeds",
             "release --as-task",
             "security --only sbom",
+            "security --deep --only gosec",
             "static --client",
             "test --client go",
             "test --suite bootstrap",

@@ -24,7 +24,11 @@ pub struct Part {
     steps: &'static [Step],
 }
 
-const SEEDS: &[&str] = &["test", "--test", "sim", "seeds::"];
+/// Each run tries seeds that no earlier one has tried. The test prints them.
+const NEW_SEEDS: Step = Step {
+    environment: &[("GREY_SIM_FIRST_SEED", "random"), ("GREY_SIM_SEEDS", "1000")],
+    words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
+};
 
 pub const PARTS: [Part; 14] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
@@ -57,20 +61,14 @@ pub const PARTS: [Part; 14] = [
     Part {
         name: "seeds",
         steps: &[
-            Step { environment: &[("GREY_SIM_SEEDS", "1000")], words: SEEDS },
+            NEW_SEEDS,
             Step {
                 environment: &[("PROPTEST_CASES", "5000")],
                 words: &["test", "--test", "core", "random_commands::"],
             },
         ],
     },
-    Part {
-        name: "more-seeds",
-        steps: &[Step {
-            environment: &[("GREY_SIM_FIRST_SEED", "1001"), ("GREY_SIM_SEEDS", "1000")],
-            words: SEEDS,
-        }],
-    },
+    Part { name: "more-seeds", steps: &[NEW_SEEDS] },
     Part {
         name: "mutants",
         steps: &[step(&["test", "--features", "grey-sim/mutants", "--test", "sim", "mutants::"])],

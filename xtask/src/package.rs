@@ -115,6 +115,7 @@ fn fill(tree: &Tree, binary: &Path) -> Result<String, String> {
          Section: admin\n\
          Priority: optional\n\
          {needs}\
+         Recommends: ca-certificates\n\
          Description: multi-tenant task cluster whose results can be proved\n \
          Grey runs tasks of several tenants in sandboxes on one machine or many. Every\n \
          execution has a signed proof that anyone can verify offline.\n"

@@ -27,7 +27,10 @@ const RISKY: [&str; 5] = [
     "clippy::mem_forget",
     "clippy::undocumented_unsafe_blocks",
 ];
-pub const SCANS: [&str; 6] = ["advisories", "image", "licenses", "secrets", "sbom", "static"];
+/// The exit status of `.ci/go` when a scanner cannot be installed.
+const GO_UNAVAILABLE: i32 = 69;
+pub const SCANS: [&str; 8] =
+    ["advisories", "gosec", "govulncheck", "image", "licenses", "secrets", "sbom", "static"];
 
 /// Refuses a configuration of cargo-deny that ignores an advisory without a reason.
 fn check_reasons(text: &str) -> Result<(), String> {
@@ -101,10 +104,26 @@ fn advisories(database: Option<&str>) -> Result<(), String> {
     conclude(&found, "update the crates, or ignore them in deny.toml with a reason")
 }
 
-fn image() -> Result<(), String> {
+fn image(is_deep: bool) -> Result<(), String> {
     let known = read_text(&root().join(IGNORED_IN_IMAGE))?;
-    let found = image_scan::scan(&ignored_findings(IGNORED_IN_IMAGE, &known)?)?;
-    conclude(&found, &format!("update the base image, or ignore them in {IGNORED_IN_IMAGE} with a reason"))
+    let found = image_scan::scan(&ignored_findings(IGNORED_IN_IMAGE, &known)?, is_deep)?;
+    conclude(
+        &found,
+        &format!("update the base image or the crates, or ignore them in {IGNORED_IN_IMAGE} with a reason"),
+    )
+}
+
+/// Runs a scanner on the Go client. Its findings are warnings.
+fn go(scanner: &str, is_deep: bool) -> Result<(), String> {
+    let mut scan = Command::new(root().join(".ci/go"));
+    let status = scan.arg(scanner).envs(is_deep.then_some(("GREY_DEEP_SCAN", "1"))).status();
+    match status.map_err(|error| format!(".ci/go does not run: {error}"))?.code() {
+        Some(0) => Ok(()),
+        Some(GO_UNAVAILABLE) => {
+            Err(format!("{NOT_RUN}{scanner} cannot be installed; GOPROXY names a proxy of Go modules"))
+        }
+        _ => Err(format!("{scanner} did not finish")),
+    }
 }
 
 /// Prints findings, and fails if one of them blocks.
@@ -152,9 +171,10 @@ fn secrets() -> Result<(), String> {
 }
 
 /// Counts the findings of lints for risky code.
-fn static_analysis() -> Result<(), String> {
+fn static_analysis(is_deep: bool) -> Result<(), String> {
     let mut clippy = cargo();
-    clippy.args(["clippy", "--locked", "--workspace", "--message-format=json", "--"]);
+    clippy.args(["clippy", "--locked", "--workspace", "--message-format=json"]);
+    clippy.args(is_deep.then_some("--all-targets")).arg("--");
     let messages = output_of(clippy.args(RISKY.iter().flat_map(|lint| ["-W", lint])))?;
     let mut counts: BTreeMap<String, u32> = BTreeMap::new();
     for line in String::from_utf8_lossy(&messages).lines() {
@@ -168,17 +188,19 @@ fn static_analysis() -> Result<(), String> {
     write(&results().join("static.txt"), table.as_bytes())
 }
 
-/// Runs one scan, or all of them. `database` replaces the public database of advisories.
-pub fn security(only: Option<&str>, database: Option<&str>) -> Result<(), String> {
+/// Runs one scan, or all of them. `database` replaces the public database of advisories. A deep scan also covers
+/// test code, findings of every severity, and secrets in images.
+pub fn security(only: Option<&str>, database: Option<&str>, is_deep: bool) -> Result<(), String> {
     let mut pipeline = Pipeline::new("security");
     for scan in SCANS.into_iter().filter(|scan| only.is_none_or(|only| only == *scan)) {
         pipeline.stage(scan, || match scan {
             "advisories" => advisories(database),
-            "image" => image(),
+            "gosec" | "govulncheck" => go(scan, is_deep),
+            "image" => image(is_deep),
             "licenses" => licenses(),
             "secrets" => secrets(),
             "sbom" => sbom::write_bill(),
-            _ => static_analysis(),
+            _ => static_analysis(is_deep),
         });
     }
     pipeline.finish()

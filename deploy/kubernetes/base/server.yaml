@@ -48,6 +48,9 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
+          # Nodes that take no server do not count, and neither do the servers of staging's other colour.
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [app.kubernetes.io/instance]
           labelSelector:
             matchLabels:
               app.kubernetes.io/component: server

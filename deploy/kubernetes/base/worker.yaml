@@ -71,6 +71,8 @@ spec:
             - name: GREY_JOIN
               valueFrom: { configMapKeyRef: { name: grey-servers, key: join } }
             - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/join.token }
+            # Less than the container's limit, which also covers the worker. At that limit, Kubernetes kills all tasks.
+            - { name: GREY_WORKER_MEMORY, value: 3584MiB }
             - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7656" }
             - { name: GREY_LOG_FORMAT, value: json }
           ports:
@@ -80,6 +82,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # The pod does not end, so nothing writes the file that `preStop` waits for.
+            terminationGracePeriodSeconds: 10
           readinessProbe:
             httpGet: { path: /metrics, port: metrics }
             periodSeconds: 5

@@ -1,4 +1,4 @@
-//! A commit may be deployed when its other pipelines have passed.
+//! A commit may be deployed when its other pipelines and the latest nightly benchmark have passed.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -37,15 +37,31 @@ fn judge(runs: &Value) -> Gate {
     }
 }
 
+/// Judges the ended nightly runs of `benchmark`, newest first. A new repository has none.
+fn judge_benchmark(runs: &Value) -> Result<(), String> {
+    let mut runs = runs.as_array().into_iter().flatten().filter(|run| run["event"] != "pull_request");
+    match runs.find(|run| run["conclusion"] != "cancelled") {
+        Some(run) if run["conclusion"] != "success" => Err(format!(
+            "the latest nightly benchmark failed: {}; mend it, and run `gh workflow run benchmark.yml`",
+            run["url"].as_str().unwrap_or_default()
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn runs(filters: &[&str]) -> Result<Value, String> {
+    let mut list = Command::new("gh");
+    list.args(["run", "list", "--limit", "100", "--json", "workflowName,status,conclusion,event,url"]);
+    serde_json::from_slice(&output_of(list.args(filters))?)
+        .map_err(|error| format!("gh prints no JSON: {error}"))
+}
+
 /// Waits until the other pipelines of a commit have passed.
 pub fn wait(commit: &str) -> Result<(), String> {
+    judge_benchmark(&runs(&["--workflow", "benchmark.yml", "--branch", "main", "--status", "completed"])?)?;
     let begun = Instant::now();
     loop {
-        let mut list = Command::new("gh");
-        list.args(["run", "list", "--commit", commit, "--event", "push", "--limit", "100"]);
-        let runs = output_of(list.args(["--json", "workflowName,status,conclusion"]))?;
-        let runs = serde_json::from_slice(&runs).map_err(|error| format!("gh prints no JSON: {error}"))?;
-        match judge(&runs) {
+        match judge(&runs(&["--commit", commit, "--event", "push"])?) {
             Gate::Open => {
                 println!("{} have passed for {commit}", PIPELINES.join(", "));
                 return Ok(());
@@ -64,8 +80,9 @@ pub fn wait(commit: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn gate_opens_when_the_newest_run_of_every_pipeline_passed() {
@@ -81,5 +98,20 @@ mod tests {
         runs.splice(0..0, [passed("test"), passed("security")]);
         assert_eq!(judge(&json!(runs)), Gate::Open);
         assert_eq!(judge(&Value::Null), Gate::Waits(PIPELINES.to_vec()));
+    }
+
+    #[test]
+    fn latest_benchmark_of_the_main_branch_must_have_passed() {
+        let run =
+            |event: &str, conclusion: &str| json!({"event": event, "conclusion": conclusion, "url": "u"});
+        let (passed, failed) = (run("schedule", "success"), run("schedule", "failure"));
+        let others = [run("pull_request", "success"), run("schedule", "cancelled")];
+        assert!(
+            judge_benchmark(&json!([others[0], others[1], failed, passed]))
+                .unwrap_err()
+                .contains("failed: u")
+        );
+        assert_eq!(judge_benchmark(&json!([run("workflow_dispatch", "success"), failed])), Ok(()));
+        assert_eq!(judge_benchmark(&json!([])), Ok(()));
     }
 }

@@ -185,7 +185,9 @@ pub fn check(release: &Path, key: Option<&Path>) -> Result<(), String> {
     findings.extend(
         unknown.map(|(name, version)| format!("the bill of materials lacks the crate {name} {version}")),
     );
-    let known: BTreeSet<&str> = application["hashes"][0]["content"].as_str().into_iter().collect();
+    let files = bill["components"].as_array().into_iter().flatten().filter(|one| one["type"] == "file");
+    let known: BTreeSet<&str> =
+        files.chain([application]).filter_map(|one| one["hashes"][0]["content"].as_str()).collect();
     for (name, _) in present.iter().filter(|(name, _)| name.ends_with(".oci.tar")) {
         let found = findings_in_image(&read(&release.join(name))?, &known)?;
         findings.extend(found.into_iter().map(|finding| format!("{name}: {finding}")));
@@ -209,10 +211,11 @@ pub fn check(release: &Path, key: Option<&Path>) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::release::image::{IMAGE_BINARY, write_image};
-    use crate::release::source::Source;
     use std::io::Write;
+
+    use super::*;
+    use crate::release::image::{IMAGE_BINARY, roots, write_image};
+    use crate::release::source::Source;
 
     /// The image of a file with this content.
     fn image(content: &[u8]) -> Vec<u8> {
@@ -229,13 +232,15 @@ mod tests {
     }
 
     #[test]
-    fn image_has_the_binary_of_the_bill_and_nothing_else() {
+    fn image_has_the_binary_and_the_roots_of_the_bill_and_nothing_else() {
+        assert!(String::from_utf8(roots()).unwrap().matches("-----BEGIN CERTIFICATE-----\n").count() > 100);
+        let roots = sha256(&roots());
         let (content, other) = (b"binary".as_slice(), sha256(b"other"));
         let digest = sha256(content);
         let archive = image(content);
         assert_eq!(archive, image(content), "the same binary makes the same image");
-        assert_eq!(findings_in_image(&archive, &BTreeSet::from([digest.as_str()])).unwrap(), [""; 0]);
-        let findings = findings_in_image(&archive, &BTreeSet::from([other.as_str()])).unwrap();
+        assert_eq!(findings_in_image(&archive, &BTreeSet::from([digest.as_str(), &roots])).unwrap(), [""; 0]);
+        let findings = findings_in_image(&archive, &BTreeSet::from([other.as_str(), &roots])).unwrap();
         assert_eq!(findings, [format!("/{IMAGE_BINARY} is not in the bill of materials")]);
         let mut damaged = archive;
         let at = damaged.windows(8).position(|window| window == b"\"layers\"").unwrap();

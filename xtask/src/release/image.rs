@@ -1,8 +1,10 @@
-//! A container image of one static binary and nothing else, as an archive of OCI. No engine takes part.
+//! A container image of one static binary and root certificates, as an archive of OCI. No engine takes part.
 
 use std::io::Write;
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use flate2::{Compression, GzBuilder};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -12,6 +14,8 @@ use crate::process::{read, write};
 
 /// The place of the binary in the image.
 pub const IMAGE_BINARY: &str = "usr/local/bin/grey";
+/// The place at which Grey finds the roots for identity providers, webhooks and buckets.
+pub const IMAGE_ROOTS: &str = "etc/ssl/certs/ca-certificates.crt";
 /// User and group of its process, which no system has.
 pub const IMAGE_USER: &str = "65532:65532";
 
@@ -59,14 +63,37 @@ impl Archive {
     }
 }
 
+/// Mozilla's root certificates as PEM. They come from a locked crate, so that a release stays reproducible.
+pub fn roots() -> Vec<u8> {
+    let mut text = b"# Mozilla's root certificates, under https://cdla.dev/permissive-2-0/\n".to_vec();
+    for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
+        text.extend(b"-----BEGIN CERTIFICATE-----\n");
+        // 48 bytes make a line of 64 characters.
+        certificate.chunks(48).for_each(|line| text.extend(STANDARD.encode(line).bytes().chain([b'\n'])));
+        text.extend(b"-----END CERTIFICATE-----\n");
+    }
+    text
+}
+
+/// The entry of [`roots`] in a bill of materials.
+pub fn roots_component() -> Value {
+    json!({
+        "type": "file",
+        "name": format!("/{IMAGE_ROOTS}"),
+        "hashes": [{"alg": "SHA-256", "content": sha256(&roots())}],
+        "licenses": [{"expression": "CDLA-Permissive-2.0"}],
+    })
+}
+
 /// The only layer, without compression.
 fn layer(binary: &[u8], time_s: u64) -> Result<Vec<u8>, String> {
     let mut layer = Archive::new(time_s);
-    let directories = IMAGE_BINARY.match_indices('/').filter_map(|(at, _)| IMAGE_BINARY.get(..=at));
-    for directory in directories {
-        layer.add_directory(directory)?;
+    for (path, mode, content) in [(IMAGE_ROOTS, 0o644, roots().as_slice()), (IMAGE_BINARY, 0o755, binary)] {
+        for directory in path.match_indices('/').filter_map(|(at, _)| path.get(..=at)) {
+            layer.add_directory(directory)?;
+        }
+        layer.add(path, tar::EntryType::Regular, mode, content)?;
     }
-    layer.add(IMAGE_BINARY, tar::EntryType::Regular, 0o755, binary)?;
     layer.finish()
 }
 

@@ -12,11 +12,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde_json::json;
-
 use binary::{Edition, Kind, check_static, crates, create_directory};
 use image::sha256;
 use provenance::{Artifact, Build, now};
+use serde_json::json;
 
 use crate::package::{package, target_directory};
 use crate::process::{read, text_of, write};
@@ -156,7 +155,8 @@ fn release(
     let version = text_of(Command::new(&binary).arg("--version"))?;
     let version = version.split_whitespace().last().unwrap_or_default();
 
-    let bill = bill_of(&json!(crates(&binary)?), &sha256(&read(&binary)?), &source.time)?;
+    let mut bill = bill_of(&json!(crates(&binary)?), &sha256(&read(&binary)?), &source.time)?;
+    bill["components"].as_array_mut().into_iter().for_each(|listed| listed.push(image::roots_component()));
     write(&to.join(BILL), format!("{bill:#}\n").as_bytes())?;
     let name = kind.edition.name();
     let image = format!("{name}-{version}-{}.oci.tar", image::architecture());

@@ -5,6 +5,7 @@ resources:
   - ../../base
 components:
   - ../../components/edge
+  - ../../components/egress
   - ../../components/monitoring
 images:
   - { name: grey, newTag: 0.3.0 }

@@ -5,6 +5,7 @@ namespace: grey-staging
 resources:
   - ../../base
 components:
+  - ../../components/egress
   - ../../components/monitoring
 images:
   - { name: grey, newTag: 0.3.0 }
