@@ -37,6 +37,11 @@ fn task_gets_the_nodes_and_files_of_its_own_devices() {
         assert_eq!(ran.text, "3\ncard0\ndriver\n1 0 0\n", "{}", ran.errors);
         let ran = machine.run(&["--device", "gpu=2"], "ls /dev | grep card; echo $CUDA_VISIBLE_DEVICES");
         assert_eq!(ran.text, "card0\ncard1\n0,1\n", "{}", ran.errors);
+        // Then: the loader of an image searches the driver's directory last.
+        let config = serde_json::json!({ "Env": ["PATH=/bin", "LD_LIBRARY_PATH=/app"] });
+        let image = machine.file("app.tar", &super::images::image(&config)).display().to_string();
+        let ran = machine.run(&["--device", "gpu=1", "--image", &image], "echo $LD_LIBRARY_PATH");
+        assert_eq!(ran.text, "/app:/opt/driver\n", "{}", ran.errors);
         // Then: the place of the driver is not created through a link in an archive.
         let (tree, outside) = (machine.path("tree"), machine.path("outside"));
         for directory in [&tree, &outside] {
@@ -49,5 +54,13 @@ fn task_gets_the_nodes_and_files_of_its_own_devices() {
         assert_eq!(std::fs::read_dir(outside).unwrap().count(), 0);
         // Then: a task without devices sees none.
         assert_eq!(machine.run(&[], "ls /dev | grep card; echo $DRIVER").text, "\n");
+    });
+}
+
+#[test]
+fn program_names_its_thread_as_the_driver_of_nvidia_does() {
+    as_each_user(|machine| {
+        let ran = machine.run(&[], "printf cuda >/proc/$$/comm && cat /proc/$$/comm");
+        assert_eq!(ran.text, "cuda\n", "{}", ran.errors);
     });
 }

@@ -36,14 +36,22 @@ pub(super) fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) {
 }
 
 /// An image as `docker save` writes it.
-fn image(config: &Value) -> Vec<u8> {
+pub(super) fn image(config: &Value) -> Vec<u8> {
     image_with(config, &[])
 }
 
-/// The same with further empty files, and links such as `name -> target`.
+/// The same with further empty files, directories such as `name/`, and links such as `name -> target`.
 fn image_with(config: &Value, files: &[&str]) -> Vec<u8> {
     let mut layer = Builder::new(Vec::new());
     for file in files {
+        if file.ends_with('/') && !file.contains(" -> ") {
+            let mut header = Header::new_gnu();
+            header.set_entry_type(tar::EntryType::Directory);
+            header.set_mode(0o755);
+            header.set_size(0);
+            layer.append_data(&mut header, file, std::io::empty()).unwrap();
+            continue;
+        }
         let Some((path, target)) = file.split_once(" -> ") else {
             add(&mut layer, file, b"");
             continue;
@@ -126,6 +134,33 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
         machine.kill_9();
         assert_eq!(run(&[]).text, "from the image\nblue /app\n");
         assert_eq!(trees(machine), unpacked);
+    });
+}
+
+#[test]
+fn entry_point_runs_on_request_and_is_named_when_a_program_is_missing() {
+    as_each_user(|machine| {
+        let config = json!({ "Env": ["PATH=/bin"], "Entrypoint": ["sh", "-c", "echo entered $1", "tool"] });
+        let file = machine.file("app.tar", &image(&config)).display().to_string();
+        let run = |command: &[&str]| machine.grey(&[&["run", "--image", &file, "--"], command].concat());
+        let ran = run(&["--version"]);
+        let hint = "entry point `sh -c echo entered $1 tool`, so begin it with `@entrypoint`";
+        assert!(ran.status == 127 && ran.errors.contains(hint), "{}", ran.errors);
+        assert_eq!(run(&["@entrypoint", "--version"]).text, "entered --version\n");
+        assert_eq!(run(&["cat", "/app/note"]).text, "from the image\n");
+    });
+}
+
+#[test]
+fn task_writes_to_var_tmp_unless_its_image_has_files_there() {
+    as_each_user(|machine| {
+        let run = |name: &str, path: &str, script: &str| {
+            let file = machine.file(name, &image_with(&json!({ "Env": ["PATH=/bin"] }), &[path]));
+            machine.run(&["--image", &file.display().to_string()], script)
+        };
+        let ran = run("empty.tar", "var/tmp/", "echo kept >/var/tmp/x && cat /var/tmp/x");
+        assert_eq!(ran.text, "kept\n", "{}", ran.errors);
+        assert_eq!(run("filled.tar", "var/tmp/own", "ls /var/tmp").text, "own\n");
     });
 }
 

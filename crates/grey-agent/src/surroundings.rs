@@ -15,9 +15,14 @@ pub struct Surroundings {
     pub files: Vec<ShownFile>,
     /// The directory in which the program starts; unset, it is the attempt's own.
     pub start: Option<PathBuf>,
+    /// The entry point of the image, if the task's command has replaced it.
+    pub replaced_entrypoint: Vec<String>,
 }
 
 impl Surroundings {
+    /// As the first word of a command, this stands for the entry point of the task's image.
+    pub const ENTRYPOINT_WORD: &str = "@entrypoint";
+
     /// Whether the attempt sees nothing more than others.
     pub fn is_empty(&self) -> bool {
         *self == Surroundings::default()

@@ -38,6 +38,7 @@ mod shim;
 mod shim_client;
 mod usage;
 
+pub use attempt::shortage::OUTPUT_FILLS_DISK;
 pub use error::ExecError;
 pub use exec::{ExecNews, ExecReports, ExecStreams, resize};
 pub use noop::NoopExecutor;

@@ -165,8 +165,9 @@ impl ProcessExecutor {
         let work = WorkDirectory::open(&options.work_dir)?;
         // In version 2 of control groups, this may move the process into another group, and the shim has to follow.
         let groups = control_groups(&work, options.resources.cpu_millicores);
-        let opened =
-            ShimClient::open(options.launcher.clone(), options.shim_socket.clone(), options.descriptors);
+        let directories = groups.as_ref().map(Groups::directories).unwrap_or_default();
+        let (launcher, socket) = (options.launcher.clone(), options.shim_socket.clone());
+        let opened = ShimClient::open(launcher, socket, options.descriptors, directories);
         let (shim_client, held) = opened.map_err(|error| {
             ExecError::of_launch(&options.launcher, options.shim_socket.as_deref(), &error)
         })?;

@@ -21,6 +21,9 @@ pub struct ImageSettings {
     pub environment: Vec<(String, String)>,
     /// The entry point with its default arguments; empty if the image has none.
     pub command: Vec<String>,
+    /// The entry point alone.
+    #[serde(default)]
+    pub entrypoint: Vec<String>,
     /// The absolute working directory, if the image names one.
     pub directory: Option<String>,
 }
@@ -54,6 +57,16 @@ struct Descriptor {
 struct Platform {
     architecture: String,
     os: String,
+    variant: Option<String>,
+}
+
+impl Platform {
+    /// A key that is lowest for the platform that suits this worker best: its processor, then the variant that needs
+    /// the least of it. `None` for other systems, and for documents such as signatures, whose system is `unknown`.
+    fn distance(&self) -> Option<(bool, String)> {
+        let variant = self.variant.clone().unwrap_or_default();
+        (self.os == "linux").then(|| (self.architecture != architecture(), variant))
+    }
 }
 
 /// A manifest of one image, or a list of manifests.
@@ -113,18 +126,19 @@ fn missing(name: &str) -> TreeError {
 
 /// The image in an archive; `None` if the archive has none.
 pub(crate) fn find(members: &Members<'_>) -> Result<Option<Image>, TreeError> {
-    let candidates = if members.get("index.json").is_some() && members.get("oci-layout").is_some() {
-        let mut found = Vec::new();
-        listed(members, "index.json", &mut MAX_MANIFESTS.clone(), &mut found)?;
-        found
-    } else if members.get("manifest.json").is_some() {
-        // Any archive can have a file of this name.
-        let saved = members.document::<Vec<Saved>>("manifest.json").ok().flatten();
-        let Some(saved) = saved.filter(|saved| !saved.is_empty()) else { return Ok(None) };
-        saved.into_iter().map(|saved| (saved.config, saved.layers)).collect()
-    } else {
+    let mut candidates = Vec::new();
+    let has_index = members.get("index.json").is_some() && members.get("oci-layout").is_some();
+    if has_index {
+        listed(members, "index.json", &mut MAX_MANIFESTS.clone(), &mut candidates)?;
+    }
+    if candidates.is_empty() {
+        // Any archive can have a file of this name. Docker 25.0 writes it beside an empty index.
+        let saved = members.document::<Vec<Saved>>("manifest.json").ok().flatten().unwrap_or_default();
+        candidates.extend(saved.into_iter().map(|saved| (saved.config, saved.layers)));
+    }
+    if candidates.is_empty() && !has_index {
         return Ok(None);
-    };
+    }
     let (mut images, mut others) = (Vec::new(), Vec::new());
     for (name, layers) in candidates {
         let config: Config = members.document(&name)?.ok_or_else(|| missing(&name))?;
@@ -182,17 +196,19 @@ fn listed(
             found.push(image);
         }
     }
-    // A list for several platforms also has other documents, such as signatures, for the platform `unknown`.
-    let is_wanted = |platform: &Option<Platform>| {
-        platform
-            .as_ref()
-            .is_none_or(|platform| platform.os == "linux" && platform.architecture == architecture())
-    };
-    let manifests = manifest.manifests.unwrap_or_default();
-    for descriptor in manifests.iter().filter(|descriptor| is_wanted(&descriptor.platform)) {
-        listed(members, &blob(&descriptor.digest)?, left, found)?;
+    // Docker keeps the whole list of an image's platforms, and only the manifests that it has pulled.
+    let mut present = Vec::new();
+    for descriptor in manifest.manifests.unwrap_or_default() {
+        let name = blob(&descriptor.digest)?;
+        match descriptor.platform.as_ref().map(Platform::distance) {
+            None => listed(members, &name, left, found)?,
+            Some(Some(distance)) if members.get(&name).is_some() => present.push((distance, name)),
+            Some(_) => {}
+        }
     }
-    Ok(())
+    let nearest = present.iter().map(|(distance, _)| distance).min();
+    let mut chosen = present.iter().filter(|(distance, _)| Some(distance) == nearest);
+    chosen.try_for_each(|(_, name)| listed(members, name, left, found))
 }
 
 fn settings(settings: Settings) -> Result<ImageSettings, TreeError> {
@@ -215,12 +231,13 @@ fn settings(settings: Settings) -> Result<ImageSettings, TreeError> {
     // Grey sets the variables with its own prefix itself.
     let is_free = |(name, _): &(String, String)| !name.is_empty() && !name.starts_with("GREY_");
     // `ENTRYPOINT [""]` clears the entry point of a base image.
-    let words = settings.entrypoint.filter(|words| *words != [""]).into_iter().chain(settings.cmd).flatten();
+    let entrypoint = settings.entrypoint.filter(|words| *words != [""]).unwrap_or_default();
     // A relative directory lies below the root.
     let directory = settings.working_dir.filter(|directory| !directory.is_empty());
     Ok(ImageSettings {
         environment: settings.env.into_iter().flatten().filter_map(variable).filter(is_free).collect(),
-        command: words.collect(),
+        command: entrypoint.iter().cloned().chain(settings.cmd.unwrap_or_default()).collect(),
+        entrypoint,
         directory: directory.map(|directory| format!("/{}", directory.trim_start_matches('/'))),
     })
 }

@@ -311,6 +311,7 @@ fn layers_of_an_image_add_replace_and_remove() {
         let expected = ImageSettings {
             environment: vec![("PATH".to_owned(), "/app:/bin".to_owned())],
             command: vec!["/app/run".to_owned(), "--all".to_owned()],
+            entrypoint: vec!["/app/run".to_owned()],
             directory: Some("/app".to_owned()),
         };
         assert_eq!(settings.as_ref(), Some(&expected));
@@ -371,6 +372,58 @@ fn image_of_another_processor_and_several_images_are_refused() {
     // Then: an archive that only has a file of this name is no image.
     let unpacked = Unpacked::of(&tar(&[("manifest.json", Regular, "{}"), ("b", Regular, "1")]));
     assert_eq!(unpacked.text("manifest.json").as_deref(), Some("{}"));
+}
+
+#[test]
+fn saved_image_is_chosen_among_the_platforms_that_the_archive_contains() {
+    // Each platform has a processor, a variant, and whether Docker has pulled it. Its layer names its position.
+    let saved = |platforms: &[(&str, Option<&str>, bool)]| {
+        let mut archive = Builder::new(Vec::new());
+        add(&mut archive, "oci-layout", Regular, "", b"{}");
+        let mut blob = |content: &[u8], is_pulled: bool| {
+            let digest = Digest::of(content);
+            if is_pulled {
+                add(&mut archive, &format!("blobs/sha256/{digest}"), Regular, "", content);
+            }
+            json!({ "digest": format!("sha256:{digest}") })
+        };
+        let mut manifests = Vec::new();
+        for (position, (architecture, variant, is_pulled)) in platforms.iter().enumerate() {
+            let platform = json!({ "architecture": architecture, "os": "linux", "variant": variant });
+            let layer = blob(&tar(&[("a", Regular, &position.to_string())]), *is_pulled);
+            let config = blob(platform.to_string().as_bytes(), *is_pulled);
+            let manifest = json!({ "config": config, "layers": [layer] }).to_string();
+            manifests.push(
+                json!({ "digest": blob(manifest.as_bytes(), *is_pulled)["digest"], "platform": platform }),
+            );
+        }
+        let list = blob(json!({ "manifests": manifests }).to_string().as_bytes(), true);
+        add(&mut archive, "index.json", Regular, "", json!({ "manifests": [list] }).to_string().as_bytes());
+        Unpacked::of(&archive.into_inner().unwrap())
+    };
+    let own = architecture();
+    for (platforms, expected) in [
+        ([(own, Some("v2"), false), (own, None, true)], "1"),
+        ([(own, Some("v2"), true), (own, None, true)], "1"),
+        ([(own, Some("v2"), true), (own, None, false)], "0"),
+        ([("s390x", None, true), (own, Some("v3"), true)], "1"),
+    ] {
+        let unpacked = saved(&platforms);
+        assert_eq!(unpacked.text("a").as_deref(), Some(expected), "{platforms:?}: {:?}", unpacked.outcome);
+    }
+    assert!(saved(&[(own, None, false), ("s390x", None, true)]).refusal().contains("the image is for s390x"));
+}
+
+#[test]
+fn saved_image_with_an_empty_index_is_read_from_its_list() {
+    let mut archive = Builder::new(Vec::new());
+    add(&mut archive, "oci-layout", Regular, "", b"{}");
+    add(&mut archive, "index.json", Regular, "", br#"{"schemaVersion":2,"manifests":null}"#);
+    add(&mut archive, "manifest.json", Regular, "", br#"[{"Config":"c.json","Layers":["layer.tar"]}]"#);
+    add(&mut archive, "layer.tar", Regular, "", &tar(&[("a", Regular, "1")]));
+    add(&mut archive, "c.json", Regular, "", b"{}");
+    let unpacked = Unpacked::of(&archive.into_inner().unwrap());
+    assert_eq!(unpacked.text("a").as_deref(), Some("1"), "{:?}", unpacked.outcome);
 }
 
 #[test]

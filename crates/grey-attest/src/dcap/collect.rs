@@ -40,6 +40,8 @@ impl Default for DcapSources {
 pub enum CollectError {
     #[error("{path} cannot be {action}: {source}")]
     Device { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("only root may create {path}, so run the node as root to get a quote of TDX")]
+    NeedsRoot { path: PathBuf },
     #[error("{path} has more than {limit} bytes")]
     TooLarge { path: PathBuf, limit: usize },
     #[error("{path} did not return a quote of kind {kind}")]
@@ -83,6 +85,9 @@ fn tdx_quote(entry: &Path, report_data: &[u8; 64]) -> Result<Option<Vec<u8>>, Co
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
         Err(error) if error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(NO_PROVIDER) => {
             return Ok(None);
+        }
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            return Err(CollectError::NeedsRoot { path: entry.into() });
         }
         Err(source) => return Err(CollectError::Device { action: "created", path: entry.into(), source }),
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// The reason why this machine's security module gives no evidence.
 #[derive(Debug, thiserror::Error)]
 pub enum TpmError {
-    #[error("the security module {path} cannot be opened for reading and writing: {source}", path = .path.display())]
+    #[error("the security module {path} cannot be opened for reading and writing: {source}{}", access_hint(.source), path = .path.display())]
     Open { path: PathBuf, source: io::Error },
     #[error(
         "{path} is no security module: expected a character device such as /dev/tpmrm0, or a socket of swtpm",
@@ -37,4 +37,13 @@ pub enum TpmError {
     NoBank,
     #[error("the registers changed {attempts} times while they were read")]
     Unstable { attempts: u32 },
+}
+
+fn access_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            "; add Grey's user to the group `tss`, as `SupplementaryGroups=tss` does in a unit"
+        }
+        _ => "",
+    }
 }

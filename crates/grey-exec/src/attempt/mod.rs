@@ -17,9 +17,11 @@ use std::time::Duration;
 use grey_agent::{Captured, CapturedFile, Executed, Execution, StopReason};
 use grey_core::limits::MESSAGE_BYTES;
 use grey_core::{AttemptId, AttemptResult, Outcome, SandboxLevel, Usage, UsageSource, amount};
+use limits::{Capped, Limits};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
+use shortage::{OUTPUT_FILLS_DISK, Shortages, is_shortage};
 
 use crate::directory::{AttemptDirectory, STDERR, STDOUT, WorkDirectory};
 use crate::inputs::{Inputs, NotPlaced, Placement};
@@ -40,8 +42,6 @@ use crate::shim_client::mailbox::{Ending, Mailbox};
 use crate::shim_client::pending_control::{NotAsked, PendingControl};
 use crate::shim_client::{SHIM_TIMEOUT, ShimClient};
 use crate::usage::sampler::{Peaks, Sampler, Sampling, Source};
-use limits::{Capped, Limits};
-use shortage::{Shortages, is_shortage};
 
 /// Bytes moved from a stream at once: a pipe's usual capacity.
 const READ_BYTES: usize = 64 * 1024;
@@ -561,6 +561,7 @@ impl<'a> Running<'a> {
                             "the task changed the directory above its working directory, which stores its output: {error}"
                         ),
                     ),
+                    _ if is_shortage(&error) => (Outcome::OutputLimit, OUTPUT_FILLS_DISK.to_owned()),
                     _ => (Outcome::Infrastructure, format!("the output cannot be stored: {error}")),
                 };
                 self.halt(Halted::OutputLost, outcome, message);

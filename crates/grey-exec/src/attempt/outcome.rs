@@ -85,7 +85,10 @@ impl Running<'_> {
         let seen = (&self.execution.surroundings.trees[..], self.level < SandboxLevel::Full);
         let message = start_fault::explain(&self.directory.path.join(WORK), seen, program, why, error);
         match why {
-            NotStarted::NotFound => (Outcome::CommandNotFound, message),
+            NotStarted::NotFound => {
+                let hint = start_fault::entrypoint_hint(&self.execution.surroundings.replaced_entrypoint);
+                (Outcome::CommandNotFound, message + &hint)
+            }
             NotStarted::NotExecutable | NotStarted::NoInterpreter => (Outcome::CommandNotExecutable, message),
         }
     }

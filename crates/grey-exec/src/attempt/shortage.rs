@@ -9,6 +9,9 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::protocol::plan::Stage;
 
+/// The message for output that no waiting can store. A retry would only repeat the task's work.
+pub const OUTPUT_FILLS_DISK: &str = "the task printed more than half of its worker's disk, and storing that takes twice \
+    its size; write it to an output file, or request more `disk`";
 /// The log interval of a lasting shortage.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest wait before a start is retried, and the first.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use grey_agent::ShownTree;
+use grey_agent::{ShownTree, Surroundings};
 use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
@@ -106,6 +106,19 @@ pub(crate) fn explain(
         },
     };
     format!("the program `{name}` cannot be executed: {cause}")
+}
+
+/// The remedy for a missing program in an image whose entry point did not run. It is empty without one.
+pub(crate) fn entrypoint_hint(entrypoint: &[String]) -> String {
+    if entrypoint.is_empty() {
+        return String::new();
+    }
+    let words = entrypoint.join(" ");
+    let shown = words.get(..words.floor_char_boundary(NAME_BYTES)).unwrap_or_default();
+    let word = Surroundings::ENTRYPOINT_WORD;
+    format!(
+        "; the command replaces the image's entry point `{shown}`, so begin it with `{word}` to run it as Docker does"
+    )
 }
 
 /// Whether the task's own paths have caused a failure of its guard. Such a failure happens on every worker, so it must

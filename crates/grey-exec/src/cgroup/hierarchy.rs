@@ -1,7 +1,7 @@
 //! The worker's group and those of its attempts as files of the system.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 
 use super::find::{Found, WORKER_GROUP};
+use super::ownership::{claim, make};
 use super::{Caps, Counters, Unenforceable};
 
 /// The length of a period in which a quota of processor time applies, in microseconds: the kernel's default.
@@ -29,6 +30,8 @@ pub(crate) struct Hierarchy {
     found: Found,
     /// The name of the worker's group.
     name: String,
+    /// The directories of that group, which stay while these files are open.
+    claims: Vec<File>,
     /// Open files by which version 2 resets the peak of a group. The kernel remembers it for each of them.
     peaks: Mutex<BTreeMap<u64, File>>,
     /// The weights of groups, to write only those that change.
@@ -54,13 +57,6 @@ fn value(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.trim().parse().ok())
 }
 
-fn make(path: &Path) -> io::Result<()> {
-    match DirBuilder::new().create(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        result => result,
-    }
-}
-
 fn refused(path: &Path, error: &io::Error) -> Unenforceable {
     Unenforceable { obstacle: LimitsObstacle::NotDelegated, detail: format!("{}: {error}", path.display()) }
 }
@@ -73,9 +69,9 @@ impl Hierarchy {
             found => found,
         };
         let (peaks, weights) = Default::default();
-        let hierarchy = Hierarchy { found, name: name.to_owned(), peaks, weights };
+        let mut hierarchy = Hierarchy { found, name: name.to_owned(), claims: Vec::new(), peaks, weights };
         for directory in hierarchy.directories() {
-            make(&directory).map_err(|error| refused(&directory, &error))?;
+            hierarchy.claims.push(claim(&directory).map_err(|error| refused(&directory, &error))?);
         }
         if let Found::Version2 { group } = &hierarchy.found {
             enable(&group.join(name)).map_err(|error| refused(&group.join(name), &error))?;
@@ -94,7 +90,7 @@ impl Hierarchy {
     }
 
     /// The directories of the worker's group, each once.
-    fn directories(&self) -> Vec<PathBuf> {
+    pub(crate) fn directories(&self) -> Vec<PathBuf> {
         let mut all = match &self.found {
             Found::Version1 { memory, processes, quota, accounting } => {
                 vec![memory, processes, quota, accounting]

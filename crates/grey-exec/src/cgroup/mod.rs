@@ -4,6 +4,7 @@
 mod find;
 pub(crate) mod handles;
 mod hierarchy;
+pub(crate) mod ownership;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,11 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use grey_core::LimitsObstacle;
-use grey_proof::Digest;
-
 use find::Found;
 pub(crate) use find::Mounted;
+use grey_core::LimitsObstacle;
+use grey_proof::Digest;
 use hierarchy::Hierarchy;
 pub(crate) use hierarchy::PROCESSES;
 
@@ -122,6 +122,11 @@ impl Groups {
     fn pool(&self) -> MutexGuard<'_, Pool> {
         // No code panics between two changes that belong together.
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The directories of the worker's group.
+    pub(crate) fn directories(&self) -> Vec<PathBuf> {
+        self.hierarchy.directories()
     }
 
     /// One sentence for `grey doctor`.
@@ -234,9 +239,13 @@ impl Groups {
         self.hierarchy.processes(group.number)
     }
 
-    /// Ends what is left in a group, and keeps the group for another attempt.
+    /// Keeps a group for another attempt, or removes it with the processes that are left in it. After a write to
+    /// `cgroup.kill`, some kernels kill each process that is cloned into the group.
     pub(crate) fn put_back(&self, group: Group) -> io::Result<()> {
-        self.end(group.number)?;
+        if !self.hierarchy.processes(group.number)?.is_empty() {
+            self.end(group.number)?;
+            return self.hierarchy.remove(group.number);
+        }
         let before = self.hierarchy.counters(group.number)?;
         self.keep(Group { before, ..group })
     }
@@ -271,7 +280,8 @@ impl Groups {
 }
 
 impl Drop for Groups {
-    /// Removes the spare groups, and the worker's group if no attempt goes on. The next worker removes what is left.
+    /// Removes the spare groups, and the worker's group if no attempt goes on. The next worker or the shim removes
+    /// what is left.
     fn drop(&mut self) {
         for spare in std::mem::take(&mut self.pool().spare) {
             let _ = self.hierarchy.remove(spare.number);

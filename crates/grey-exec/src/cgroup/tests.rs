@@ -98,6 +98,28 @@ fn version_2_group_gets_limits_and_its_usage_is_the_difference() {
 }
 
 #[test]
+fn group_whose_processes_were_killed_is_not_used_again() {
+    let tree = Tree::new();
+    let groups = tree.open().unwrap();
+    let path = tree.group(&groups, 1);
+    fill(&path);
+    fill(&tree.group(&groups, 2));
+    let group = groups.take(CAPS, 500).unwrap();
+    std::fs::write(path.join("cgroup.procs"), "4194305\n").unwrap();
+    std::thread::scope(|scope| {
+        // The kernel ends the processes. It would also remove the files with their directory.
+        scope.spawn(|| {
+            while std::fs::read(path.join("cgroup.kill")).unwrap().is_empty() {
+                std::thread::yield_now();
+            }
+            std::fs::write(path.join("cgroup.procs"), "").unwrap();
+        });
+        assert_eq!(groups.put_back(group).unwrap_err().kind(), io::ErrorKind::DirectoryNotEmpty);
+    });
+    assert_eq!(groups.take(CAPS, 500).unwrap().number, 2);
+}
+
+#[test]
 fn version_2_group_of_an_earlier_worker_does_not_report_the_peak_of_earlier_attempts() {
     let tree = Tree::new();
     let groups = tree.open().unwrap();

@@ -18,7 +18,7 @@ use crate::sandbox::control_groups::{self, GroupView};
 use crate::sandbox::network::gateway::Started;
 use crate::sandbox::network::namespace;
 use crate::sandbox::network::spec::Network;
-use crate::sandbox::private_root::{self, SHARED_MEMORY, TEMPORARY_FILES};
+use crate::sandbox::private_root::{self, LARGE_TEMPORARY_FILES, SHARED_MEMORY, TEMPORARY_FILES};
 use crate::sandbox::privileges::{self, NotGivenUp};
 use crate::sandbox::seccomp::Sockets;
 use crate::sandbox::spec::Confinement;
@@ -139,13 +139,13 @@ pub(crate) fn restrict(
     confinement: &Confinement,
     network: Option<&Network>,
 ) -> Result<(), NotGivenUp> {
-    let own = [directory, Path::new(SHARED_MEMORY), Path::new(TEMPORARY_FILES)];
+    let own = [SHARED_MEMORY, TEMPORARY_FILES, LARGE_TEMPORARY_FILES].map(Path::new);
     let shared = confinement
         .entries
         .iter()
         .filter(|entry| entry.is_writable_mount())
         .map(|entry| entry.path.as_path());
-    let writable: Vec<&Path> = own.into_iter().chain(shared).collect();
+    let writable: Vec<&Path> = own.into_iter().chain([directory]).chain(shared).collect();
     let sockets = match network {
         None | Some(Network::Internet(_)) => Sockets::Internet,
         Some(Network::Host) => Sockets::All,

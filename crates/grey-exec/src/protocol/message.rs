@@ -119,6 +119,9 @@ pub(crate) enum ToShim {
     /// Send sockets of an attempt's network over the socket that comes along. Only for a shim that lists
     /// [`SOCKETS_TAG`].
     Sockets(AttemptId),
+    /// Remove the worker's control groups when you exit without a worker. A file with their directories comes along,
+    /// each ended by a NUL byte. Only for a shim that lists [`GROUPS_TAG`].
+    Groups,
     /// Let an attempt outlive the lease, and store its output while no worker does, up to its output limit in bytes.
     /// Only for a shim that lists [`TOLERATE_TAG`].
     Tolerate(AttemptId, Tolerance, u64),
@@ -149,6 +152,8 @@ pub(crate) const GRACE_TAG: u8 = b'G';
 pub(crate) const EXEC_TAG: u8 = b'N';
 /// The tag of [`ToShim::Sockets`].
 pub(crate) const SOCKETS_TAG: u8 = b'C';
+/// The tag of [`ToShim::Groups`].
+pub(crate) const GROUPS_TAG: u8 = b'W';
 /// The tag of [`ToShim::Tolerate`].
 pub(crate) const TOLERATE_TAG: u8 = b'O';
 /// Not a message: a shim that lists this tag has guards that enforce the limits behind a plan.
@@ -184,6 +189,7 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     PREPARED_TAG,
     TOLERATE_TAG,
     SOCKETS_TAG,
+    GROUPS_TAG,
     LAYERS_TAG,
 ];
 
@@ -277,6 +283,7 @@ impl ToShim {
             ToShim::Lease(until_ns) => Writer::new(b'L').u64(until_ns),
             ToShim::Ping => Writer::new(b'P'),
             ToShim::End => Writer::new(b'E'),
+            ToShim::Groups => Writer::new(GROUPS_TAG),
             ToShim::Exec(attempt) => Writer::new(EXEC_TAG).attempt(attempt),
             ToShim::Sockets(attempt) => Writer::new(SOCKETS_TAG).attempt(attempt),
             ToShim::Grace(attempt, grace_ms) => Writer::new(GRACE_TAG).attempt(attempt).u64(grace_ms),
@@ -304,6 +311,7 @@ impl ToShim {
             b'L' => ToShim::Lease(reader.u64()?),
             b'P' => ToShim::Ping,
             b'E' => ToShim::End,
+            GROUPS_TAG => ToShim::Groups,
             EXEC_TAG => ToShim::Exec(reader.attempt()?),
             SOCKETS_TAG => ToShim::Sockets(reader.attempt()?),
             GRACE_TAG => ToShim::Grace(reader.attempt()?, reader.u64()?),

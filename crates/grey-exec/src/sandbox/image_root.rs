@@ -54,6 +54,12 @@ impl ImageRoot {
         self.find(path, OFlags::PATH | OFlags::DIRECTORY).is_ok()
     }
 
+    pub(crate) fn has_empty_directory(&self, path: &Path) -> bool {
+        let entries = self.find(path, OFlags::RDONLY | OFlags::DIRECTORY).and_then(rustix::fs::Dir::new);
+        // The first two are `.` and `..`.
+        entries.is_ok_and(|mut entries| entries.nth(2).is_none())
+    }
+
     /// The place of a path after the image's links to directories. Without this, a directory of the private root would
     /// hide a link such as `/lib`, with everything behind it.
     pub(crate) fn place(&self, path: &Path) -> io::Result<PathBuf> {

@@ -17,6 +17,7 @@ const EXECUTE: u64 = 1;
 const WRITE_FILE: u64 = 1 << 1;
 const READ_FILE: u64 = 1 << 2;
 const READ_DIRECTORY: u64 = 1 << 3;
+const TRUNCATE: u64 = 1 << 14;
 const CONTROL_DEVICE: u64 = 1 << 15;
 /// Abstract sockets and signals.
 const SCOPES: u64 = 0b11;
@@ -64,7 +65,8 @@ pub(crate) fn restrict(writable: &[&Path]) -> io::Result<()> {
     };
     allow(Path::new("/"), EXECUTE | READ_FILE | READ_DIRECTORY)?;
     allow(Path::new("/dev"), WRITE_FILE | CONTROL_DEVICE)?;
-    allow(Path::new("/proc"), WRITE_FILE)?;
+    // NVIDIA's driver names its threads by opening their `comm` with `O_TRUNC`, and gives up if that fails.
+    allow(Path::new("/proc"), WRITE_FILE | TRUNCATE)?;
     writable.iter().try_for_each(|path| allow(path, u64::MAX))?;
     system::landlock_restrict(&rules)
 }

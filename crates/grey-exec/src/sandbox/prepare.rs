@@ -25,15 +25,20 @@ const USERS: u32 = WORKER_SLOTS;
 const RANGES: u32 = (0x8000_0000 - FIRST_USER) / USERS;
 
 /// Settings that programs need. None is secret.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 15] = [
     "/etc/alternatives",
+    "/etc/crypto-policies",
     "/etc/fonts",
     "/etc/ld.so.cache",
     "/etc/localtime",
     "/etc/os-release",
     "/etc/pki/ca-trust/extracted",
+    "/etc/pki/java",
+    "/etc/pki/tls/cert.pem",
     "/etc/pki/tls/certs",
+    "/etc/pki/tls/openssl.cnf",
     "/etc/R",
+    "/etc/ssl/cert.pem",
     "/etc/ssl/certs",
     "/etc/ssl/openssl.cnf",
 ];

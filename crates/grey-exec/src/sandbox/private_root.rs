@@ -51,6 +51,7 @@ pub(crate) const MASKED: [&str; 5] = ["kallsyms", "cmdline", "modules", "sched_d
 /// Directories that every user may write to. Those in memory count for the task's memory.
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 pub(crate) const TEMPORARY_FILES: &str = "/tmp";
+pub(crate) const LARGE_TEMPORARY_FILES: &str = "/var/tmp";
 pub(crate) const DEVICE_FILES: &str = "/dev";
 pub(crate) const PROCESSES: &str = "/proc";
 pub(crate) const NOTHING: &str = "/dev/null";
@@ -91,6 +92,13 @@ pub(crate) fn enter(
         root.add_writable(Path::new(TEMPORARY_FILES))?;
     } else {
         root.show(&directory.join(TEMPORARY), Path::new(TEMPORARY_FILES), PLAIN)?;
+    }
+    // Programs of an image expect to write there. Files that the image or the task has at this place stay visible.
+    let large = Path::new(LARGE_TEMPORARY_FILES);
+    let mut places = confinement.entries.iter().map(|entry| entry.path.as_path()).chain([directory]);
+    let is_taken = places.any(|place| place.starts_with(large) || Some(place) == large.parent());
+    if !is_taken && root.image.as_ref().is_some_and(|image| image.has_empty_directory(large)) {
+        root.show(&directory.join(TEMPORARY), large, PLAIN)?;
     }
     root.show(directory, directory, PLAIN)?;
     root.become_root()

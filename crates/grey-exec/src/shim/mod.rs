@@ -11,16 +11,20 @@ mod worker;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use grey_core::AttemptId;
 use grey_core::limits::{DEFAULT_STOP_GRACE_MS, WORKER_SLOTS};
+use held_attempt::{Held, Told};
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, Signal};
+use worker::{Readiness, Worker};
 
+use crate::cgroup::ownership;
 use crate::guard::lease::{Lease, Slot, boot_timer, set_timer};
 use crate::guard::{self, Owner, Request};
 use crate::os::clock::{boot_ns, in_ns, monotonic_ns, timespec};
@@ -35,8 +39,6 @@ use crate::protocol::plan::{
     CONTROL_EXEC, CONTROL_KILL, CONTROL_SOCKETS, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
 };
 use crate::protocol::record;
-use held_attempt::{Held, Told};
-use worker::{Readiness, Worker};
 
 /// The exit status of a shim that fails. Its attempts end with it.
 const FAILED: i32 = 125;
@@ -65,6 +67,8 @@ struct Shim<'a> {
     thread: &'a SingleThread,
     owner: Owner,
     descriptors: Option<u64>,
+    /// The directories of the worker's control group.
+    groups: Vec<PathBuf>,
     /// The listening socket; `None` if the shim ends with its only worker.
     shim_socket: Option<OwnedFd>,
     worker: Option<Worker>,
@@ -116,6 +120,7 @@ impl<'a> Shim<'a> {
             thread,
             owner: Owner::of_this_process(),
             descriptors: task_descriptors(),
+            groups: Vec::new(),
             shim_socket: None,
             worker: None,
             events,
@@ -185,6 +190,10 @@ impl<'a> Shim<'a> {
             self.end_what_is_due();
             self.tell()?;
             if self.exit_ns().is_some_and(|at_ns| monotonic_ns() >= at_ns) {
+                // A worker that comes now starts another shim instead of waiting for this one.
+                let groups = std::mem::take(&mut self.groups);
+                drop(self);
+                groups.iter().for_each(|group| ownership::remove_abandoned(group));
                 return Ok(());
             }
         }
@@ -377,6 +386,7 @@ impl<'a> Shim<'a> {
             }
             // The kernel drops descriptors beyond this process's limit.
             ToShim::Exec(_) | ToShim::Sockets(_) => {}
+            ToShim::Groups => self.groups = descriptors.into_iter().flat_map(ownership::read_list).collect(),
             ToShim::Release(attempt) => self.release(attempt),
             ToShim::Lease(until_ns) => {
                 set_timer(&self.timer, until_ns)?;

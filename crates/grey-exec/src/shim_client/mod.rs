@@ -15,12 +15,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use connection::{Connection, Found, Outgoing};
 use grey_core::{AttemptId, Tolerance};
+use mailbox::Mailbox;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
+use crate::cgroup::ownership;
 use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
@@ -30,8 +33,6 @@ use crate::protocol::message::{
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
-use connection::{Connection, Found, Outgoing};
-use mailbox::Mailbox;
 
 /// The timeout for a shim's answer.
 pub(crate) const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +47,8 @@ pub(crate) struct ShimClient {
     starting: Mutex<()>,
     /// The soft descriptor limit of tasks, if it is not this process's limit.
     descriptors: Option<u64>,
+    /// The directories of the worker's control group, which the shim removes if it outlives the worker.
+    groups: Vec<PathBuf>,
     /// The end of the lease in nanoseconds of the boot clock; 0 without a lease.
     lease_ns: Arc<AtomicU64>,
     /// Tags of the additional messages that the current shim accepts. A shim of an earlier worker may have an older
@@ -76,11 +79,12 @@ impl ShimClient {
         path: PathBuf,
         shim_socket: Option<PathBuf>,
         descriptors: Option<u64>,
+        groups: Vec<PathBuf>,
     ) -> io::Result<(ShimClient, Vec<Found>)> {
         let (current, starting) = (Mutex::default(), Mutex::default());
         let (lease_ns, added_tags) = (Arc::default(), Mutex::new(ADDED_TAGS.to_vec()));
         let shim_client =
-            ShimClient { path, shim_socket, current, starting, descriptors, lease_ns, added_tags };
+            ShimClient { path, shim_socket, current, starting, descriptors, groups, lease_ns, added_tags };
         let found = match shim_client.shim_socket.as_deref().map(find).transpose()?.flatten() {
             Some((reached, Greeting { found, added_tags, .. })) => {
                 shim_client.added_tags().retain(|tag| added_tags.contains(tag));
@@ -212,6 +216,10 @@ impl ShimClient {
         let child = reached.child.map(|child| (child, is_listening));
         let lease_ns = self.lease_ns.clone();
         let connection = Connection::new(reached.socket, reached.process, child, lease_ns, &[])?;
+        // Without this message, the groups only stay until the next worker starts.
+        if let Ok(listed) = record::of_bytes(&ownership::listed(&self.groups)) {
+            connection.pass(Outgoing { message: ToShim::Groups, descriptors: vec![listed] });
+        }
         let mut current = self.current();
         // `hold_until` needs the same lock, so the new shim misses no change of the lease.
         let lease_ns = self.lease_ns.load(Ordering::SeqCst);

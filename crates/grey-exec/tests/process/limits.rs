@@ -25,6 +25,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("limits_group_is_reused_without_earlier_usage", group_is_reused_without_earlier_usage),
     ("limits_groups_are_removed_with_their_executor", groups_are_removed_with_their_executor),
     ("limits_adopted_attempt_stays_in_its_group", adopted_attempt_stays_in_its_group),
+    ("limits_shim_removes_the_groups_of_a_killed_worker", shim_removes_the_groups_of_a_killed_worker),
     ("limits_next_worker_sweeps_groups_without_attempts", next_worker_sweeps_groups_without_attempts),
     ("limits_cost_of_short_attempts", cost_of_short_attempts),
 ];
@@ -300,6 +301,17 @@ fn adopted_attempt_stays_in_its_group() {
     std::fs::write(root.path().join("go"), "").unwrap();
     assert_out_of_memory(&next.expect_finished());
     next.ends();
+    wait_until("the groups are removed", || groups_named(&name).is_empty());
+}
+
+fn shim_removes_the_groups_of_a_killed_worker() {
+    if rig().is_none() {
+        return;
+    }
+    let root = tempfile::tempdir().unwrap();
+    let (_left, _, name) = left(root.path(), "true");
+    assert!(!groups_named(&name).is_empty());
+    std::fs::write(root.path().join("go"), "").unwrap();
     wait_until("the groups are removed", || groups_named(&name).is_empty());
 }
 

@@ -90,7 +90,7 @@ fn answer(
             }
             let collateral = read_collateral(&sources).map_err(|error| error.to_string())?;
             let quote = collect_dcap(&sources, binding).map_err(|error| error.to_string())?;
-            let quote = quote.ok_or("`attestation.dcap_collateral` is set, but Grey runs neither in an SGX enclave nor in a TDX trust domain")?;
+            let quote = quote.ok_or("`attestation.dcap_collateral` is set, but this machine offers no quote; run Grey in a TDX trust domain, or remove the setting")?;
             Ok(PlatformEvidence::Dcap(DcapEvidence { quote, collateral }))
         }
         _ => Err("the server asks for evidence that this node did not offer".to_owned()),

@@ -9,13 +9,19 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use grey_agent::{ShownDevice, ShownFile};
+use grey_agent::{Execution, ShownDevice, ShownFile};
 use serde::Deserialize;
 
 use crate::error::GatherError;
 
 /// The directories that vendors write to. A later one takes precedence.
 const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+/// The node of AMD's compute driver, and the directory in which ROCm finds its cards. CDI files name only the node.
+const KFD_NODE: &str = "/dev/kfd";
+const KFD_TOPOLOGY: &str = "/sys/devices/virtual/kfd";
+/// The variable by which CUDA programs know their devices.
+pub(crate) const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
+const LIBRARIES_VARIABLE: &str = "LD_LIBRARY_PATH";
 /// The largest file, in bytes, and the most files of a directory.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FILES: usize = 256;
@@ -78,6 +84,15 @@ pub(crate) struct Declared {
     pub(crate) files: Vec<ShownFile>,
     /// The numbers of its graphics cards, as Grey writes them, and how many they are.
     pub(crate) gpus: Option<(String, usize)>,
+}
+
+impl Declared {
+    /// The directories of the drivers' libraries, each once. A hook would make them known to the loader of an image.
+    pub(crate) fn library_directories(&self) -> BTreeSet<&str> {
+        let is_library = |name: &str| name.ends_with(".so") || name.contains(".so.");
+        let places = self.files.iter().filter_map(|file| file.place.to_str()?.rsplit_once('/'));
+        places.filter(|(_, name)| is_library(name)).map(|(directory, _)| directory).collect()
+    }
 }
 
 fn read(path: &Path) -> Result<Specification, String> {
@@ -168,9 +183,51 @@ fn apply(edits: &[&Edits], declared: &mut Declared) {
         let variables = edits.env.iter().filter_map(|text| text.split_once('='));
         environment.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
+    if devices.contains_key(Path::new(KFD_NODE)) {
+        files.insert(KFD_TOPOLOGY.into(), KFD_TOPOLOGY.into());
+    }
     declared.devices = devices.into_iter().map(|(place, source)| ShownDevice { source, place }).collect();
     declared.files = files.into_iter().map(|(place, source)| ShownFile { source, place }).collect();
     declared.environment = environment.into_iter().collect();
+}
+
+/// Adds device nodes, driver files and variables of an attempt's devices, as files of this machine declare them.
+pub(crate) async fn add_devices(
+    directories: &Arc<[PathBuf]>,
+    execution: &mut Execution,
+    devices: Vec<(String, Vec<u32>)>,
+) -> Result<(), GatherError> {
+    if devices.is_empty() {
+        return Ok(());
+    }
+    let directories = directories.clone();
+    let found = tokio::task::spawn_blocking(move || find(&directories, &devices)).await;
+    let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
+    let has_image = execution.surroundings.trees.iter().any(|tree| tree.place == Path::new("/"));
+    let libraries = Vec::from_iter(found.library_directories()).join(":");
+    (execution.surroundings.devices, execution.surroundings.files) = (found.devices, found.files);
+    let environment = &mut Arc::make_mut(&mut execution.spec).environment;
+    for (name, value) in found.environment {
+        if environment.iter().all(|(own, _)| *own != name) {
+            environment.push((name, value));
+        }
+    }
+    // The loader of an image may search other directories than the worker's.
+    if has_image && !libraries.is_empty() {
+        match environment.iter_mut().find(|(name, _)| name == LIBRARIES_VARIABLE) {
+            Some((_, own)) if own.is_empty() => *own = libraries,
+            Some((_, own)) => *own = format!("{own}:{libraries}"),
+            None => environment.push((LIBRARIES_VARIABLE.to_owned(), libraries)),
+        }
+    }
+    // The driver counts only the devices whose nodes the task has.
+    if let Some((numbers, count)) = found.gpus
+        && let Some((_, value)) =
+            environment.iter_mut().find(|(name, own)| name == CUDA_VARIABLE && *own == numbers)
+    {
+        *value = (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -213,6 +270,16 @@ devices:
         assert_eq!(declared.files[0].source, Path::new("/lib/driver.so.1"));
         assert_eq!(declared.environment, [("DRIVER".to_owned(), "1".to_owned())]);
         assert_eq!(declared.gpus, Some(("0".to_owned(), 1)));
+    }
+
+    #[test]
+    fn attempt_with_an_amd_card_sees_the_topology_of_its_driver() {
+        let amd = GPUS.replace("/dev/control", KFD_NODE);
+        let sees = |text: &str| {
+            let declared = found(&[("a.yaml", text)], &[("gpu", &[0])]).unwrap();
+            declared.files.iter().any(|file| file.place == Path::new(KFD_TOPOLOGY))
+        };
+        assert_eq!((sees(&amd), sees(GPUS)), (true, false));
     }
 
     #[test]

@@ -123,7 +123,7 @@ fn lost(result: &AttemptResult, message: &str) -> AttemptResult {
 }
 
 /// Stores large contents in blobs, durably. If that fails, the outcome is an infrastructure error, unless the task has
-/// changed the files: that must not count against the worker.
+/// changed the files or printed more than the disk can store: that must not count against the worker.
 async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -> AttemptResult {
     let (outcome, sandbox, usage_source) = (executed.outcome, executed.sandbox, executed.usage_source);
     let message = executed.message.clone();
@@ -135,6 +135,8 @@ async fn store(hold: &mut Hold, executed: Executed, is_cancelled: &AtomicBool) -
             let is_changed = matches!(error, BlobError::Unavailable { .. } | BlobError::Mismatch { .. });
             let (outcome, mut message) = if is_changed && outcome != Outcome::Infrastructure {
                 (Outcome::OutputRefused, format!("the stored output was changed: {error}"))
+            } else if matches!(error, BlobError::Full { .. }) && !is_cancelled.load(Ordering::Relaxed) {
+                (Outcome::OutputLimit, grey_exec::OUTPUT_FILLS_DISK.to_owned())
             } else {
                 tracing::error!(%error, "storing an attempt's outputs failed");
                 (Outcome::Infrastructure, format!("its outputs could not be stored: {error}"))
@@ -173,7 +175,7 @@ async fn store_contents(
 }
 
 /// Waits for disk space, longer each time. Returns the error if it has another cause, or if the disk can never hold the
-/// blob beside the file that it is copied from.
+/// blob beside the file that it is copied from. `file` is that file.
 async fn wait_for_room(
     error: BlobError,
     file: Option<(&Path, u64)>,
@@ -237,7 +239,9 @@ async fn store_one(
                 Part::Stream => hold.put_file(&path, &digest, size_bytes).await,
                 Part::File { .. } => hold.link_file(&path, &digest, size_bytes).await,
             } {
-                wait_for_room(error, Some((&path, size_bytes)), &mut room, is_cancelled).await?;
+                // An output file becomes its blob, so only a stream needs its size a second time.
+                let copied = matches!(part, Part::Stream).then_some((path.as_path(), size_bytes));
+                wait_for_room(error, copied, &mut room, is_cancelled).await?;
             }
             Ok(Content::Blob(BlobReference { digest, size_bytes }))
         }

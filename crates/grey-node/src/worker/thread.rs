@@ -22,7 +22,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::Instrument;
 
-use super::cdi::{self, GPU};
+use super::cdi::{self, CUDA_VARIABLE, GPU};
 use super::contact::Contact;
 use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
@@ -506,9 +506,6 @@ impl Worker {
     }
 }
 
-/// The variable by which CUDA programs know their devices.
-const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
-
 /// The entries at these positions of the worker's own [`CUDA_VARIABLE`], if it has one. Other cards belong to other users
 /// of the machine.
 fn cards_of_worker(numbers: &[u32]) -> Option<String> {
@@ -607,39 +604,10 @@ async fn prepare(
     let mounts = execution.spec.options.mounts.as_ref();
     execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;
     inputs.trees.show(inputs, execution).await?;
-    add_devices(&inputs.cdi_directories, execution, devices).await?;
+    cdi::add_devices(&inputs.cdi_directories, execution, devices).await?;
     // The last step, so that values are in memory for as short as possible.
     if execution.spec.options.secrets.is_some() {
         execution.secrets = inputs.secrets(execution.attempt).await?;
-    }
-    Ok(())
-}
-
-/// Adds device nodes, driver files and variables of an attempt's devices, as files of this machine declare them.
-async fn add_devices(
-    directories: &Arc<[PathBuf]>,
-    execution: &mut Execution,
-    devices: Vec<(String, Vec<u32>)>,
-) -> Result<(), GatherError> {
-    if devices.is_empty() {
-        return Ok(());
-    }
-    let directories = directories.clone();
-    let found = tokio::task::spawn_blocking(move || cdi::find(&directories, &devices)).await;
-    let found = found.map_err(|error| GatherError::Failed(error.to_string()))??;
-    (execution.surroundings.devices, execution.surroundings.files) = (found.devices, found.files);
-    let environment = &mut Arc::make_mut(&mut execution.spec).environment;
-    for (name, value) in found.environment {
-        if environment.iter().all(|(own, _)| *own != name) {
-            environment.push((name, value));
-        }
-    }
-    // The driver counts only the devices whose nodes the task has.
-    if let Some((numbers, count)) = found.gpus
-        && let Some((_, value)) =
-            environment.iter_mut().find(|(name, own)| name == CUDA_VARIABLE && *own == numbers)
-    {
-        *value = (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use grey_agent::{Execution, ShownTree};
+use grey_agent::{Execution, ShownTree, Surroundings};
 use grey_core::{BlobReference, TaskSpec, TaskTree};
 use grey_proof::{Digest, DigestBuilder};
 use grey_tree::{ImageSettings, Tree, TreeCache, TreeError};
@@ -29,13 +29,19 @@ struct Wanted {
     layers: Vec<BlobReference>,
 }
 
+fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
+    spec.command.first().is_some_and(|word| word == Surroundings::ENTRYPOINT_WORD)
+}
+
 fn wanted(spec: &TaskSpec) -> Vec<Wanted> {
     let one = |tree: &TaskTree| {
         let layers = spec.options.image_layers.clone().filter(|_| tree.place == IMAGE).unwrap_or_default();
         // A tenant that has only the manifest of an image must not get the layers that another one has brought.
         let mut hash = DigestBuilder::domain("grey/image/v1");
         [tree.blob].iter().chain(&layers).for_each(|blob| hash.field(&blob.digest.0));
-        let key = if layers.is_empty() { tree.blob.digest } else { hash.finish() };
+        // Trees that earlier versions have unpacked are named by their archive, and do not record an entry point.
+        let is_plain = layers.is_empty() && !(tree.place == IMAGE && asks_for_entrypoint(spec));
+        let key = if is_plain { tree.blob.digest } else { hash.finish() };
         Wanted { key, place: tree.place.clone(), archive: tree.blob, layers }
     };
     spec.options.trees.iter().flatten().map(one).collect()
@@ -178,11 +184,16 @@ fn complete(execution: &mut Execution, image: Option<&ImageSettings>) -> Result<
         spec.environment.extend(further);
         if spec.command.is_empty() {
             spec.command.clone_from(&image.command);
+        } else if !asks_for_entrypoint(spec) {
+            execution.surroundings.replaced_entrypoint.clone_from(&image.entrypoint);
         }
         // A task with files expects them where it starts.
         if spec.inputs.is_empty() && spec.options.directories.is_none() {
             execution.surroundings.start = image.directory.as_ref().map(PathBuf::from);
         }
+    }
+    if asks_for_entrypoint(spec) {
+        spec.command.splice(..1, image.map(|image| image.entrypoint.clone()).unwrap_or_default());
     }
     if spec.command.first().is_none_or(String::is_empty) {
         return Err(GatherError::Refused(
