@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use grey_taskfile::inputs::Location;
-use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum};
 use object_store::path::Path;
 use object_store::{
     ClientOptions, Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig,
@@ -45,6 +45,13 @@ pub struct Upload {
 
 fn parsed(location: &Location) -> Result<Path, CliError> {
     Path::parse(&location.key).map_err(|error| CliError::usage(format!("{location}: {error}")))
+}
+
+/// A bucket of AWS with Object Lock refuses uploads without a checksum. Not every other server knows this kind.
+fn with_checksums(builder: AmazonS3Builder) -> AmazonS3Builder {
+    let endpoint = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
+    let is_aws = endpoint.is_none_or(|endpoint| endpoint.trim_end_matches('/').ends_with(".amazonaws.com"));
+    if is_aws { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
 }
 
 /// The text of an XML element in a server's answer.
@@ -97,7 +104,8 @@ fn refused(location: &Location, action: &str, error: &Error) -> CliError {
 impl Bucket {
     /// The bucket of a location, with the settings of the environment. Sends nothing.
     pub fn open(location: &Location) -> Result<Bucket, CliError> {
-        let store = Bucket::access(location)?.build().map_err(|error| refused(location, "use", &error))?;
+        let store = with_checksums(Bucket::access(location)?).build();
+        let store = store.map_err(|error| refused(location, "use", &error))?;
         Ok(Bucket { store: Arc::new(store) })
     }
 
@@ -251,5 +259,19 @@ impl Upload {
         let Err(error) = self.parts.finish().await else { return Ok(()) };
         self.parts.abandon().await;
         Err(refused(&self.location, "write", &error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uploads_to_aws_have_a_checksum() {
+        let has_one =
+            |builder| with_checksums(builder).get_config_value(&AmazonS3ConfigKey::Checksum).is_some();
+        let at = |endpoint: &str| AmazonS3Builder::new().with_endpoint(endpoint);
+        assert!(has_one(AmazonS3Builder::new()) && has_one(at("https://s3.eu-west-1.amazonaws.com")));
+        assert!(!has_one(at("https://s3.example")));
     }
 }

@@ -27,48 +27,72 @@ pub struct Settings {
 /// The keys of a profile.
 type Profile = BTreeMap<String, String>;
 
-/// The section of a profile file; `None` if the text has none of the names.
+/// The section of a profile file; `None` if the text has none of the names. Indented keys below a key without a value,
+/// such as `s3 =`, have names such as `s3.endpoint_url`.
 fn section(text: &str, names: &[String]) -> Option<Profile> {
     let mut found: Option<Profile> = None;
     let mut is_inside = false;
-    for line in text.lines().map(str::trim) {
+    let mut above: Option<(String, usize)> = None;
+    for line in text.trim_start_matches('\u{feff}').lines() {
+        let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
         if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
-            is_inside = names.iter().any(|wanted| wanted == name.trim());
+            (is_inside, above) = (names.iter().any(|wanted| wanted == name.trim()), None);
             if is_inside {
                 found.get_or_insert_default();
             }
-        } else if let (true, Some((key, value))) = (is_inside, line.split_once('=')) {
-            let section = found.get_or_insert_default();
-            section.entry(key.trim().to_ascii_lowercase()).or_insert_with(|| value.trim().to_owned());
+        } else if let (true, Some((key, value))) =
+            (is_inside && !line.starts_with(['#', ';']), line.split_once('='))
+        {
+            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim());
+            let key = match above.as_ref().filter(|(_, outer_indent)| indent > *outer_indent) {
+                Some((outer, _)) => format!("{outer}.{key}"),
+                None => {
+                    above = value.is_empty().then(|| (key.clone(), indent));
+                    key
+                }
+            };
+            found.get_or_insert_default().entry(key).or_insert_with(|| value.to_owned());
         }
     }
     found
 }
 
-/// The profile from both files. A missing file has none.
+/// The profile from both files, with the keys of the section `services` that it names. A missing file has none.
 fn profile(variable: &impl Fn(&str) -> Option<String>) -> Result<Profile, CliError> {
-    let named = variable("AWS_PROFILE");
-    let name = named.clone().unwrap_or_else(|| "default".to_owned());
     let place = |set: &str, usual: &str| {
         variable(set).map(PathBuf::from).or_else(|| home().map(|home| home.join(".aws").join(usual)))
     };
-    let mut profile: Option<Profile> = None;
+    let mut texts = Vec::new();
     for path in [place("AWS_SHARED_CREDENTIALS_FILE", "credentials"), place("AWS_CONFIG_FILE", "config")] {
         let Some(path) = path.filter(|path| path.exists()) else { continue };
-        let text = String::from_utf8_lossy(&read_bounded(&path, MAX_FILE_BYTES)?).into_owned();
-        if let Some(found) = section(&text, &[name.clone(), format!("profile {name}")]) {
-            found.into_iter().for_each(|(key, value)| {
-                profile.get_or_insert_default().entry(key).or_insert(value);
-            });
+        texts.push(String::from_utf8_lossy(&read_bounded(&path, MAX_FILE_BYTES)?).into_owned());
+    }
+    // The keys of the first file count.
+    let merged = |names: &[String]| {
+        let found = texts.iter().filter_map(|text| section(text, names));
+        found.reduce(|first, second| second.into_iter().chain(first).collect())
+    };
+    let named = variable("AWS_PROFILE");
+    let name = named.as_deref().unwrap_or("default");
+    let mut profile = match merged(&[name.to_owned(), format!("profile {name}")]) {
+        Some(profile) => profile,
+        None if named.is_none() => Profile::new(),
+        None => {
+            return Err(CliError::usage(format!(
+                "AWS_PROFILE names the profile `{name}`, which ~/.aws/credentials and ~/.aws/config do not have"
+            )));
         }
+    };
+    if let Some(services) = profile.get("services") {
+        // Without its address, requests would go to AWS instead of the user's server.
+        let found = merged(&[format!("services {services}")]).ok_or_else(|| {
+            CliError::usage(format!(
+                "the profile `{name}` names [services {services}], which ~/.aws/config does not have"
+            ))
+        })?;
+        profile.extend(found);
     }
-    match (profile, named) {
-        (Some(profile), _) => Ok(profile),
-        (None, None) => Ok(Profile::new()),
-        (None, Some(name)) => Err(CliError::usage(format!(
-            "AWS_PROFILE names the profile `{name}`, which ~/.aws/credentials and ~/.aws/config do not have"
-        ))),
-    }
+    Ok(profile)
 }
 
 /// Whether a variable is switched on.
@@ -110,11 +134,11 @@ impl Settings {
                 (Some(key_id), Some(secret_key)) => {
                     Some(AwsCredential { key_id, secret_key, token: kept("aws_session_token") })
                 }
-                _ => return Err(without_credentials()),
+                _ => return Err(without_credentials(&profile)),
             },
         };
         let endpoint = set("AWS_ENDPOINT_URL_S3").or_else(|| set("AWS_ENDPOINT_URL"));
-        let endpoint = endpoint.or_else(|| kept("endpoint_url"));
+        let endpoint = endpoint.or_else(|| kept("s3.endpoint_url")).or_else(|| kept("endpoint_url"));
         if let Some(address) = endpoint.as_deref().filter(|address| !address.starts_with("https://")) {
             if !address.starts_with("http://") {
                 let message = format!("the address of the object storage, `{address}`, is no URL");
@@ -160,7 +184,14 @@ impl Settings {
     }
 }
 
-fn without_credentials() -> CliError {
+fn without_credentials(profile: &Profile) -> CliError {
+    let indirect = ["sso_session", "sso_start_url", "role_arn", "credential_process", "login_session"];
+    if let Some(key) = indirect.iter().find(|key| profile.contains_key(**key)) {
+        return CliError::usage(format!(
+            "the profile gets its keys by `{key}`, which only the tools of AWS follow"
+        ))
+        .hint("put them into variables: eval \"$(aws configure export-credentials --format env)\"");
+    }
     CliError::usage("there are no credentials for object storage").hint(
         "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE for a profile of ~/.aws/credentials; \
          AWS_SKIP_SIGNATURE=true reads public objects",
@@ -218,6 +249,20 @@ mod tests {
         assert_eq!(read(&[KEYS[0], KEYS[1], ("AWS_REGION", "r")]), expected("a", "b", "r"));
         let error = settings(directory.path(), &[("AWS_PROFILE", "absent")]).err().unwrap();
         assert!(error.message.contains("`absent`"), "{}", error.message);
+    }
+
+    #[test]
+    fn profile_leads_to_the_address_of_its_services_and_names_keys_that_it_cannot_give() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = "[profile own]\nservices = lab\nendpoint_url = https://all.example\n\
+                      [services lab]\nsqs =\n  endpoint_url = https://sqs.example\ns3 =\n  endpoint_url = https://s3.example\n\
+                      [profile lost]\nservices = absent\n[profile sso]\nsso_session = corp\n";
+        std::fs::write(directory.path().join("config"), config).unwrap();
+        let read = |name: &str| settings(directory.path(), &[("AWS_PROFILE", name), KEYS[0], KEYS[1]]);
+        assert_eq!(read("own").ok().unwrap().endpoint.as_deref(), Some("https://s3.example"));
+        assert!(read("lost").err().unwrap().message.contains("[services absent]"));
+        let error = settings(directory.path(), &[("AWS_PROFILE", "sso")]).err().unwrap();
+        assert!(error.hint.unwrap().contains("aws configure export-credentials"));
     }
 
     #[test]
