@@ -26,9 +26,14 @@ fn shown(text: &str) -> String {
 fn zone_of(name: &str) -> Result<TimeZone, Problem> {
     let zones = TimeZoneDatabase::bundled();
     zones.get(name).map_err(|_| {
-        let known: Vec<String> = zones.available().map(|zone| zone.to_string()).collect();
+        // Names without a place, such as `EST` and `Etc/GMT+2`, differ by hours from those that are spelled alike.
+        let places = zones.available().map(|zone| zone.to_string());
+        let known: Vec<String> =
+            places.filter(|zone| zone.contains('/') && !zone.starts_with("Etc/")).collect();
+        let city = format!("/{}", shown(name).replace(' ', "_").to_lowercase());
+        let of_city = known.iter().map(String::as_str).find(|zone| zone.to_lowercase().ends_with(&city));
         let problem = refuse("zone", format!("`{}` is not a time zone", shown(name)));
-        match closest_match(&shown(name), known.iter().map(String::as_str)) {
+        match of_city.or_else(|| closest_match(&shown(name), known.iter().map(String::as_str))) {
             Some(near) => problem.hint(format!("did you mean `{near}`?")),
             None => problem.hint("use a name of the IANA database, such as Europe/Berlin or UTC"),
         }
@@ -64,6 +69,14 @@ impl Calendar {
     /// # Errors
     /// The refusal of the expression or the time zone.
     pub fn of(cron: &str, zone: &str) -> Result<Calendar, Problem> {
+        if let Some(rest) =
+            ["CRON_TZ=", "TZ="].iter().find_map(|prefix| cron.trim_start().strip_prefix(prefix))
+        {
+            let (zone, fields) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+            let (zone, fields) = (shown(zone), shown(fields.trim()));
+            return Err(refuse("cron", "the time zone is no part of the cron expression")
+                .hint(format!("write --cron '{fields}' --zone {zone}, or the key `zone` in a file")));
+        }
         let zone = zone_of(zone)?;
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build();
@@ -205,6 +218,29 @@ mod tests {
         let Err(problem) = Calendar::of("@daily", "Europe/Berlim") else { panic!("it is taken") };
         assert_eq!(problem.hint.as_deref(), Some("did you mean `Europe/Berlin`?"));
         assert_eq!(dues("0 3 * * *", "Asia/Kolkata", "2026-12-21T06:00", 1), ["2026-12-21 21:30"]);
+    }
+
+    #[test]
+    fn hint_for_a_zone_never_moves_the_time() {
+        let hint = |cron: &str, zone: &str| Calendar::of(cron, zone).err().unwrap().hint.unwrap();
+        for zone in ["PST", "UTC+2", "GMT+2", "CEST"] {
+            assert!(hint("@daily", zone).starts_with("use a name of the IANA database"), "{zone}");
+        }
+        assert_eq!(hint("@daily", "new york"), "did you mean `America/New_York`?");
+        assert!(
+            hint("CRON_TZ=Europe/Berlin 0 9 * * *", "UTC")
+                .contains("--cron '0 9 * * *' --zone Europe/Berlin")
+        );
+    }
+
+    #[test]
+    fn both_day_fields_must_match_after_a_plus() {
+        let days = |cron| dues(cron, "UTC", "2026-12-21T10:00", 2);
+        assert_eq!(days("0 9 */2 * 1"), ["2026-12-23 09:00", "2026-12-25 09:00"]);
+        assert_eq!(days("0 9 */2 * +1"), ["2027-01-11 09:00", "2027-01-25 09:00"]);
+        for first_sunday in ["0 9 1-7 * +*/7", "0 9 * * sun#1"] {
+            assert_eq!(days(first_sunday), ["2027-01-03 09:00", "2027-02-07 09:00"]);
+        }
     }
 
     #[test]

@@ -155,8 +155,8 @@ impl Contexts {
         }
         let text = text::decode(read_bounded(path, MAX_FILE_BYTES)?)
             .map_err(|error| CliError::usage(format!("{shown}: {error}")))?;
-        toml::from_str(&text).map_err(|error| {
-            CliError::usage(format!("{shown}: {}", error.to_string().trim_end()))
+        grey_taskfile::document::typed_toml(&text).map_err(|error| {
+            CliError::usage(format!("{shown}: {error}"))
                 .hint("correct the file, or remove it and create the contexts again with `grey context add`")
         })
     }

@@ -8,6 +8,7 @@ use grey_attest::{
     DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
 };
 use grey_request::text;
+use grey_taskfile::document::typed_toml;
 use grey_taskfile::inputs::read_bounded;
 use serde::Serialize;
 
@@ -85,10 +86,13 @@ fn needed(file: Option<&PathBuf>, option: &str, kind: &str) -> Result<Vec<u8>, C
 }
 
 fn read_policy(file: &Path) -> Result<TrustPolicy, CliError> {
-    TrustPolicy::parse_new(read_policy_text(file)?.as_bytes()).map_err(|error| CliError {
+    let text = read_policy_text(file)?;
+    let refused = |error: String| CliError {
         exit_status: ANSWER_IS_NO,
         ..CliError::failed(format!("{}: {error}", file.display()))
-    })
+    };
+    typed_toml::<TrustPolicy>(&text).map_err(|error| refused(error.to_string()))?;
+    TrustPolicy::parse_new(text.as_bytes()).map_err(|error| refused(error.to_string()))
 }
 
 /// Explains a policy, one fact a line.
@@ -107,7 +111,7 @@ fn explained(policy: &TrustPolicy) -> Vec<String> {
     }
     match &policy.sgx {
         Some(sgx) => facts.push(format!(
-            "an SGX enclave gives a hardware tier; allowed are {} measurement(s), and {} signer(s) from security \
+            "quotes of SGX enclaves are verified, though no worker can run in one; allowed are {} measurement(s), and {} signer(s) from security \
              version {} on",
             sgx.measurements.len(),
             sgx.signers.len(),
@@ -310,5 +314,22 @@ mod tests {
         }
         assert_eq!(plain_pem(utf16("-----BEGIN")), b"-----BEGIN");
         assert_eq!(plain_pem(vec![0x30, 0x82]), [0x30, 0x82]);
+    }
+
+    #[test]
+    fn policy_gets_the_diagnosis_of_task_files() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, told) in [
+            ("minimum_tier\u{a0}= 'software'", "no-break space"),
+            ("```toml\nminimum_tier = 'software'\n```", "Markdown fence"),
+            (
+                "[sgx]\nminimum_security_version = '1'",
+                "line 2: a whole number from 0 to 65535 is expected, not this text",
+            ),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let message = read_policy(file.path()).unwrap_err().message;
+            assert!(message.contains(told), "{message}");
+        }
     }
 }

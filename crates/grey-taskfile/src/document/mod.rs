@@ -9,5 +9,5 @@ pub(crate) mod syntax;
 pub mod typography;
 
 pub use section::Section;
-pub use settings::{Setting, SettingProblem, Settings, SettingsError};
+pub use settings::{Setting, SettingProblem, Settings, SettingsError, typed_toml};
 pub use syntax::Format;

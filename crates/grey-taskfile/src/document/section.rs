@@ -13,7 +13,7 @@ pub struct Section<'a> {
     path: Vec<Step>,
     /// `None` if the settings lack this table.
     table: Option<&'a Node<'a>>,
-    known: Vec<&'static str>,
+    known: Vec<&'a str>,
     problems: &'a RefCell<Problems<'a>>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Section<'a> {
     /// The value of a key, which becomes a known one.
     fn value<T>(
         &mut self,
-        name: &'static str,
+        name: &'a str,
         expected: &str,
         convert: impl FnOnce(&'a Node<'a>) -> Option<T>,
     ) -> Option<T> {
@@ -106,7 +106,7 @@ impl<'a> Section<'a> {
     }
 
     /// The items of a list with their steps; none if it is missing.
-    fn items(&mut self, name: &'static str, expected: &str) -> Vec<([Step; 2], &'a Node<'a>)> {
+    fn items(&mut self, name: &'a str, expected: &str) -> Vec<([Step; 2], &'a Node<'a>)> {
         let items = self.value(name, expected, |node| match &node.value {
             Value::List(items) => Some(items),
             _ => None,
@@ -120,13 +120,18 @@ impl<'a> Section<'a> {
         self.table.is_some()
     }
 
+    /// The names of the table's keys.
+    pub fn keys(&self) -> Vec<&'a str> {
+        self.entries().into_iter().map(|(key, _)| &*key.name).collect()
+    }
+
     /// Whether the table has a key, valid or not.
     pub fn has(&self, name: &str) -> bool {
         self.table.is_some_and(|table| table.get(&[name]).is_some())
     }
 
     /// A table inside this one, which may be missing.
-    pub fn section(&mut self, name: &'static str) -> Section<'a> {
+    pub fn section(&mut self, name: &'a str) -> Section<'a> {
         self.known.push(name);
         self.inner(&[name.into()], self.table.and_then(|table| table.get(&[name])), "a table")
     }
@@ -141,12 +146,12 @@ impl<'a> Section<'a> {
     }
 
     /// The tables of a list, such as `[[oidc.corp.rule]]`; none if it is missing.
-    pub fn list_of_tables(&mut self, name: &'static str) -> Vec<Section<'a>> {
+    pub fn list_of_tables(&mut self, name: &'a str) -> Vec<Section<'a>> {
         let items = self.items(name, "a list of tables").into_iter();
         items.map(|(steps, item)| self.inner(&steps, Some(item), "a table")).filter(Section::exists).collect()
     }
 
-    pub fn flag(&mut self, name: &'static str) -> Option<bool> {
+    pub fn flag(&mut self, name: &'a str) -> Option<bool> {
         self.value(name, "true or false", |node| match node.value {
             Value::Bare(text) => text.parse().ok(),
             _ => None,
@@ -154,11 +159,7 @@ impl<'a> Section<'a> {
     }
 
     /// A text that `parse` converts.
-    pub fn parsed<T>(
-        &mut self,
-        name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Option<T> {
+    pub fn parsed<T>(&mut self, name: &'a str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
         let text = self.value(name, "a text", text)?;
         parse(text).map_err(|problem| self.wrong(name, problem)).ok()
     }
@@ -166,7 +167,7 @@ impl<'a> Section<'a> {
     /// A required text that `parse` converts. The problem of a missing key shows `example`.
     pub fn required<T>(
         &mut self,
-        name: &'static str,
+        name: &'a str,
         example: &str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Option<T> {
@@ -177,11 +178,7 @@ impl<'a> Section<'a> {
     }
 
     /// A number, with or without quotes, that `parse` converts.
-    pub fn decimal<T>(
-        &mut self,
-        name: &'static str,
-        parse: impl FnOnce(&str) -> Result<T, String>,
-    ) -> Option<T> {
+    pub fn decimal<T>(&mut self, name: &'a str, parse: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
         let text = self.value(name, "a number", |node| {
             let number =
                 || integer(node).map(|whole| whole.to_string()).or_else(|| Some(float(node)?.to_string()));
@@ -191,7 +188,7 @@ impl<'a> Section<'a> {
     }
 
     /// A whole number that is not negative; `i64` bounds it above.
-    pub fn number(&mut self, name: &'static str) -> Option<u64> {
+    pub fn number(&mut self, name: &'a str) -> Option<u64> {
         let number = self.value(name, "a whole number", integer)?;
         u64::try_from(number)
             .map_err(|_| self.wrong(name, format!("it is {number}; it must not be negative")))
@@ -199,7 +196,7 @@ impl<'a> Section<'a> {
     }
 
     /// A ratio from 0 to 1, in parts per million.
-    pub fn ratio_per_million(&mut self, name: &'static str) -> Option<u32> {
+    pub fn ratio_per_million(&mut self, name: &'a str) -> Option<u32> {
         let ratio = self.value(name, "a number from 0 to 1", float)?;
         if !(0.0..=1.0).contains(&ratio) {
             self.wrong(name, "it must be a number from 0 to 1, such as 0.1 for 10 %");
@@ -209,7 +206,7 @@ impl<'a> Section<'a> {
     }
 
     /// A list of texts that `parse` converts; empty if it is missing.
-    pub fn list<T>(&mut self, name: &'static str, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
+    pub fn list<T>(&mut self, name: &'a str, parse: impl Fn(&str) -> Result<T, String>) -> Vec<T> {
         let items = self.items(name, "a list").into_iter();
         let parsed = items.filter_map(|(steps, item)| {
             parse(self.typed(&steps, item, "a text", text)?)
@@ -220,19 +217,48 @@ impl<'a> Section<'a> {
     }
 
     /// A table of the user's own keys with texts.
-    pub fn texts(&mut self, name: &'static str) -> BTreeMap<String, String> {
+    pub fn texts(&mut self, name: &'a str) -> BTreeMap<String, String> {
         self.map(name, "a text", |node| text(node).map(str::to_owned))
     }
 
+    /// The texts, whole numbers and truth values of this table and of those inside, as texts by their paths with dots.
+    /// The problem of any other value ends with `advice`.
+    pub fn dotted_values(&self, advice: &str) -> BTreeMap<String, String> {
+        let mut values = BTreeMap::new();
+        for (key, node) in self.entries() {
+            let name = key.name.to_string();
+            let found = match (&node.value, integer(node)) {
+                (_, Some(number)) => vec![(name, number.to_string())],
+                (Value::Text(text), _) => vec![(name, text.to_string())],
+                (Value::Bare(flag @ ("true" | "false")), _) => vec![(name, (*flag).to_owned())],
+                (Value::Table(entries), _) if !entries.is_empty() => {
+                    let inner =
+                        self.inner(&[(&*key.name).into()], Some(node), "a table").dotted_values(advice);
+                    inner.into_iter().map(|(below, value)| (format!("{name}.{below}"), value)).collect()
+                }
+                _ => {
+                    self.wrong(&name, format!("a text is expected, not {}{advice}", kind(node)));
+                    continue;
+                }
+            };
+            for (path, value) in found {
+                if values.insert(path.clone(), value).is_some() {
+                    self.wrong(&key.name, format!("`{}` has 2 values{advice}", shown(&path)));
+                }
+            }
+        }
+        values
+    }
+
     /// A table of the user's own keys with whole numbers above 0.
-    pub fn counts(&mut self, name: &'static str) -> BTreeMap<String, u32> {
+    pub fn counts(&mut self, name: &'a str) -> BTreeMap<String, u32> {
         let expected = format!("a whole number from 1 to {}", u32::MAX);
         self.map(name, &expected, |node| u32::try_from(integer(node)?).ok().filter(|count| *count > 0))
     }
 
     fn map<T>(
         &mut self,
-        name: &'static str,
+        name: &'a str,
         expected: &str,
         convert: fn(&Node) -> Option<T>,
     ) -> BTreeMap<String, T> {

@@ -5,9 +5,12 @@ use std::cell::RefCell;
 use std::fmt;
 use std::str::FromStr;
 
+use serde::de::DeserializeOwned;
+
 use super::problems::Problems;
 use super::section::Section;
 use super::syntax::{self, Format, Key, Node, Problem, Value};
+use super::typography;
 
 /// The place of a value that is not in the file.
 const NOWHERE: usize = usize::MAX;
@@ -189,6 +192,50 @@ impl Settings {
         }
         Ok(document)
     }
+}
+
+/// Reads TOML into a type that declares its keys itself, with the diagnosis of task files.
+///
+/// # Errors
+/// The problems of the syntax, or the first one of a value.
+pub fn typed_toml<T: DeserializeOwned>(text: &str) -> Result<T, SettingsError> {
+    text.parse::<Settings>()?;
+    toml::from_str(text).map_err(|error| {
+        let at = error.span().map_or(NOWHERE, |span| span.start);
+        let message = match typography::found_near(text, at) {
+            Some(found) => format!("{}; the text there has {found}", plain(error.message())),
+            None => plain(error.message()),
+        };
+        SettingsError::of(text, (vec![Problem::at(at, message)], 0))
+    })
+}
+
+/// A message of the deserializer without the names of Rust's types.
+fn plain(message: &str) -> String {
+    let refused = message.strip_prefix("invalid type: ").or(message.strip_prefix("invalid value: "));
+    let Some((found, expected)) = refused.and_then(|rest| rest.rsplit_once(", expected ")) else {
+        return message.replace("unknown field", "unknown key").replace("unknown variant", "unknown value");
+    };
+    let expected = match expected {
+        "u8" => "a whole number from 0 to 255",
+        "u16" => "a whole number from 0 to 65535",
+        "u32" | "u64" => "a whole number from 0",
+        "a string" => "a text",
+        "a boolean" => "true or false",
+        "a sequence" => "a list",
+        other if other == "a map" || other.starts_with("struct ") => "a table",
+        other => other,
+    };
+    // The value is left out, because it can be a token.
+    let found = match found.split(' ').next().unwrap_or_default() {
+        "string" => "this text",
+        "integer" | "floating" => "this number",
+        "boolean" => "a truth value",
+        "sequence" => "a list",
+        "map" => "a table",
+        _ => "this value",
+    };
+    format!("{expected} is expected, not {found}")
 }
 
 /// Sets or removes the value at a path below a node. A new value makes the tables on its way.

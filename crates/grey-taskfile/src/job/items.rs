@@ -108,6 +108,12 @@ impl Each {
             if blank > 0 {
                 notes.push(format!("{path}: skipped {blank} blank line(s)"));
             }
+            let mut spaced =
+                (1..).zip(text.lines()).filter(|(_, line)| !is_blank(line) && line.trim_end() != *line);
+            if let Some((first, _)) = spaced.next() {
+                let count = spaced.count() + 1;
+                notes.push(format!("{path}: {count} item(s) end with white space, which they keep; the first is in line {first}"));
+            }
             check(text.lines(), |number| format!("line {number} of {path}"))?;
             text.lines().filter(|line| !is_blank(line)).map(serde_json::to_vec).try_for_each(add)?;
         } else {

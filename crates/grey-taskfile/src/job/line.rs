@@ -36,7 +36,11 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
                     .to_owned()
             }
             Category::Data => message.to_owned(),
-            _ => format!("it is not valid JSON: {message}"),
+            _ => {
+                let cause =
+                    syntax::parse(Format::Json, line).err().and_then(|problems| problems.into_iter().next());
+                format!("it is not valid JSON: {}", cause.as_ref().map_or(message, |cause| &cause.message))
+            }
         });
     }
     if !line.starts_with('{') {
@@ -157,6 +161,8 @@ mod tests {
             (r#"{"command":["x"],"each":{"range":"1..3"},"count":9}"#, "`each` and `count` exclude"),
             (r#"{"command":["x"],"timeout":"1s","timeout_ms":5}"#, "`timeout` and `timeout_ms` exclude"),
             (r#"{"command":["x"],}"#, "not valid JSON"),
+            ("```json", "Markdown fence"),
+            ("# the first task", "JSON has no comments"),
             ("[]", "a task is expected"),
             (r#"{"comand":["x"]}"#, "did you mean `command`?"),
             (r#"{"command":["x"],"each":["a"]}"#, "a task file"),

@@ -365,6 +365,9 @@ fn task_file_is_read_as_editors_save_it() {
         assert_eq!(list, "\"a b\"\n\" c\"\n");
         assert_eq!(prepared.notes, ["list.txt: skipped 2 blank line(s)"]);
     }
+    std::fs::write(directory.path().join("list.txt"), "a\nb \nc\t\n").unwrap();
+    let notes = read(&directory.path().join("JOB.JSON"), Inputs::default()).unwrap().notes;
+    assert_eq!(notes, ["list.txt: 2 item(s) end with white space, which they keep; the first is in line 2"]);
 }
 
 #[test]

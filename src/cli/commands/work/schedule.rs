@@ -200,6 +200,22 @@ fn long_step(cron: &str) -> Option<String> {
     })
 }
 
+/// The note for day fields that a crontab reads differently: there, both must match if one begins with `*`.
+fn either_day(cron: &str) -> Option<String> {
+    let [minute, hour, day, month, weekday] = cron.split_whitespace().collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let are_restricted = [day, weekday].iter().all(|field| !["*", "?"].contains(field));
+    let differs =
+        are_restricted && !weekday.starts_with('+') && (day.starts_with('*') || weekday.starts_with('*'));
+    differs.then(|| {
+        format!(
+            "the schedule is due on days that match `{day}` or `{weekday}`, but in a crontab both must match; for that, \
+             write '{minute} {hour} {day} {month} +{weekday}'"
+        )
+    })
+}
+
 async fn create(
     arguments: &CreateArguments,
     client: &Client,
@@ -214,7 +230,7 @@ async fn create(
         let hint = "add --cron, or a table to the file: [schedule] with cron = \"0 3 * * *\"";
         CliError::usage("the schedule has no cron expression").hint(hint)
     })?;
-    long_step(&cron).iter().for_each(|note| output.note(note));
+    long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
     let mut job = prepared.request;
     job.tenant = arguments.tenant.tenant.clone().or(job.tenant).or_else(|| target.tenant());
     upload::send(&prepared.inputs, client, output).await?;
@@ -364,6 +380,15 @@ mod tests {
         {
             let since_ms = Since::parse(text).unwrap().time_ms("@hourly", Some("Europe/Berlin"));
             assert_eq!(Some(since_ms), grey_proof::utc_ms("2026-12-27T09:00:00.000Z"), "{text}");
+        }
+    }
+
+    #[test]
+    fn day_fields_that_a_crontab_reads_differently_get_a_note() {
+        assert!(either_day("0 9 1-7 * */7").unwrap().ends_with("'0 9 1-7 * +*/7'"));
+        assert!(either_day("0 9 */2 * 1").unwrap().ends_with("'0 9 */2 * +1'"));
+        for alike in ["0 9 */2 * *", "0 0 13 * fri", "0 9 */2 * +1", "@daily"] {
+            assert_eq!(either_day(alike), None, "{alike}");
         }
     }
 }

@@ -74,6 +74,9 @@ pub struct SetArguments {
     /// File with the value, which is taken as it is [default: standard input, without the end of a single line]
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
+    /// Remove white space, line ends and a byte order mark around the value, and store it as UTF-8
+    #[arg(long)]
+    trim: bool,
     #[command(flatten)]
     tenant: TenantArgument,
 }
@@ -102,6 +105,30 @@ fn without_line_end(mut value: Vec<u8>) -> Vec<u8> {
 /// Whether a value is only white space and a byte order mark, as a failed export leaves it.
 fn is_blank(value: &[u8]) -> bool {
     text::decode(value.to_vec()).is_ok_and(|text| text.trim().is_empty())
+}
+
+/// The value of a text file without the bytes that editors and shells put around it; `None` if it is no text.
+fn trimmed(value: &[u8]) -> Option<String> {
+    let is_utf16 = value.starts_with(b"\xff\xfe") || value.starts_with(b"\xfe\xff");
+    let text =
+        if is_utf16 { text::decode(value.to_vec()).ok()? } else { String::from_utf8(value.to_vec()).ok()? };
+    let is_invisible = |letter: char| letter.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&letter);
+    Some(text.trim_matches(is_invisible).to_owned())
+}
+
+/// The note for a value of one line with invisible bytes. Files of several lines, such as keys, need their last end.
+fn invisible_bytes(value: &[u8]) -> Option<String> {
+    let line = trimmed(value).filter(|line| !line.contains('\n') && line.as_bytes() != value)?;
+    let found = match core::str::from_utf8(value).ok().and_then(|text| text.split_once(&line)) {
+        None => "is UTF-16 text".to_owned(),
+        Some((before, after)) => {
+            let ends = [("begins", before), ("ends", after)].into_iter().filter(|(_, end)| !end.is_empty());
+            let ends =
+                ends.map(|(verb, end)| format!("{verb} with \"{:.40}\"", end.escape_default().to_string()));
+            ends.collect::<Vec<_>>().join(" and ")
+        }
+    };
+    Some(format!("the value {found}, and tasks get it so; set it again with --trim if they should not"))
 }
 
 /// Reads a line that a person types, without showing it. `None` after Ctrl-C.
@@ -161,6 +188,12 @@ async fn value(arguments: &SetArguments, output: &Output) -> Result<Option<Vec<u
         let hint = "pipe the value, type it, or use --from-file";
         return Err(CliError::usage("the value is empty or blank; nothing was stored").hint(hint));
     }
+    if arguments.trim {
+        let not_text =
+            || CliError::usage("the value is no text; nothing was stored").hint("leave out --trim");
+        return trimmed(&given).map(|text| Some(text.into_bytes())).ok_or_else(not_text);
+    }
+    invisible_bytes(&given).iter().for_each(|note| output.note(note));
     Ok(Some(given))
 }
 
@@ -307,6 +340,23 @@ mod tests {
             ("", ""),
         ] {
             assert_eq!(without_line_end(given.into()), value.as_bytes(), "{given:?}");
+        }
+    }
+
+    #[test]
+    fn invisible_bytes_around_a_single_line_are_named_and_can_be_trimmed() {
+        for (given, told) in [
+            (&b"tok\r\n"[..], r#"the value ends with "\r\n","#),
+            (b"tok\n\n", r#"the value ends with "\n\n","#),
+            ("\u{feff}tok ".as_bytes(), r#"the value begins with "\u{feff}" and ends with " ","#),
+            (b"\xff\xfet\0o\0k\0\n\0", "the value is UTF-16 text,"),
+        ] {
+            let note = invisible_bytes(given).unwrap();
+            assert!(note.starts_with(told) && !note.contains("tok"), "{note}");
+            assert_eq!(trimmed(given).as_deref(), Some("tok"));
+        }
+        for plain in [&b"tok"[..], b"-----BEGIN\nkey\n-----END\n", b"\x80\x81\n"] {
+            assert_eq!(invisible_bytes(plain), None);
         }
     }
 
