@@ -10,6 +10,7 @@ mod api_tasks;
 mod arguments;
 mod audit;
 mod bench;
+mod bills;
 mod client_only;
 mod completions;
 mod contexts;

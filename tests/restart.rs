@@ -358,7 +358,7 @@ fn assigned_task_with_inputs_says_that_its_worker_prepares_them() {
             task["state"] == "assigned" || cluster.workers() == 0
         });
         grey_testkit::kill(cluster.process_id("w1"), "CONT");
-        reason == "worker w1 (w1) prepares its inputs"
+        reason == "worker w1 prepares its inputs"
     };
     // On a busy machine, the silence of the worker can be noticed first.
     assert!((1..=3).any(says_so));

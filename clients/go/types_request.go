@@ -27,7 +27,7 @@ type JobRequest struct {
 	AfterAny []string `json:"after_any,omitempty"`
 	// URL that gets a signed request when the job has ended. The operator must allow its host.
 	Notify string `json:"notify,omitempty"`
-	// The tenant's secret that signs this request; `WEBHOOK_SECRET` when left out.
+	// The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
 	NotifySecret string `json:"notify_secret,omitempty"`
 }
 

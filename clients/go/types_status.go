@@ -109,6 +109,9 @@ type ClusterStatus struct {
 	ServiceHalfLifeMS *uint64 `json:"service_half_life_ms"`
 	// The place of content, and its largest users. Older servers do not send it.
 	Storage *StorageStatus `json:"storage"`
+	// Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
+	// their sandbox level is below `limits`. Absent if there is none.
+	UncappedTenants *uint64 `json:"uncapped_tenants"`
 	// The newest feature level that every server understands.
 	UnderstoodByAll uint32 `json:"understood_by_all"`
 	// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
@@ -497,6 +500,8 @@ type TaskResult struct {
 	Directory *OutputDirectory `json:"directory"`
 	// A description of the outcome for users.
 	Message string `json:"message"`
+	// The name of that node, while it belongs to the cluster.
+	Node string `json:"node"`
 }
 
 // UsageSample is the use of resources at one moment of an attempt. Workers do not sign it.

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use grey_proof::utc_ms;
+use grey_proof::{utc, utc_ms};
 
 use super::output::harmless;
 use super::units;
@@ -19,6 +19,11 @@ pub fn until(at_ms: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
     let unit = UNITS.iter().find(|(unit_ms, _)| left_ms >= *unit_ms);
     unit.map_or_else(|| "past".to_owned(), |(unit_ms, name)| format!("in {} {name}", left_ms / unit_ms))
+}
+
+/// A time in UTC, to the minute.
+pub fn minute(time_ms: u64) -> String {
+    utc(time_ms).unwrap_or_default().get(..16).unwrap_or_default().replace('T', " ")
 }
 
 /// Milliseconds since 1970 of `2026-12-01`, `2026-12-01T09:30`, a time of RFC 3339 or `24h` ago.

@@ -6,7 +6,9 @@ use std::process::Stdio;
 use grey_api::{Address, Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated, Trust};
 use grey_proof::{Digest, SigningKey};
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::provider::{CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, forged, now_s};
+use grey_testkit::provider::{
+    CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, STRICT_CLIENT, forged, now_s,
+};
 use grey_testkit::{Ran, runtime, wait_until};
 use ring::hmac;
 use serde_json::{Value, json};
@@ -26,12 +28,16 @@ impl Site {
 
     /// `settings` are further keys of the provider, and `others` further providers.
     fn with(keys: Vec<(&str, Key)>, settings: &str, others: &str) -> Site {
+        Site::of_client(CLIENT, keys, settings, others)
+    }
+
+    fn of_client(client: &str, keys: Vec<(&str, Key)>, settings: &str, others: &str) -> Site {
         let person = json!({ "sub": "u1", "email": "ada@corp.example", "groups": ["staff", "blue"] });
         let (provider, cluster) = (Provider::new(keys, person), TestCluster::founded(1));
         let rules = "[[oidc.corp.rule]]\nclaims = { groups = \"blue\" }\nrole = \"submitter\"\ntenant = \"blue\"\n\
                      [[oidc.corp.rule]]\nclaims = { repository = \"acme/*\" }\nrole = \"viewer\"\ntenant_claim = \"team\"\n";
         let config = format!(
-            "[oidc.corp]\nissuer = \"{}\"\nclient_id = \"{CLIENT}\"\nweb_url = \"{}\"\ntoken_valid = \"10m\"\n{settings}{rules}{others}",
+            "[oidc.corp]\nissuer = \"{}\"\nclient_id = \"{client}\"\nweb_url = \"{}\"\ntoken_valid = \"10m\"\n{settings}{rules}{others}",
             provider.issuer(),
             cluster.address(1)
         );
@@ -57,7 +63,7 @@ impl Site {
     }
 
     fn exchange(&self, id_token: String, nonce: Option<&str>) -> Result<TokenCreated, ClientError> {
-        let request = LoginRequest { id_token, nonce: nonce.map(str::to_owned) };
+        let request = LoginRequest { id_token, nonce: nonce.map(str::to_owned), access_token: None };
         runtime().block_on(self.client(None).post("/v1/login/oidc", &request, None))
     }
 
@@ -202,6 +208,50 @@ fn command_line_uses_its_own_client_and_remembers_its_provider() {
     for arguments in [&[&first[..], &["--provider", "corp"]].concat()[..], &["login"]] {
         let ran = site.grey(arguments, None);
         assert!(ran.status == 0 && ran.errors.contains("submitter of blue"), "{}", ran.errors);
+    }
+}
+
+#[test]
+fn people_log_in_at_a_provider_that_demands_basic_and_pkce_and_has_groups_in_userinfo() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, INSTALLED_SECRET).unwrap();
+    let settings = format!(
+        "userinfo = true\nclient_secret_file = {:?}\ncli_client_id = '{STRICT_CLIENT}'\ncli_client_secret = '{INSTALLED_SECRET}'\n",
+        secret.path()
+    );
+    let site = Site::of_client(STRICT_CLIENT, vec![("k1", Key::ed25519())], &settings, "");
+    let (address, ca) = (site.cluster.address(1), site.cluster.path("ca.pem"));
+    let ran = site.grey(&["login", "blue", &address, "--ca", ca.to_str().unwrap()], None);
+    assert!(ran.status == 0 && ran.errors.contains("submitter of blue"), "{}", ran.errors);
+    // Then: the web page logs in, too.
+    let roots = reqwest::Certificate::from_pem_bundle(&std::fs::read(&ca).unwrap()).unwrap();
+    let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+    let browser =
+        roots.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate).build().unwrap();
+    runtime().block_on(async {
+        let header =
+            |response: &reqwest::Response, name: &str| response.headers()[name].to_str().unwrap().to_owned();
+        let begun = browser.get(format!("{address}/ui/login/oidc")).send().await.unwrap();
+        let back = browser.get(header(&begun, "location")).send().await.unwrap();
+        let cookie = header(&begun, "set-cookie");
+        let request =
+            browser.get(header(&back, "location")).header("cookie", cookie.split(';').next().unwrap());
+        let entered = request.send().await.unwrap();
+        assert_eq!(entered.status(), 200, "{}", entered.text().await.unwrap());
+    });
+    // Then: an ID token needs its own access token.
+    let mut claims = site.claims();
+    claims["aud"] = STRICT_CLIENT.into();
+    let unbound = site.provider.token("k1", &claims);
+    claims["at_hash"] = "of-another-token".into();
+    for (id_token, access_token, told) in [
+        (unbound.clone(), None, "needs `access_token`"),
+        (unbound, Some("b"), "another person"),
+        (site.provider.token("k1", &claims), Some("a"), "does not belong to the ID token"),
+    ] {
+        let request = LoginRequest { id_token, nonce: None, access_token: access_token.map(str::to_owned) };
+        let refused = refusal(runtime().block_on(site.client(None).post("/v1/login/oidc", &request, None)));
+        assert!(refused.contains(told), "{refused}");
     }
 }
 

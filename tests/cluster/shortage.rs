@@ -5,6 +5,7 @@ use std::process::Stdio;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::{SmallDisk, within};
 use grey_testkit::wait_until;
+use serde_json::{Value, json};
 
 use super::leader;
 
@@ -124,6 +125,56 @@ fn result_waits_for_disk_space() {
     let task = cluster.rows(&["task", "list", "--job", job]).remove(0);
     assert_eq!(task["attempt"], 1, "{task}");
     assert_eq!(cluster.grey(&["task", "logs", task["id"].as_str().unwrap()]).stdout.len(), 3_000_000);
+    cluster.terminate("w1");
+}
+
+fn submit_with_large_output(cluster: &TestCluster, mut task: Value) {
+    task["output_limit"] = "1GiB".into();
+    std::fs::write(cluster.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
+    let ran = cluster.grey(&["submit", "job.json"]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+}
+
+#[test]
+fn large_output_file_waits_for_disk_space() {
+    let cluster = TestCluster::founded(1);
+    let Some(disk) = on_small_disk(&cluster) else { return };
+    // Given: a task that has written more than half of the disk, and ends when nothing more can be written.
+    let (written, go) = (cluster.path("written"), cluster.path("go"));
+    let script = format!(
+        "head -c 140000000 /dev/zero >$GREY_OUT/large; touch '{}'; until test -e '{}'; do sleep 0.05; done; seq 99999",
+        written.display(),
+        go.display()
+    );
+    submit_with_large_output(&cluster, json!({ "command": ["sh", "-c", script], "outputs": ["large"] }));
+    wait_until("the file is written", || written.exists());
+    disk.fill();
+    std::fs::write(&go, "").unwrap();
+    wait_until("the worker says so", || cluster.said("w1").contains("wait"));
+    disk.free();
+    let waited = cluster.grey(&["job", "wait", "j1"]);
+    assert_eq!(waited.status, 0, "{}", waited.errors);
+    let shown = cluster.grey(&["task", "status", "t1"]).text;
+    assert!(shown.contains("completed, attempt 1\n") && shown.contains("\nworker    w1\n"), "{shown}");
+    cluster.terminate("w1");
+}
+
+#[test]
+fn output_that_the_disk_can_never_store_ends_its_task_at_once() {
+    let cluster = TestCluster::founded(1);
+    let Some(_disk) = on_small_disk(&cluster) else { return };
+    // The first fits on the disk but its copy does not, and the second does not fit at all.
+    for (task, size) in [("t1", "150000000"), ("t2", "300000000")] {
+        submit_with_large_output(&cluster, json!({ "command": ["head", "-c", size, "/dev/zero"] }));
+        let status = || cluster.json(&["task", "status", task]).unwrap();
+        wait_until("the task fails", || status()["state"] == "failed");
+        let status = status();
+        assert_eq!((&status["attempt"], &status["result"]["outcome"]), (&1.into(), &"output_limit".into()));
+        assert!(
+            status["result"]["message"].as_str().unwrap().contains("half of its worker's disk"),
+            "{status}"
+        );
+    }
     cluster.terminate("w1");
 }
 

@@ -108,6 +108,7 @@ fn cluster() -> Vec<Row> {
         ("workers, including lost ones", count(limits::WORKERS)),
         ("kinds of devices of a worker", count(limits::DEVICE_KINDS)),
         ("devices of one kind of a worker", count(limits::DEVICES)),
+        ("price lists", count(limits::PRICE_LISTS)),
         ("tenants", count(limits::TENANTS)),
         ("tokens", count(limits::TOKENS)),
         ("validity of a token", time(limits::TOKEN_MS)),

@@ -31,7 +31,8 @@ fn prefetched_task_is_not_running_and_explain_names_its_worker() {
     let explained = home.json(&["task", "explain", "t3", "--json"]);
     let reason = explained["reason"].as_str().unwrap_or_default();
     assert_eq!(explained["state"], "assigned");
-    assert!(reason.contains("it is next on worker w1"), "{reason}");
+    let name = home.json(&["cluster", "status", "--json"])["workers"][0]["name"].as_str().unwrap().to_owned();
+    assert!(reason.contains(&format!("it is next on worker {name},")), "{reason}");
 }
 
 #[test]

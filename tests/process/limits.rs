@@ -60,6 +60,28 @@ fn cluster_enforces_limits_once_an_operator_chooses_them() {
 }
 
 #[test]
+fn quota_caps_a_task_that_names_no_memory() {
+    let Some(home) = limiting() else { return };
+    let below = home.grey(&["tenant", "quota", "default", "--max-memory", "256MiB", "--max-cpu", "500m"]);
+    assert!(below.text.contains("until an operator runs `grey cluster isolation limits`"), "{}", below.text);
+    assert!(home.grey(&["cluster", "status"]).text.contains("can use more than their quota"));
+    assert_eq!(home.grey(&["cluster", "isolation", "limits"]).status, 0);
+    let shown = home.grey(&["tenant", "show", "default"]).text;
+    assert!(shown.contains("gets 500m of processors and 64") && !shown.contains("warning"), "{shown}");
+    let ran = home.grey(&["run", "--", "sh", "-c", &format!("echo $GREY_CPUS $OMP_NUM_THREADS; {BOMB}")]);
+    assert!(ran.status == 125 && ran.errors.contains("its cap is 64MiB"), "{ran:?}");
+    assert_eq!(ran.text, "1 1\n");
+
+    assert_eq!(home.grey(&["cluster", "caps", "off"]).status, 0);
+    assert!(home.grey(&["tenant", "show", "default"]).text.contains("runs `grey cluster caps on`"));
+    assert_eq!(
+        home.grey(&["run", "--cpu", "100m", "--", "sh", "-c", BOMB]).status,
+        99,
+        "it has another limit"
+    );
+}
+
+#[test]
 fn tenant_and_task_can_demand_limits() {
     let Some(home) = limiting() else { return };
     let sandbox_of = |arguments: &[&str], task: &str| {

@@ -36,7 +36,7 @@ fn usage_is_summed_by_tenant_day_label_and_submitter() {
     fs::write(home.path("endless.json"), job("red", "y", endless).to_string()).unwrap();
     let endless = home.grey(&["submit", "-q", home.path("endless.json").to_str().unwrap()]);
     let endless = endless.text.trim();
-    wait_until("it runs", || home.json(&["job", "status", endless, "--json"])["counts"]["running"] == 1);
+    wait_until("it runs", || home.grey(&["task", "logs", "t10"]).text == "begun\n");
     home.grey(&["job", "cancel", endless]);
     wait_until("its worker reports the end", || rows(&home, &["-t", "red"])[0]["cancelled"] == 1);
 
@@ -46,7 +46,7 @@ fn usage_is_summed_by_tenant_day_label_and_submitter() {
         (&default["tenant"], &default["completed"], &default["cpu_ms"]),
         (&"default".into(), &5.into(), &0.into())
     );
-    assert_eq!((&red["completed"], &red["failed"], &red["output_bytes"]), (&3.into(), &1.into(), &15.into()));
+    assert_eq!((&red["completed"], &red["failed"], &red["output_bytes"]), (&3.into(), &1.into(), &21.into()));
     assert!(red["cpu_ms"].as_u64().unwrap() > 0, "{red}");
     assert_eq!(red["started"], 4);
     assert!(red["cost_micros"].is_null(), "the cluster has no prices");

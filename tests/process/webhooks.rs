@@ -69,6 +69,20 @@ fn signed_webhook_comes_at_the_end_of_a_job_and_again_after_errors() {
 }
 
 #[test]
+fn chat_gets_a_sentence_without_a_signing_secret() {
+    let receiver = Receiver::new(0, &[]);
+    let home = allowing(&format!("http://127.0.0.1:{}", receiver.port()));
+    assert_eq!(home.grey(&["secret", "remove", "WEBHOOK_SECRET"]).status, 0);
+    let url = format!("http://127.0.0.1:{}/chat", receiver.port());
+    let ran = home.grey(&["run", "--name", "<!channel>", "--notify", &url, "--", "true"]);
+    assert_eq!(ran.status, 0, "{}", ran.errors);
+    wait_for(&home, "j2", "delivered");
+    let [request] = &receiver.received()[..] else { panic!("one request") };
+    let text = "Job j2 `&lt;!channel&gt;` of default ended as completed: 1 of 1 task(s) completed.";
+    assert_eq!((request.body["text"].as_str(), request.is_signed), (Some(text), false));
+}
+
+#[test]
 fn webhooks_that_cannot_be_sent_are_refused_with_the_reason() {
     let home = allowing("http://127.0.0.1:9,ci.example");
     set(&home, "PLAIN", "hunter2");

@@ -109,6 +109,9 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("RecordSeries", &[Call("Work")]),
     ("RecordUpload", &[Endpoint("post /v1/blobs"), Endpoint("post /v1/blobs/parts")]),
     ("ParkAttempt", &[Call("Work")]),
+    ("SetPrices", &[Endpoint("post /v1/prices"), Server]),
+    ("MeterStorage", &[Server]),
+    ("SetQuotaCaps", &[Endpoint("post /v1/cluster/caps")]),
     ("Requested", &[Server]),
     ("Tick", &[Server]),
 ];

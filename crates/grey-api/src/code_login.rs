@@ -1,16 +1,27 @@
 //! A login with a browser at an identity provider: the authorization code flow of OpenID Connect, with PKCE.
 
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use grey_proof::Digest;
 
-use crate::form::form_encoded;
+use crate::form::{form_encoded, percent_encoded};
 
 /// The scopes of a login: those that name a person, and the further ones of a provider.
 pub fn login_scope(further: &[String]) -> String {
     const ALWAYS: [&str; 3] = ["openid", "email", "profile"];
     let further = further.iter().map(String::as_str).filter(|scope| !ALWAYS.contains(scope));
     ALWAYS.into_iter().chain(further).collect::<Vec<_>>().join(" ")
+}
+
+/// The challenge of PKCE for a verifier, by the method `S256`.
+pub fn code_challenge(verifier: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Digest::of(verifier.as_bytes()).0)
+}
+
+/// The header `Authorization` for a provider that refuses a client's secret in the form (RFC 6749, section 2.3.1).
+pub fn client_authorization(client_id: &str, client_secret: &str) -> String {
+    let credentials = format!("{}:{}", percent_encoded(client_id), percent_encoded(client_secret));
+    format!("Basic {}", STANDARD.encode(credentials))
 }
 
 /// One login.
@@ -33,7 +44,7 @@ pub struct CodeLogin<'a> {
 impl CodeLogin<'_> {
     /// The page of the provider that the browser opens. `endpoint` may have a query.
     pub fn page(&self, endpoint: &str) -> String {
-        let challenge = URL_SAFE_NO_PAD.encode(Digest::of(self.verifier.as_bytes()).0);
+        let challenge = code_challenge(self.verifier);
         let query = form_encoded(&[
             ("response_type", "code"),
             ("client_id", self.client_id),
@@ -65,6 +76,11 @@ impl CodeLogin<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn client_and_secret_are_encoded_before_they_are_joined() {
+        assert_eq!(client_authorization("a:b", "c=d"), format!("Basic {}", STANDARD.encode("a%3Ab:c%3Dd")));
+    }
 
     #[test]
     fn page_has_the_digest_of_the_verifier_and_the_form_has_the_verifier() {

@@ -25,7 +25,7 @@ pub use client::slow_response::{Observer, SlowResponse};
 pub use client::task_stream::{TaskStream, TaskStreamError};
 pub use client::trust::{MAX_TRUST_BYTES, Trust, TrustError};
 pub use client::{Body, Client, ClientError};
-pub use code_login::{CodeLogin, login_scope};
+pub use code_login::{CodeLogin, client_authorization, code_challenge, login_scope};
 pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames, ExecRequest, ExecTerminal};
 pub use form::{form_encoded, percent_decoded, percent_encoded};
 pub use openapi::endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, openapi};
@@ -57,8 +57,11 @@ pub use types::jobs::{
 };
 pub use types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
 pub use types::proof::ExecutionKey;
-pub use types::quota::{PriorityWeight, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
+pub use types::quota::{
+    PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota,
+};
 pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
 pub use types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,

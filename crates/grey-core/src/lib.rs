@@ -8,6 +8,7 @@
 //! propose. Each placement is checked again when it is applied, so a wrong plan does no harm.
 
 mod audit;
+mod billing;
 mod cluster;
 mod command;
 mod content;
@@ -28,6 +29,7 @@ mod webhooks;
 mod workers;
 
 pub use audit::*;
+pub use billing::*;
 pub use cluster::*;
 pub use command::*;
 pub use content::*;

@@ -7,16 +7,16 @@ use grey_core::{
     AdmitNode, AppraiseNode, AttemptId, BlobReference, Command, CordonNode, CreateJoinToken,
     CreateLoginToken, CreateTenant, CreateToken, DeclareOff, DeleteContent, DisconnectSetting, EnrolFounder,
     Entry, Epoch, ExecEvent, FinishSecretsKey, ForgetNode, JobId, JoinTokenRow, LockSecrets, LoginNonce,
-    NewNode, NodeAppraisal, NodeRole, NodeStanding, NodeVersion, QuotaResource, RaiseFeatureLevel, RateLimit,
-    RecordExec, RecordRefusals, RecordUpload, RecordWebhooks, Recover, RecoverySource, ReencryptSecrets,
-    ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode, ReplaceSecretsKey, Requester,
-    Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret, SetDisconnect, SetIsolation,
-    SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota,
-    SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended,
-    SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId, TaskNetwork, TaskRange, TenantId, Tier,
-    TokenRole, TokenRow, WebhookOutcome, WebhookResult,
+    MeterStorage, NewNode, NodeAppraisal, NodeRole, NodeStanding, NodeVersion, QuotaResource,
+    RaiseFeatureLevel, RateLimit, RecordExec, RecordRefusals, RecordUpload, RecordWebhooks, Recover,
+    RecoverySource, ReencryptSecrets, ReencryptedSecret, Refusals, ReleaseStorage, RemoveSecret, RenewNode,
+    ReplaceSecretsKey, Requester, Retained, RevokeJoinToken, RevokeToken, SandboxLevel, SealedSecret,
+    SetDisconnect, SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding,
+    SetNodeVersion, SetPrices, SetQuotaCaps, SetResourceQuota, SetRetention, SetSecret, SetServiceHalfLife,
+    SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, State, StoredBytes, TaskDefaults, TaskId,
+    TaskNetwork, TaskRange, TenantId, Tier, TokenRole, TokenRow, WebhookOutcome, WebhookResult,
 };
-use grey_proof::{Digest, SigningKey};
+use grey_proof::{Digest, PriceList, SigningKey};
 use grey_trust::join::{Challenge, Evidence, Hello, JoinMessage, Reject, RejectCode, software_evidence};
 use grey_trust::{
     ApiToken, Authority, CertifiedIssuer, JoinToken, TlsIdentity, certificate_request, certify_issuer,
@@ -80,7 +80,7 @@ fn times(bytes: &mut Bytes<'_>) -> BTreeMap<Retained, u64> {
 
 /// A membership command that the bytes choose.
 pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
-    let (kind, seed) = (bytes.below(39), bytes.below(5));
+    let (kind, seed) = (bytes.below(42), bytes.below(5));
     let role = if seed.is_multiple_of(2) { NodeRole::Server } else { NodeRole::Worker };
     let (id, which) = (Digest([seed; 32]), node(seed, role).node);
     match kind {
@@ -307,6 +307,16 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 longest_ms: bytes.chance(2).then(|| bytes.near(9_000)),
             },
         }),
+        39 => Command::SetPrices(SetPrices {
+            list: PriceList {
+                from_ms: bytes.near(WALL_MS),
+                currency: String::from_utf8_lossy(bytes.slice(3)).into_owned(),
+                micros: [("storage_gib_month".to_owned(), bytes.near(9))].into(),
+            },
+            wall_ms: bytes.near(WALL_MS),
+        }),
+        40 => Command::MeterStorage(MeterStorage { wall_ms: bytes.near(WALL_MS) }),
+        41 => Command::SetQuotaCaps(SetQuotaCaps { is_on: bytes.chance(2) }),
         13 => Command::CordonNode(CordonNode { node: which, cordoned: bytes.chance(2) }),
         _ => Command::SetTenantSuspended(SetTenantSuspended {
             tenant: TenantId(seed.into()),

@@ -451,6 +451,8 @@ mod tests {
                     "get /v1/schedules",
                     "get /v1/schedules/{schedule}",
                     "get /v1/usage/proofs",
+                    "get /v1/usage/bill",
+                    "get /v1/prices",
                 ],
             ),
             (
@@ -509,6 +511,8 @@ mod tests {
                     "post /v1/tenants",
                     "post /v1/tenants/{name}/quota",
                     "post /v1/cluster/quota",
+                    "post /v1/cluster/caps",
+                    "post /v1/prices",
                     "post /v1/tenants/{name}/suspend",
                     "post /v1/tenants/{name}/resume",
                     "get /v1/join-tokens",

@@ -12,6 +12,7 @@ use grey_agent::Executor;
 use grey_api::Problem;
 use grey_core::{Resources, TenantId};
 use grey_exec::ProcessExecutor;
+use grey_proof::PriceList;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::audit::{AuditRecords, RefusalTally};
@@ -19,7 +20,6 @@ use crate::auth::Scope;
 use crate::backup::{Backups, ClusterSnapshots};
 use crate::blobs::{BlobAccess, Blobs, ShownOutputs};
 use crate::concurrency_limit::{ConcurrencyLimit, LimitOptions, Permit};
-use crate::config::Prices;
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
 use crate::history::records::Records;
@@ -108,8 +108,8 @@ pub(crate) struct Node {
     pub(crate) simulations: ConcurrencyLimit,
     /// The submission rate of tenants without a quota, if the configuration has one.
     pub(crate) configured_rate: Option<grey_core::RateLimit>,
-    /// The prices of usage reports, if there are any.
-    pub(crate) prices: Option<Prices>,
+    /// The prices in this server's configuration. They count until the state has prices.
+    pub(crate) prices: Option<PriceList>,
     pub(crate) webhooks: Arc<Webhooks>,
     /// The identity providers whose users can log in.
     pub(crate) providers: Providers,
@@ -199,7 +199,7 @@ pub(crate) struct NodeParts {
     pub(crate) traces: Option<Arc<Traces>>,
     pub(crate) capacity: Option<Resources>,
     pub(crate) configured_rate: Option<grey_core::RateLimit>,
-    pub(crate) prices: Option<Prices>,
+    pub(crate) prices: Option<PriceList>,
     pub(crate) webhooks: Arc<Webhooks>,
     pub(crate) loopback: Option<LoopbackRequests>,
     pub(crate) providers: Providers,
@@ -311,6 +311,12 @@ impl Node {
         let mut full = self.successors.as_ref().map(|others| others.full().clone()).unwrap_or_default();
         full.extend(self.disk.refusal().map(|_| self.server));
         full
+    }
+
+    /// The name of a worker by its identity, while it belongs to the cluster.
+    pub(crate) fn worker_name(&self, identity: &grey_proof::Digest) -> Option<String> {
+        let name = self.directory().node(identity).map(|row| row.name.clone());
+        name.or_else(|| self.is_local.then(crate::config::host_name))
     }
 
     /// The current nodes, tenants and tokens.

@@ -6,10 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::http::{HeaderValue, Request, StatusCode, Uri, header};
 use grey_api::Wire;
 use grey_core::WebhookUrl;
+use grey_exec::is_machine_local;
 use http_body_util::{BodyExt, Limited};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -18,6 +22,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tower::ServiceExt;
 
 /// Time limit for a connection, with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,12 +36,33 @@ const AGENT: &str = concat!("Grey/", env!("CARGO_PKG_VERSION"));
 const ROOTS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Sends requests. Certificates must lead to a root of this machine, or of the file that `SSL_CERT_FILE` names.
-#[derive(Default)]
 pub(crate) struct Outbound {
     roots: Mutex<Option<(Instant, Arc<ClientConfig>)>>,
+    proxies: Matcher,
+}
+
+impl Default for Outbound {
+    /// Requests with TLS go through the proxy of `HTTPS_PROXY`, except those to the hosts of `NO_PROXY`.
+    fn default() -> Outbound {
+        let set = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase()));
+        Outbound::with_proxy(&set("HTTPS_PROXY").unwrap_or_default(), &set("NO_PROXY").unwrap_or_default())
+    }
 }
 
 impl Outbound {
+    fn with_proxy(proxy: &str, exceptions: &str) -> Outbound {
+        Outbound { roots: Mutex::default(), proxies: Matcher::builder().https(proxy).no(exceptions).build() }
+    }
+
+    /// The proxy for a URL, and the host and port to ask it for. No proxy can reach this machine's own addresses.
+    fn proxy(&self, url: &WebhookUrl) -> Option<(Intercept, Uri)> {
+        if !url.is_https || url.host == "localhost" || url.host.parse().is_ok_and(is_machine_local) {
+            return None;
+        }
+        let target: Uri = format!("https://{}:{}", bracketed(&url.host), url.port).parse().ok()?;
+        Some((self.proxies.intercept(&target)?, target))
+    }
+
     fn tls(&self) -> Result<Arc<ClientConfig>, String> {
         let mut roots = self.roots.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, config)) = roots.as_ref().filter(|(read, _)| read.elapsed() < ROOTS_INTERVAL) {
@@ -46,7 +72,7 @@ impl Outbound {
         // Machines have roots that no program can read, beside enough others.
         store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if store.is_empty() {
-            return Err("the server's machine has no root certificates; install the package ca-certificates"
+            return Err("the server's machine has no root certificates; install the package ca-certificates, or name a file in SSL_CERT_FILE"
                 .to_owned());
         }
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
@@ -58,8 +84,8 @@ impl Outbound {
         Ok(config)
     }
 
-    /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once. An answer
-    /// keeps its status if its body fails.
+    /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once, unless a
+    /// proxy resolves it. An answer keeps its status if its body fails.
     ///
     /// # Errors
     /// The reason why there is no answer, for the user who chose the URL.
@@ -95,7 +121,10 @@ impl Outbound {
         url: &WebhookUrl,
         may_reach: impl Fn(IpAddr) -> bool,
     ) -> Result<hyper::client::conn::http1::SendRequest<Body>, String> {
-        let stream = connect(url, may_reach).await?;
+        let stream = match self.proxy(url) {
+            Some((proxy, target)) => tunnel(&proxy, target).await?,
+            None => connect(url, may_reach).await?,
+        };
         let refused = |error: hyper::Error| format!("the connection failed: {error}");
         let stream: Box<dyn Wire> = if url.is_https {
             let name = ServerName::try_from(url.host.clone()).map_err(|error| error.to_string())?;
@@ -116,10 +145,32 @@ impl Outbound {
     }
 }
 
+/// A host as a URL has it.
+fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+/// Asks a proxy for a connection, by `CONNECT`.
+async fn tunnel(proxy: &Intercept, target: Uri) -> Result<TcpStream, String> {
+    if proxy.uri().scheme_str() != Some("http") {
+        return Err("HTTPS_PROXY of the server must begin with http://".to_owned());
+    }
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    let stream = tunnel.oneshot(target).await.map(TokioIo::into_inner);
+    stream.map_err(|error| {
+        format!(
+            "no connection through the server's HTTPS_PROXY: {error}; NO_PROXY names hosts to reach directly"
+        )
+    })
+}
+
 /// The request as it is sent over a connection to the URL's host.
 fn addressed(url: &WebhookUrl, request: Request<Body>) -> Result<Request<Body>, String> {
     let (mut head, body) = request.into_parts();
-    let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.clone() };
+    let host = bracketed(&url.host);
     let usual_port = if url.is_https { 443 } else { 80 };
     let host = if url.port == usual_port { host } else { format!("{host}:{}", url.port) };
     // The host was checked when the URL was parsed.
@@ -188,6 +239,34 @@ mod tests {
         assert_eq!(sent("/`?a=<\"b\">").unwrap(), "/%60?a=%3C%22b%22%3E");
         for path in ('!'..='~').filter_map(|letter| sent(&format!("/a{letter}?b{letter}"))) {
             assert!(path.starts_with("/a"), "{path}");
+        }
+    }
+
+    #[tokio::test]
+    async fn request_with_tls_goes_through_the_proxy_unless_its_host_is_excepted() {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = format!("http://ada:pw@{}", listener.local_addr().unwrap());
+        let outbound = Outbound::with_proxy(&proxy, ".corp.example");
+        let proxy_of = |url: &str| outbound.proxy(&WebhookUrl::parse(url).unwrap());
+        for direct in
+            ["https://a.corp.example", "http://a.example", "https://127.0.0.1:1", "https://localhost"]
+        {
+            assert!(proxy_of(direct).is_none(), "{direct}");
+        }
+        let (proxy, target) = proxy_of("https://login.example/keys").unwrap();
+        for (answer, is_opened) in [("200 OK", true), ("407 Proxy Authentication Required", false)] {
+            let serve = async {
+                let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+                while !request.ends_with(b"\r\n\r\n") {
+                    request.push(stream.read_u8().await.unwrap());
+                }
+                stream.write_all(format!("HTTP/1.1 {answer}\r\n\r\n").as_bytes()).await.unwrap();
+                String::from_utf8(request).unwrap()
+            };
+            let (request, opened) = tokio::join!(serve, tunnel(&proxy, target.clone()));
+            assert!(request.starts_with("CONNECT login.example:443 ") && request.contains("Basic YWRhOnB3"));
+            assert_eq!(opened.is_ok(), is_opened, "{opened:?}");
         }
     }
 

@@ -7,6 +7,7 @@
 mod audit;
 mod audit_export;
 mod batch_hash;
+mod bill;
 mod bundle;
 mod canonical;
 mod certificate;
@@ -36,6 +37,10 @@ mod verify;
 
 pub use audit::{AuditOutcome, AuditRecord};
 pub use audit_export::{AUDIT_EXPORT_TYPE, AuditCheckpoint, AuditLine, AuditSummary, AuditVerifier};
+pub use bill::{
+    Amounts, AttemptUsage, BILL_TYPE, BillEntry, BillHeader, BillReader, BillWriter, Ending, PriceList,
+    Priced, Reservation, StorageDay, UnknownPrice, UsageSum,
+};
 pub use bundle::{
     BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, BundledLog, MAX_BUNDLE_BYTES, ProofBundle, ProofBundleV2,
 };

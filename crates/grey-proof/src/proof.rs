@@ -7,7 +7,7 @@ use crate::claims::{Claims, Statement};
 use crate::error::ProofError;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
-use crate::verify::{Evidence, Verification, verify};
+use crate::verify::{Evidence, Subject, Verification, verify, verify_as};
 
 /// A proof of either version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -79,6 +79,23 @@ impl Proof {
         match self {
             Proof::V1(proof) => (proof.log.position, proof.leaf.index),
             Proof::V2(proof) => (proof.log.position, proof.leaf.index),
+        }
+    }
+
+    /// Whether the cluster has refused the result, as it does after a cancel.
+    pub fn is_refused(&self) -> bool {
+        match self {
+            Proof::V1(proof) => proof.log.entry.refused.contains(&proof.leaf.index),
+            Proof::V2(proof) => proof.log.entry.refused.contains(&proof.leaf.index),
+        }
+    }
+
+    /// Checks that a worker has signed the attempt's usage, and that the cluster's log has it. Unlike
+    /// [`Proof::verify`], it also holds for a result that the cluster has refused.
+    pub fn verify_usage(&self, root: &RootFile, evidence: &Evidence) -> Verification {
+        match self {
+            Proof::V1(proof) => verify_as(proof, root, evidence, Subject::Usage),
+            Proof::V2(proof) => verify_as(proof, root, evidence, Subject::Usage),
         }
     }
 

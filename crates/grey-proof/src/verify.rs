@@ -90,6 +90,24 @@ pub fn verify<S: Statement>(
     root: &RootFile,
     evidence: &Evidence,
 ) -> Verification {
+    verify_as(bundle, root, evidence, Subject::Result)
+}
+
+/// The fact that a verifier wants to have proven.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// The task's result.
+    Result,
+    /// The resources that the attempt has used, whether its result counts or not.
+    Usage,
+}
+
+pub(crate) fn verify_as<S: Statement>(
+    bundle: &ProofBundle<S, S::Salt>,
+    root: &RootFile,
+    evidence: &Evidence,
+    subject: Subject,
+) -> Verification {
     let claims = bundle.statement.claims(&bundle.result);
     let mut verification =
         Verification { checks: Vec::new(), cosigners: Vec::new(), not_checked: Vec::new() };
@@ -127,7 +145,11 @@ pub fn verify<S: Statement>(
             .and_then(|found| bundle.report.verify(&found.public_key, &bundle.signature).map_err(text)),
     );
     verification.record("statement", "the statement is in the signed report", statement(bundle));
-    verification.record("acceptance", "the cluster accepted this attempt's result", acceptance(bundle));
+    let meaning = match subject {
+        Subject::Result => "the cluster accepted this attempt's result",
+        Subject::Usage => "the cluster accepted the report",
+    };
+    verification.record("acceptance", meaning, acceptance(bundle, subject));
     let checkpoint = SignedCheckpoint::decode(&bundle.log.checkpoint).map_err(text);
     verification.record(
         "inclusion",
@@ -245,11 +267,11 @@ fn statement<S: Statement>(bundle: &ProofBundle<S, S::Salt>) -> Result<(), Strin
     ensure(included, "the statement's hash does not match the signed root")
 }
 
-fn acceptance<S, T>(bundle: &ProofBundle<S, T>) -> Result<(), String> {
+fn acceptance<S, T>(bundle: &ProofBundle<S, T>, subject: Subject) -> Result<(), String> {
     let digest = report_digest(&bundle.report, &bundle.signature).map_err(text)?;
     ensure(bundle.log.entry.report_digest == digest, "the log's entry belongs to another report")?;
     ensure(
-        !bundle.log.entry.refused.contains(&bundle.leaf.index),
+        subject == Subject::Usage || !bundle.log.entry.refused.contains(&bundle.leaf.index),
         "the cluster refused this attempt's result: it came too late, or the worker did not hold the attempt",
     )
 }

@@ -17,9 +17,6 @@ use crate::rejection::{placed, rejected};
 use crate::stages::flow;
 use crate::surroundings;
 
-/// The secret that signs webhooks whose job names none.
-const USUAL_WEBHOOK_SECRET: &str = "WEBHOOK_SECRET";
-
 /// Consecutive equal tasks.
 pub struct TaskGroup {
     pub request: TaskRequest,
@@ -170,9 +167,10 @@ fn after_jobs(succeeded: &[String], ended: &[String]) -> Result<Option<Vec<After
 fn webhook(url: Option<String>, secret: Option<String>) -> Result<Option<JobWebhook>, Problem> {
     match (url, secret) {
         (None, None) => Ok(None),
-        (Some(url), secret) => {
-            Ok(Some(JobWebhook { url, secret: secret.unwrap_or_else(|| USUAL_WEBHOOK_SECRET.to_owned()) }))
-        }
+        (Some(url), secret) => Ok(Some(JobWebhook {
+            url,
+            secret: secret.unwrap_or_else(|| JobWebhook::DEFAULT_SECRET.to_owned()),
+        })),
         (None, Some(_)) => {
             Err(refuse("notify_secret", "`notify_secret` needs `notify`, the URL of the webhook"))
         }

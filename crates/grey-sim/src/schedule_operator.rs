@@ -15,6 +15,9 @@ const TENANT: TenantId = TenantId(1);
 const INTERVAL_MS: u64 = 700;
 /// Duration of a run, in microseconds. Some runs overlap.
 const RUN_US: u64 = 600_000;
+/// A schedule with this many unfinished runs gets no further one. On a worker that runs 1 task at a time, a run takes
+/// longer than the interval, so the queue of runs would grow throughout the storm and outlast the recovery.
+const MAX_UNFINISHED: usize = 8;
 
 impl World {
     /// The next commands about schedules. Removes them after the storm.
@@ -35,7 +38,10 @@ impl World {
                 Some(_) if self.calm => {
                     Some(Command::RemoveSchedule(RemoveSchedule { tenant: TENANT, name }))
                 }
-                Some((_, progress)) => run(name, progress, now_ms),
+                Some((_, progress)) => {
+                    let live = progress.unfinished.iter().filter(|job| state.jobs().contains_key(job));
+                    run(name, progress, now_ms).filter(|_| live.count() < MAX_UNFINISHED)
+                }
             }
         };
         Overlap::ALL.iter().copied().filter_map(next).collect()

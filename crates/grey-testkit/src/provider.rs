@@ -8,11 +8,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{Query, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::rand::SystemRandom;
 use ring::rsa::PublicKeyComponents;
 use ring::signature::{
@@ -25,6 +25,9 @@ pub const CLIENT: &str = "grey";
 /// A client for installed programs, which must send its secret.
 pub const INSTALLED_CLIENT: &str = "installed";
 pub const INSTALLED_SECRET: &str = "known";
+/// A client as strict providers have it: it sends [`INSTALLED_SECRET`] by HTTP Basic, uses PKCE in the device flow,
+/// and gets a person's groups only from UserInfo.
+pub const STRICT_CLIENT: &str = "strict";
 
 pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
@@ -137,41 +140,84 @@ pub struct Provider {
     _runtime: tokio::runtime::Runtime,
 }
 
-async fn device(State(issuer): State<(String, Shared)>, form: String) -> Json<Value> {
+fn field(form: &str, name: &str) -> String {
+    form.split('&').find_map(|pair| pair.strip_prefix(&format!("{name}="))).unwrap_or_default().to_owned()
+}
+
+/// The refusal of a client that does not send its secret as it is registered to.
+fn refused_client(headers: &HeaderMap, form: &str) -> Option<Response> {
+    let basic = format!("Basic {}", STANDARD.encode(format!("{STRICT_CLIENT}:{INSTALLED_SECRET}")));
+    let is_right = match (field(form, "client_id").as_str(), field(form, "client_secret").as_str()) {
+        (INSTALLED_CLIENT, secret) => secret == INSTALLED_SECRET,
+        (STRICT_CLIENT, secret) => {
+            secret.is_empty() && headers.get("authorization").is_some_and(|sent| *sent == basic)
+        }
+        _ => true,
+    };
+    (!is_right)
+        .then(|| (StatusCode::UNAUTHORIZED, Json(json!({ "error": "invalid_client" }))).into_response())
+}
+
+async fn device(
+    State((issuer, inner)): State<(String, Shared)>,
+    headers: HeaderMap,
+    form: String,
+) -> Response {
+    if field(&form, "client_id") == STRICT_CLIENT {
+        if let Some(refusal) = refused_client(&headers, &form) {
+            return refusal;
+        }
+        if field(&form, "code_challenge_method") != "S256" {
+            let description = "Missing parameter: code_challenge_method";
+            let error = json!({ "error": "invalid_request", "error_description": description });
+            return (StatusCode::BAD_REQUEST, Json(error)).into_response();
+        }
+        inner.lock().unwrap().login = Some((String::new(), field(&form, "code_challenge")));
+    }
     if form.contains(INSTALLED_CLIENT) {
         assert!(form.contains("scope=openid%20email%20profile%20groups"), "{form}");
         // The forms of Google and of Entra ID.
         return Json(json!({
-            "device_code": "d1", "user_code": "ABCD-EFGH", "verification_url": format!("{}/device", issuer.0),
+            "device_code": "d1", "user_code": "ABCD-EFGH", "verification_url": format!("{}/device", issuer),
             "expires_in": "60", "interval": "1",
-        }));
+        }))
+        .into_response();
     }
-    assert!(form.contains("client_id=grey&scope=openid%20email%20profile"), "{form}");
+    assert!(form.contains("&scope=openid%20email%20profile"), "{form}");
     Json(json!({
-        "device_code": "d1", "user_code": "ABCD-EFGH", "verification_uri": format!("{}/device", issuer.0),
+        "device_code": "d1", "user_code": "ABCD-EFGH", "verification_uri": format!("{}/device", issuer),
         "expires_in": 60, "interval": 1,
     }))
+    .into_response()
 }
 
-async fn token(State((issuer, inner)): State<(String, Shared)>, form: String) -> Response {
+async fn token(
+    State((issuer, inner)): State<(String, Shared)>,
+    headers: HeaderMap,
+    form: String,
+) -> Response {
+    if let Some(refusal) = refused_client(&headers, &form) {
+        return refusal;
+    }
     let mut inner = inner.lock().unwrap();
+    let field = |name: &str| field(&form, name);
+    let hash = |text: &str| ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     let mut claims = inner.person.clone();
     claims["iss"] = issuer.into();
     claims["exp"] = (now_s() + 300).into();
-    let field = |name: &str| {
-        form.split('&').find_map(|pair| pair.strip_prefix(&format!("{name}="))).unwrap_or_default().to_owned()
-    };
     claims["aud"] = field("client_id").into();
-    if field("client_id") == INSTALLED_CLIENT && field("client_secret") != INSTALLED_SECRET {
-        return (StatusCode::UNAUTHORIZED, Json(json!({ "error": "invalid_client" }))).into_response();
+    claims["at_hash"] = encode(&hash("a").as_ref()[..16]).into();
+    let is_strict = field("client_id") == STRICT_CLIENT;
+    if is_strict {
+        claims.as_object_mut().unwrap().remove("groups");
     }
     if form.contains("grant_type=authorization_code") {
         let (nonce, challenge) = inner.login.take().expect("a code counts once");
-        let verifier = ring::digest::digest(&ring::digest::SHA256, field("code_verifier").as_bytes());
-        assert_eq!((field("code").as_str(), encode(verifier)), ("c1", challenge));
+        assert_eq!((field("code").as_str(), encode(hash(&field("code_verifier")))), ("c1", challenge));
         claims["nonce"] = nonce.into();
     } else {
         assert_eq!(field("device_code"), "d1");
+        assert!(!is_strict || inner.login.as_ref().unwrap().1 == encode(hash(&field("code_verifier"))));
         if inner.pending > 0 {
             inner.pending -= 1;
             return (StatusCode::BAD_REQUEST, Json(json!({ "error": "authorization_pending" })))
@@ -181,6 +227,15 @@ async fn token(State((issuer, inner)): State<(String, Shared)>, form: String) ->
     let (id, key) = inner.keys.first_key_value().unwrap();
     Json(json!({ "access_token": "a", "token_type": "Bearer", "id_token": key.token(id, &claims) }))
         .into_response()
+}
+
+/// The access token `a` is the person's, and any other one is somebody else's.
+async fn userinfo(State((_, inner)): State<(String, Shared)>, headers: HeaderMap) -> Json<Value> {
+    let mut person = inner.lock().unwrap().person.clone();
+    if headers["authorization"] != "Bearer a" {
+        person["sub"] = "other".into();
+    }
+    Json(person)
 }
 
 async fn authorize(
@@ -218,6 +273,7 @@ impl Provider {
             "issuer": issuer, "jwks_uri": format!("{issuer}/keys"),
             "authorization_endpoint": format!("{issuer}/authorize"), "token_endpoint": format!("{issuer}/token"),
             "device_authorization_endpoint": format!("{issuer}/device"),
+            "userinfo_endpoint": format!("{issuer}/userinfo"),
         });
         let of_keys = async |State((_, inner)): State<(String, Shared)>| {
             let inner = inner.lock().unwrap();
@@ -229,6 +285,7 @@ impl Provider {
             .route("/keys", get(of_keys))
             .route("/device", post(device))
             .route("/token", post(token))
+            .route("/userinfo", get(userinfo))
             .route("/authorize", get(authorize))
             .layer(axum::middleware::from_fn_with_state(inner.clone(), fail))
             .with_state((issuer, inner.clone()));

@@ -22,6 +22,7 @@ pub struct Received {
     pub path: String,
     pub id: String,
     pub body: Value,
+    pub is_signed: bool,
 }
 
 #[derive(Default)]
@@ -68,12 +69,17 @@ impl Receiver {
             Arc::new(Mutex::new(Inner { answers: answers.iter().copied().collect(), ..Inner::default() }));
         let taking = inner.clone();
         let take = async move |uri: axum::http::Uri, headers: HeaderMap, body: Bytes| {
-            check_signature(&headers, &body);
+            // A chat checks no signature.
+            let is_signed = headers.contains_key("webhook-signature");
+            if is_signed || uri.path() != "/chat" {
+                check_signature(&headers, &body);
+            }
             let mut inner = taking.lock().unwrap();
             inner.received.push(Received {
                 path: uri.to_string(),
                 id: headers["webhook-id"].to_str().unwrap().to_owned(),
                 body: serde_json::from_slice(&body).unwrap(),
+                is_signed,
             });
             let status = StatusCode::from_u16(inner.answers.pop_front().unwrap_or(204)).unwrap();
             // A client that follows redirects would send the request again.

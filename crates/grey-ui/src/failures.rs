@@ -221,8 +221,9 @@ pub(crate) async fn of_job(session: &Session, job: &JobStatus) -> Result<Failure
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_api::ContentStatus;
+
+    use super::*;
 
     fn failed(id: &str, exit_code: u8, text: &str) -> (EndedTask, String) {
         let content = ContentStatus { size_bytes: 0, digest: String::new() };
@@ -234,6 +235,7 @@ mod tests {
             exit_code,
             message: String::new(),
             sandbox: String::new(),
+            node: None,
             worker: String::new(),
             started_at_ms: 0,
             duration_us: 0,

@@ -20,7 +20,7 @@ pub(crate) struct AttemptRow {
     pub(crate) started: Option<Moment>,
     pub(crate) took: String,
     pub(crate) memory: String,
-    /// The name of the worker of a running attempt, else the first digits of the worker's identity.
+    /// The name of the worker, or the first digits of its identity if it has left the cluster.
     pub(crate) worker: String,
     /// Its place on the scale of the timeline.
     pub(crate) start: u64,
@@ -77,7 +77,7 @@ fn row(number: u32, result: Option<&TaskResult>, state: Option<&str>) -> Attempt
         started: Some(Moment::new(result.started_at_ms)),
         took: duration(result.duration_us / 1_000),
         memory: size(result.peak_memory_bytes),
-        worker: result.worker.chars().take(12).collect(),
+        worker: result.node.clone().unwrap_or_else(|| result.worker.chars().take(12).collect()),
         start: 0,
         length: 0,
     }

@@ -209,7 +209,7 @@ pub struct ServerArguments {
     /// Retention of audit records [default: 400d]
     #[arg(long, env = "GREY_RETAIN_AUDIT", value_name = "TIME", help_heading = "Retention")]
     retain_audit: Option<String>,
-    /// Price for usage reports: currency=EUR, cpu_hour=0.04, memory_gib_hour=0.005 or output_gib=0.1; may be repeated
+    /// One of the cluster's first prices, such as currency=EUR or cpu_hour=0.04; may be repeated. `grey cluster prices` changes them
     #[arg(long = "price", env = "GREY_PRICES", value_delimiter = ',', value_parser = units::label, value_name = "NAME=PRICE", help_heading = "Tenants")]
     prices: Vec<(String, String)>,
     /// Sustained submission rate of a tenant, in tasks per second
@@ -303,6 +303,9 @@ pub struct WorkerArguments {
         help_heading = "Offers to tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
+    /// Most memory for tasks, such as 60GiB [default: all of the machine's or the container's]
+    #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Offers to tasks")]
+    memory: Option<String>,
     /// SIGTERM ends the worker permanently: its tasks have this time to end, and others run again elsewhere [default:
     /// SIGTERM means a restart, and tasks continue]
     #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
@@ -482,6 +485,9 @@ impl WorkerArguments {
         if !self.cdi_dirs.is_empty() {
             let directories = self.cdi_dirs.iter().map(|directory| absolute(directory));
             configuration.set(&["worker", "cdi_dirs"], directories.collect::<Result<Vec<_>, _>>()?);
+        }
+        if let Some(size) = &self.memory {
+            configuration.set(&["worker", "memory"], size.as_str());
         }
         if let Some(time) = &self.drain_on_term {
             configuration.set(&["worker", "drain_on_term"], time.as_str());

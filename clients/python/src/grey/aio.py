@@ -50,6 +50,9 @@ if TYPE_CHECKING:
         LoginRequest,
         NodeList,
         NodeStatus,
+        PriceChange,
+        PriceLists,
+        QuotaCaps,
         QuotaLimits,
         QuotaRequest,
         RetentionTimes,
@@ -453,6 +456,10 @@ class AsyncClient:
         """
         return await self._run(self.client.request_issuing_key)
 
+    async def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
+        """Set whether quotas of memory and processors cap tasks."""
+        return await self._run(self.client.set_quota_caps, body)
+
     async def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
         return await self._run(self.client.set_disconnect, body)
@@ -623,6 +630,17 @@ class AsyncClient:
     async def uncordon_node(self, node: str) -> NodeStatus:
         """Uncordon a worker."""
         return await self._run(self.client.uncordon_node, node)
+
+    async def get_prices(self) -> PriceLists:
+        """Get the past, present and future prices."""
+        return await self._run(self.client.get_prices)
+
+    async def set_prices(self, body: PriceChange) -> PriceLists:
+        """Change prices, from now or from a later time on.
+
+        Omitted ones stay.
+        """
+        return await self._run(self.client.set_prices, body)
 
     async def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""

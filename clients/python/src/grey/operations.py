@@ -32,6 +32,9 @@ if TYPE_CHECKING:
         LoginRequest,
         NodeList,
         NodeStatus,
+        PriceChange,
+        PriceLists,
+        QuotaCaps,
         QuotaLimits,
         QuotaRequest,
         RetentionTimes,
@@ -122,6 +125,10 @@ class Operations:
         Repeating the request returns the same key.
         """
         return cast("IssuingKeyAsked", self.request("POST", "/v1/cluster/authority/request"))
+
+    def set_quota_caps(self, body: QuotaCaps) -> QuotaCaps:
+        """Set whether quotas of memory and processors cap tasks."""
+        return cast("QuotaCaps", self.request("POST", "/v1/cluster/caps", json=body, repeatable=True))
 
     def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
@@ -293,6 +300,17 @@ class Operations:
     def uncordon_node(self, node: str) -> NodeStatus:
         """Uncordon a worker."""
         return cast("NodeStatus", self.request("POST", f"/v1/nodes/{quote(node, safe='')}/uncordon", repeatable=True))
+
+    def get_prices(self) -> PriceLists:
+        """Get the past, present and future prices."""
+        return cast("PriceLists", self.request("GET", "/v1/prices"))
+
+    def set_prices(self, body: PriceChange) -> PriceLists:
+        """Change prices, from now or from a later time on.
+
+        Omitted ones stay.
+        """
+        return cast("PriceLists", self.request("POST", "/v1/prices", json=body, repeatable=True))
 
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""

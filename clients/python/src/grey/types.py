@@ -306,6 +306,9 @@ class ClusterStatus(_ClusterStatus, total=False):
     # Half-life of the service that tenants received, in milliseconds; absent when it does not fade.
     service_half_life_ms: int | None
     storage: StorageStatus | None
+    # Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
+    # their sandbox level is below `limits`. Absent if there is none.
+    uncapped_tenants: int | None
     # The newest feature level that every server understands.
     understood_by_all: int
     # Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
@@ -736,7 +739,7 @@ class JobRequest(_JobRequest, total=False):
     name: str
     # URL that gets a signed request when the job has ended. The operator must allow its host.
     notify: str | None
-    # The tenant's secret that signs this request; `WEBHOOK_SECRET` when left out.
+    # The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
     notify_secret: str | None
     # The most tasks of the job that run at once; no limit when left out.
     parallel: int | None
@@ -898,6 +901,8 @@ class LoginProvider(_LoginProvider, total=False):
     client_secret: str | None
     # The scopes to request besides `openid`, `email` and `profile`.
     scopes: list[str]
+    # Whether the cluster reads claims from UserInfo, so that a person's login needs `access_token`.
+    userinfo: bool
 
 
 class LoginProviders(TypedDict):
@@ -915,6 +920,8 @@ class _LoginRequest(TypedDict):
 class LoginRequest(_LoginRequest, total=False):
     """An ID token to exchange for a token of this API."""
 
+    # The access token that came with a person's ID token, for a provider with `userinfo`.
+    access_token: str | None
     # The nonce of the request that led to the ID token, if it had one. It counts once.
     nonce: str | None
 
@@ -1052,6 +1059,37 @@ class OutputsRequest(TypedDict):
     task: str
 
 
+class PriceChange(TypedDict, total=False):
+    """New prices. They replace the lists that start at their time or later. Omitted values stay."""
+
+    # The currency: 1 to 16 letters and digits. The first prices need one.
+    currency: str | None
+    # The start, in milliseconds since 1970; by default now. Only the first prices may start in the past.
+    from_ms: int | None
+    # Prices in millionths of the currency, by their names in a price list. 0 removes a price.
+    micros: dict[str, int]
+
+
+class PriceList(TypedDict):
+    """The prices from a time on, until the next list begins."""
+
+    # The currency, such as `EUR`.
+    currency: str
+    # The start, in milliseconds since 1970.
+    from_ms: int
+    # Prices in millionths of the currency, by name: `cpu_hour`, `memory_gib_hour`, `output_gib`, `reserved_cpu_hour`,
+    # `reserved_memory_gib_hour`, `storage_gib_month`, `gpu_hour` and `device_KIND_hour`. A resource without a price
+    # is free.
+    micros: dict[str, int]
+
+
+class PriceLists(TypedDict):
+    """The past, present and future prices of a cluster."""
+
+    # Ascending by their start.
+    lists: list[PriceList]
+
+
 class _Problem(TypedDict):
     # The code.
     code: ErrorCode
@@ -1089,6 +1127,17 @@ class ProgressPoint(TypedDict):
     ended: int
 
 
+class QuotaCaps(TypedDict):
+    """Whether quotas cap tasks.
+
+    From the sandbox level `limits` on, a task is then capped at the memory and the processors that it reserves of its
+    tenant's quota. It applies to jobs that are submitted afterwards.
+    """
+
+    # The setting.
+    on: bool
+
+
 class QuotaLimits(TypedDict, total=False):
     """Limits in force. Null means no limit."""
 
@@ -1108,6 +1157,17 @@ class QuotaLimits(TypedDict, total=False):
     max_storage_bytes: int | None
     # Submitted tasks per second in the long run.
     max_tasks_per_second: int | None
+
+
+class QuotaParts(TypedDict, total=False):
+    """The effect of a tenant's quota of memory or processors on its tasks."""
+
+    # Thousandths of processor cores at which a task is capped that names none; absent without such a cap.
+    cpu_millicores: int | None
+    # Memory in bytes at which a task is capped that names none; absent without such a cap.
+    memory_bytes: int | None
+    # The reason why tasks can use more than the quota, and the remedy; absent if they cannot.
+    warning: str | None
 
 
 class QuotaRequest(TypedDict, total=False):
@@ -1660,6 +1720,8 @@ class TaskResult(_TaskResult, total=False):
     directory: OutputDirectory | None
     # A description of the outcome for users.
     message: str
+    # The name of that node, while it belongs to the cluster.
+    node: str | None
 
 
 class _TaskStatus(TypedDict):
@@ -1853,6 +1915,7 @@ class TenantStatus(_TenantStatus, total=False):
     least_isolation: SandboxName | None
     # The tenant's quota.
     quota: TenantQuota
+    quota_parts: QuotaParts | None
     # Thousandths of processor cores of the running tasks.
     running_cpu_millicores: int | None
     # Memory in bytes of the running tasks.
@@ -1999,14 +2062,16 @@ class _UsageReport(TypedDict):
 class UsageReport(_UsageReport, total=False):
     """The usage of tenants in a period. An attempt counts in the period in which it ended."""
 
-    # The currency of the costs, if the cluster has prices.
+    # The currency of the costs, if the period has prices, all in the same currency.
     currency: str | None
     # Usage before this time may be missing, because its records were removed. Absent if nothing was removed.
     incomplete_before_ms: int | None
+    # The price lists of the period.
+    prices: list[PriceList]
 
 
 class _UsageRow(TypedDict):
-    # Attempts that were cancelled after their start. They cost nothing, because no proof has their results.
+    # Attempts that were cancelled after their start.
     cancelled: int
     # Tasks that succeeded.
     completed: int
@@ -2035,8 +2100,12 @@ class UsageRow(_UsageRow, total=False):
 
     # The cost in millionths of the currency, if the cluster has prices.
     cost_micros: int | None
+    # Devices that the attempts held times their duration, in milliseconds, by kind.
+    device_ms: dict[str, int]
     # The day in UTC, the value of the label, or the submitter. Absent without `by`.
     group: str | None
+    # Stored content times its duration, in MiB seconds. It is measured only while storage has a price.
+    stored_mib_s: int
 
 
 class UsageSample(TypedDict):
@@ -2076,9 +2145,7 @@ class VerdictCounts(TypedDict):
     reproduced: int
 
 
-class VerifiedResult(TypedDict):
-    """A compared result. `grey task proof` writes the proof of its attempt."""
-
+class _VerifiedResult(TypedDict):
     # Number of the attempt.
     attempt: int
     # Exit code, as a shell shows it.
@@ -2091,6 +2158,13 @@ class VerifiedResult(TypedDict):
     task: str
     # Identity of the worker's node.
     worker: str
+
+
+class VerifiedResult(_VerifiedResult, total=False):
+    """A compared result. `grey task proof` writes the proof of its attempt."""
+
+    # The name of that node, while it belongs to the cluster.
+    node: str | None
 
 
 class WebPage(TypedDict):

@@ -29,8 +29,9 @@ use crate::types::jobs::{
 };
 use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+use crate::types::prices::{PriceChange, PriceList, PriceLists};
 use crate::types::proof::ExecutionKey;
-use crate::types::quota::{QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
+use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
 use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
 use crate::types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
@@ -90,6 +91,12 @@ const WAIT: (&str, &str) =
 
 const TENANT: &[(&str, &str)] = &[("tenant", "the tenant; default: that of the token, else `default`")];
 
+const PROOFS_OF_PERIOD: &[(&str, &str)] = &[
+    ("from_ms", "begin of the period, in milliseconds since 1970; default: 30 days before its end"),
+    ("until_ms", "end of the period, in milliseconds since 1970; default: now"),
+    ("tenant", "only this tenant"),
+    ("after", "only proofs after this one: its log.position, a dot, and its leaf.index"),
+];
 const STREAM: &str = "Submit any number of tasks, one object per line (application/x-ndjson). Up to 10000 lines \
                       that come within 500 ms become a job. The response has a line (StreamedJob) for each durable job, and ends with a StreamEnd";
 
@@ -343,15 +350,21 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get(
         "/v1/usage/proofs",
         Right::ReadWork,
-        "Get the proofs of all attempts in a usage report, one per line, for `grey verify`. The header `Link` names the request for the next part, if there is one",
+        "Get the proofs of the accepted results in a usage report, one per line, for `grey verify`. The header `Link` names the request for the next part, if there is one",
     )
-        .query(&[
-            ("from_ms", "begin of the period, in milliseconds since 1970; default: 30 days before its end"),
-            ("until_ms", "end of the period, in milliseconds since 1970; default: now"),
-            ("tenant", "only this tenant"),
-            ("after", "only proofs after this one: its log.position, a dot, and its leaf.index"),
-        ])
+        .query(PROOFS_OF_PERIOD)
         .gives("application/x-ndjson").named("get_usage_proofs"),
+    get(
+        "/v1/usage/bill",
+        Right::ReadWork,
+        "Get the bill of a usage report, for `grey verify`: its prices, and the signed usage of each attempt. The header `Link` names the request for the next part, if there is one",
+    )
+        .query(PROOFS_OF_PERIOD)
+        .gives("application/x-ndjson").named("get_bill"),
+    get("/v1/prices", Right::ReadWork, "Get the past, present and future prices").gives("PriceLists").named("get_prices"),
+    post("/v1/prices", Right::ChangeTenants, "Change prices, from now or from a later time on. Omitted ones stay")
+        .takes("PriceChange")
+        .gives("PriceLists").named("set_prices"),
     get("/v1/fairness", Right::ReadCluster, "Get the fair shares of all tenants, and what they were owed and got")
         .query(&[("over_ms", "length of the period that ends now, in milliseconds; default: 1 hour")])
         .gives("FairnessReport").named("get_fairness"),
@@ -496,6 +509,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/cluster/quota", Right::ChangeTenants, "Change the limits of tenants that have none of their own")
         .takes("QuotaRequest")
         .gives("QuotaLimits").named("set_default_quota"),
+    post("/v1/cluster/caps", Right::ChangeTenants, "Set whether quotas of memory and processors cap tasks")
+        .takes("QuotaCaps")
+        .gives("QuotaCaps").named("set_quota_caps"),
     post(
         "/v1/cluster/authority/request",
         Right::ChangeNodes,
@@ -689,6 +705,11 @@ impl Endpoint {
     SmallContent,
     FairnessReport,
     TenantFairness,
+    PriceChange,
+    PriceList,
+    PriceLists,
+    QuotaCaps,
+    QuotaParts,
     UsageReport,
     UsageRow,
     WhatIf,

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::cluster::servers::ReplicationStatus;
 use super::cluster::trust::NodeAppraisalStatus;
 use super::disconnect::DisconnectSetting;
-use super::quota::{QuotaRequest, TenantQuota};
+use super::quota::{QuotaParts, QuotaRequest, TenantQuota};
 use super::retention::StoredContent;
 use super::words::{
     ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
@@ -130,6 +130,9 @@ pub struct TenantStatus {
     /// The tenant's quota.
     #[serde(default)]
     pub quota: TenantQuota,
+    /// The caps of its tasks; absent without a quota of memory or processors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_parts: Option<QuotaParts>,
     /// Least sandbox level of the tasks that the tenant submits, if one is set for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<SandboxName>)]

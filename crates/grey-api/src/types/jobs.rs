@@ -285,7 +285,7 @@ pub struct JobRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 2048)]
     pub notify: Option<String>,
-    /// The tenant's secret that signs this request; `WEBHOOK_SECRET` when left out.
+    /// The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 128)]
     pub notify_secret: Option<String>,
@@ -603,6 +603,9 @@ pub struct TaskResult {
     pub sandbox: String,
     /// The node that ran it.
     pub worker: String,
+    /// The name of that node, while it belongs to the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// Start by the worker's clock, milliseconds since 1970.
     pub started_at_ms: u64,
     /// Run time in microseconds.

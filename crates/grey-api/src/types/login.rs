@@ -17,6 +17,9 @@ pub struct LoginRequest {
     /// The nonce of the request that led to the ID token, if it had one. It counts once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<String>,
+    /// The access token that came with a person's ID token, for a provider with `userinfo`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_token: Option<String>,
 }
 
 impl fmt::Debug for LoginRequest {
@@ -45,6 +48,9 @@ pub struct LoginProvider {
     pub audience: String,
     /// Whether people can log in to the web page with it.
     pub web: bool,
+    /// Whether the cluster reads claims from UserInfo, so that a person's login needs `access_token`.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub userinfo: bool,
 }
 
 /// The configured identity providers.

@@ -11,6 +11,7 @@ pub(crate) mod ended;
 pub(crate) mod jobs;
 pub(crate) mod login;
 pub(crate) mod page;
+pub(crate) mod prices;
 pub(crate) mod proof;
 pub(crate) mod quota;
 pub(crate) mod retention;

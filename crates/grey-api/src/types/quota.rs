@@ -99,6 +99,29 @@ impl TenantQuota {
     }
 }
 
+/// Whether quotas cap tasks. From the sandbox level `limits` on, a task is then capped at the memory and the
+/// processors that it reserves of its tenant's quota. It applies to jobs that are submitted afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct QuotaCaps {
+    /// The setting.
+    pub on: bool,
+}
+
+/// The effect of a tenant's quota of memory or processors on its tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct QuotaParts {
+    /// Thousandths of processor cores at which a task is capped that names none; absent without such a cap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_millicores: Option<u64>,
+    /// Memory in bytes at which a task is capped that names none; absent without such a cap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The reason why tasks can use more than the quota, and the remedy; absent if they cannot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
 /// A limit on the submission rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use grey_proof::{Priced, UsageSum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::prices::PriceList;
 
 /// The usage of tenants in a period. An attempt counts in the period in which it ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -12,9 +15,12 @@ pub struct UsageReport {
     pub from_ms: u64,
     /// End of the period, in milliseconds since 1970. Attempts that ended at this time are not in it.
     pub until_ms: u64,
-    /// The currency of the costs, if the cluster has prices.
+    /// The currency of the costs, if the period has prices, all in the same currency.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub currency: Option<String>,
+    /// The price lists of the period.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prices: Vec<PriceList>,
     /// Usage before this time may be missing, because its records were removed. Absent if nothing was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incomplete_before_ms: Option<u64>,
@@ -34,7 +40,7 @@ pub struct UsageRow {
     pub completed: u64,
     /// Attempts that failed.
     pub failed: u64,
-    /// Attempts that were cancelled after their start. They cost nothing, because no proof has their results.
+    /// Attempts that were cancelled after their start.
     pub cancelled: u64,
     /// Processor time that the attempts used, in milliseconds. Workers sign it.
     pub cpu_ms: u64,
@@ -46,6 +52,12 @@ pub struct UsageRow {
     pub reserved_memory_mib_s: u64,
     /// Size of their standard output and their output files, in bytes. Workers sign it.
     pub output_bytes: u64,
+    /// Devices that the attempts held times their duration, in milliseconds, by kind.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub device_ms: BTreeMap<String, u64>,
+    /// Stored content times its duration, in MiB seconds. It is measured only while storage has a price.
+    #[serde(default)]
+    pub stored_mib_s: u64,
     /// The number of completed and failed tasks that started for the first time.
     pub started: u64,
     /// The time from the submission to the first start, summed over these tasks, in milliseconds.
@@ -53,6 +65,29 @@ pub struct UsageRow {
     /// The cost in millionths of the currency, if the cluster has prices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost_micros: Option<u64>,
+}
+
+impl UsageRow {
+    /// The row of a tenant's sums, without a group and without waiting times.
+    pub fn of(tenant: String, sum: &UsageSum, prices: &[grey_proof::PriceList]) -> UsageRow {
+        const MIB: u128 = 1 << 20;
+        let (completed, failed, cancelled) = (sum.completed, sum.failed, sum.cancelled);
+        let cost_micros = sum.amounts.cost_micros(prices);
+        let mut row = UsageRow { tenant, completed, failed, cancelled, cost_micros, ..UsageRow::default() };
+        for (priced, amount) in sum.amounts.totals() {
+            let (field, unit) = match priced {
+                Priced::Cpu => (&mut row.cpu_ms, 1_000),
+                Priced::Memory => (&mut row.memory_mib_s, MIB * 1_000_000),
+                Priced::Output => (&mut row.output_bytes, 1),
+                Priced::ReservedCpu => (&mut row.reserved_cpu_ms, 1_000_000),
+                Priced::ReservedMemory => (&mut row.reserved_memory_mib_s, MIB * 1_000_000),
+                Priced::Storage => (&mut row.stored_mib_s, MIB * 1_000),
+                Priced::Device(kind) => (row.device_ms.entry(kind.clone()).or_default(), 1_000),
+            };
+            *field = u64::try_from(amount / unit).unwrap_or(u64::MAX);
+        }
+        row
+    }
 }
 
 /// The fair shares of tenants in a period that ends now: owed and received.

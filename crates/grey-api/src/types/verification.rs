@@ -58,6 +58,9 @@ pub struct VerifiedResult {
     pub attempt: u32,
     /// Identity of the worker's node.
     pub worker: String,
+    /// The name of that node, while it belongs to the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// The outcome.
     #[schema(value_type = AttemptOutcome)]
     pub outcome: String,

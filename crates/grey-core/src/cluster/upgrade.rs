@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, OPEN_LEVEL, Rejection, draft_of, limits,
-    tagged_fields, tail,
+    Answer, BILLING_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, OPEN_LEVEL, Rejection, draft_of,
+    limits, tagged_fields, tail,
 };
+use crate::quotas::SetQuotaCaps;
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 use crate::table::{KeyedTable, numbered_keys};
 
@@ -178,6 +179,10 @@ impl Transaction<'_> {
         self.rows.meta.feature_level = body.level;
         if let Some(draft) = body.added.draft {
             self.rows.drafts.insert(LevelKey(body.level), draft);
+        }
+        // A cluster that has had jobs may have tasks that rely on more than they reserve, so its operator decides.
+        if body.level == BILLING_LEVEL && self.rows.meta.jobs_submitted == 0 {
+            self.set_quota_caps(SetQuotaCaps { is_on: true })?;
         }
         Ok(Answer::Identity)
     }

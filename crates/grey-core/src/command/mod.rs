@@ -53,6 +53,8 @@ declare_commands! {
         FinishSecretsKey = 84, since AUTOMATION_LEVEL => finish_secrets_key;
         SetDisconnect = 85, since TOLERANCE_LEVEL => set_disconnect;
         DeclareOff = 86, since TOLERANCE_LEVEL => declare_off;
+        SetPrices = 92, since BILLING_LEVEL => set_prices;
+        SetQuotaCaps = 94, since BILLING_LEVEL => set_quota_caps;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -82,5 +84,6 @@ declare_commands! {
         RecordSeries = 89, since USAGE_LEVEL => record_series;
         RecordUpload = 90, since INPUTS_LEVEL => record_upload;
         ParkAttempt = 91, since INPUTS_LEVEL => park_attempt;
+        MeterStorage = 93, since BILLING_LEVEL => meter_storage;
     }
 }

@@ -89,7 +89,12 @@ impl Transaction<'_> {
         self.insert_flow(job, tasks.first, body.flow, &body.groups);
         let least = self.least_isolation(body.tenant);
         let mut groups = body.groups;
-        groups.iter_mut().for_each(|group| group.spec.demand(least));
+        for group in &mut groups {
+            match self.rows.base.capped_by_quota(body.tenant, &group.spec) {
+                Some(capped) => group.spec = capped,
+                None => group.spec.demand(least),
+            }
+        }
         self.insert_groups(job, tasks.first, groups);
         let info = JobInfo {
             tenant: body.tenant,

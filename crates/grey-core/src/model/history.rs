@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::attempt::{AttemptId, Finished};
 use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
+use super::level::BILLING_LEVEL;
 use super::series::Series;
 use super::statement::StatementVersion;
+use super::tagged::tagged_fields;
 use super::task::{Broken, ExecutorKind, Flow, Stage, TaskSpec};
 
 /// The constant data of a job.
@@ -115,6 +117,15 @@ pub struct ReportRecord {
     pub refused: Vec<u32>,
     /// The attempts, in the order of the leaves.
     pub runs: Vec<ReportedRun>,
+    #[serde(with = "super::tagged::tail")]
+    pub added: ReportFields,
+}
+
+tagged_fields! {
+    pub struct ReportFields ends ReportRecord.added {
+        /// The refused leaves whose tasks were cancelled, ascending. Their tenants pay for them.
+        cancelled: Vec<u32> = 1, since BILLING_LEVEL;
+    }
 }
 
 /// The position of an attempt's record.

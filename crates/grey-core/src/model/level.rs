@@ -26,7 +26,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 /// its last draft.
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
-        35 => Some(2),
+        35 => Some(3),
         _ => None,
     }
 }
@@ -123,3 +123,9 @@ pub const DIRECTORY_LEVEL: u16 = OPEN_LEVEL;
 /// Introduces the inputs of each tenant by digest, which count once for all its jobs, the layers of images, and parked
 /// attempts.
 pub const INPUTS_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces price lists, the meter of stored content, the billing of cancelled attempts, and caps from quotas.
+pub const BILLING_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces webhooks without a signature, for tenants that do not have the default secret.
+pub const UNSIGNED_WEBHOOK_LEVEL: u16 = OPEN_LEVEL;

@@ -330,6 +330,21 @@ pub const MIN_HALF_LIFE_MS: u64 = 60_000;
 /// The longest half-life of service: 365 days, in milliseconds.
 pub const HALF_LIFE_MS: u64 = 365 * 24 * 3_600 * 1_000;
 
+/// The most memory that a task gets from its tenant's quota if it names none: 1 GiB. It fits on nearly every worker.
+pub const QUOTA_PART_BYTES: u64 = 1 << 30;
+
+/// Price lists of a cluster.
+pub const PRICE_LISTS: usize = 1_000;
+
+/// Prices in a list.
+pub const PRICES: usize = 64;
+
+/// The highest price, in millionths of its currency: a billion.
+pub const PRICE_MICROS: u64 = 1_000_000_000_000_000;
+
+/// Bytes of the name of a currency.
+pub const CURRENCY_BYTES: usize = 16;
+
 /// Directories of its worker that a task may name.
 pub const MOUNTS: usize = 16;
 

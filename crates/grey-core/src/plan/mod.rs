@@ -18,6 +18,7 @@ pub use forecast::expected_wait_us;
 pub(crate) use room::{Room, Run};
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
+pub use service_share::reserved_service;
 pub use steal::steal;
 pub use what_if::{Outlook, TenantOutlook, simulate};
 

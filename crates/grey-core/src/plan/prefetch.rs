@@ -8,7 +8,7 @@ use core::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::room::times_fitting;
-use super::service_share::{Blocked, Planner};
+use super::service_share::Planner;
 use crate::fair_share::expected_us;
 use crate::model::{JobId, Resources, TaskId, TaskSpec, TenantId, WorkerId};
 use crate::state::State;
@@ -87,9 +87,9 @@ impl Planner<'_> {
     pub(super) fn prefetch(&self, seat: &FreeCapacity, task: &Candidate<'_>) -> Option<u32> {
         let Candidate { spec, expected_us, .. } = *task;
         // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
-        let waits_here = |first: &Blocked<'_>| {
-            self.room.suitable_to_wait(first.spec, seat.worker).is_some()
-                && self.room.times_devices_free(first.spec, seat.worker) > 0
+        let waits_here = |first: &TaskSpec| {
+            self.room.suitable_to_wait(first, seat.worker).is_some()
+                && self.room.times_devices_free(first, seat.worker) > 0
         };
         if spec.devices.is_empty() && self.keeps_processors(seat.worker, expected_us) {
             return None;
@@ -99,14 +99,13 @@ impl Planner<'_> {
             return None;
         }
         let is_short = expected_us <= CONTROL_LOOP_US;
-        let mut overtaken =
-            self.blocked.iter().take(GIVES_WAY_TO).filter(|first| waits_here(first)).peekable();
-        let overtakes = overtaken.peek().is_some();
+        let overtakes = self.blocked.iter().take(GIVES_WAY_TO).any(|first| waits_here(first.spec));
         // The task would take the room for which an earlier one waits. A short one returns it soon, but only to the next
         // short one.
-        if overtaken
-            .any(|first| !is_short || first.spec.resources.fits(&seat.free.saturating_add(&spec.resources)))
-        {
+        let room = seat.free.saturating_add(&spec.resources);
+        let takes_room = |first: &&TaskSpec| first.resources.fits(&room) && waits_here(first);
+        let delays = if is_short { self.smallest_blocked.iter().any(takes_room) } else { overtakes };
+        if delays {
             return None;
         }
         let expected_us = if overtakes { CONTROL_LOOP_US + 1 } else { expected_us };

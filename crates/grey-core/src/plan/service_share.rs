@@ -121,6 +121,8 @@ pub(super) struct Planner<'a> {
     pub(super) prefetches: Prefetches,
     /// Tasks without room of the first tenants, at most [`BLOCKED_KEPT`].
     pub(super) blocked: Vec<Blocked<'a>>,
+    /// The smallest of all tasks without room, at most [`BLOCKED_KEPT`]: none needs at least as much as another one.
+    pub(super) smallest_blocked: Vec<&'a TaskSpec>,
     /// The task of each reservation.
     pub(super) reserved_for: BTreeMap<WorkerId, Blocked<'a>>,
     /// The first turns for tasks of pools that have not led to a placement, at most [`BLOCKED_KEPT`].
@@ -129,6 +131,18 @@ pub(super) struct Planner<'a> {
 
 pub(super) fn plan(state: &State, budget: u32) -> Plan {
     Plan { version: VERSION, placements: Planner::new(state).fill(budget) }
+}
+
+/// The service that a plan adds to each tenant for the workers that it reserves. A reservation takes its tenant's turn,
+/// although no entry records it.
+pub fn reserved_service(state: &State) -> BTreeMap<TenantId, u128> {
+    let (mut planner, mut sums) = (Planner::new(state), BTreeMap::<TenantId, u128>::new());
+    planner.fill(limits::PLAN_TASKS);
+    for task in planner.reserved_for.values() {
+        let sum = sums.entry(task.tenant).or_default();
+        *sum = sum.saturating_add(task.charge);
+    }
+    sums
 }
 
 impl<'a> Planner<'a> {
@@ -143,6 +157,7 @@ impl<'a> Planner<'a> {
             pool_order: None,
             prefetches: Prefetches::default(),
             blocked: Vec::new(),
+            smallest_blocked: Vec::new(),
             reserved_for: BTreeMap::new(),
             lenders: Vec::new(),
         }
@@ -329,6 +344,7 @@ impl<'a> Planner<'a> {
             if self.blocked.len() < BLOCKED_KEPT {
                 self.blocked.push(blocked());
             }
+            self.note_smallest(run.spec);
             #[cfg(feature = "mutants")]
             if state.makes(crate::Mutant::StopAtTheUnfit) {
                 line.passed_over += super::line::KINDS_PASSED_OVER / 4 * run.range.count as usize;
@@ -340,6 +356,16 @@ impl<'a> Planner<'a> {
         }
         let has_limit = within_quota < u32::MAX || room_of_job.is_some();
         Ok(Offer { key, run, choice, expected_us, charge, within_quota, has_limit })
+    }
+
+    fn note_smallest(&mut self, spec: &'a TaskSpec) {
+        if self.smallest_blocked.iter().any(|known| known.suits_workers_of(spec)) {
+            return;
+        }
+        self.smallest_blocked.retain(|known| !spec.suits_workers_of(known));
+        if self.smallest_blocked.len() < BLOCKED_KEPT {
+            self.smallest_blocked.push(spec);
+        }
     }
 
     /// Places at most `most` tasks of an offer, and returns the others to their queue.

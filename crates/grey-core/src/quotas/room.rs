@@ -1,5 +1,6 @@
 //! The room that the quota of a tenant leaves: for the planner, for the check of each placement, and for submissions.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::resources::{QuotaResource, ResourceQuota};
@@ -186,11 +187,17 @@ impl State {
     pub fn check_quota(&self, body: &Submit) -> Result<(), Rejection> {
         let Some(row) = self.tenants.get(&body.tenant) else { return Ok(()) };
         let mut room = self.quota_room(body.tenant, row);
-        for (number, group) in body.groups.iter().enumerate() {
-            if let Some(usage) = room.never_fits(&group.spec) {
+        let groups = || {
+            body.groups.iter().map(|group| {
+                let capped = self.capped_by_quota(body.tenant, &group.spec);
+                (capped.map_or(Cow::Borrowed(&group.spec), Cow::Owned), group.count)
+            })
+        };
+        for (number, (spec, _)) in groups().enumerate() {
+            if let Some(usage) = room.never_fits(&spec) {
                 return Err(Rejection::AboveQuota {
                     field: format!("tasks[{number}].{}", usage.limited.field()),
-                    needed: usage.limited.needed_by(&group.spec),
+                    needed: usage.limited.needed_by(&spec),
                     quota: usage.limited.name(),
                     limit: usage.limit,
                 });
@@ -202,16 +209,14 @@ impl State {
         }
         self.take_waiting(body.tenant, &mut room);
         for usage in &room.0 {
-            let needed = body
-                .groups
-                .iter()
-                .map(|group| usage.limited.needed_by(&group.spec).saturating_mul(group.count.into()));
+            let needed =
+                groups().map(|(spec, count)| usage.limited.needed_by(&spec).saturating_mul(count.into()));
             let mut needed = needed.fold(0, u64::saturating_add);
             // Outputs stay in the storage after their task.
             let counts =
                 *usage.limited != QuotaResource::Storage && !self.old_rules().needs_quota_for_all_tasks();
             if let Some(parallel) = body.flow.parallel.filter(|_| counts) {
-                let largest = body.groups.iter().map(|group| usage.limited.needed_by(&group.spec)).max();
+                let largest = groups().map(|(spec, _)| usage.limited.needed_by(&spec)).max();
                 needed = needed.min(largest.unwrap_or(0).saturating_mul(parallel.into()));
             }
             if needed > usage.room() {

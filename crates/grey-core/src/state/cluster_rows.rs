@@ -41,6 +41,10 @@ pub(crate) enum ClusterKey {
     Appraisal(Digest),
     /// The widest network of a tenant's tasks, or of all.
     Network(Digest),
+    /// The mark of a cluster whose quotas cap tasks.
+    QuotaCaps,
+    /// The last measurement of stored content.
+    StorageMeter,
 }
 
 /// Value of such a row.
@@ -65,6 +69,9 @@ pub(crate) enum ClusterRow {
     TrustPolicy(TrustPolicyRow),
     Appraisal(Box<NodeAppraisal>),
     Network(TaskNetwork),
+    QuotaCaps,
+    /// Wall clock, milliseconds since 1970.
+    StorageMeter(u64),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,6 +103,8 @@ fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
         | ClusterRow::Retention(_)
         | ClusterRow::TrustPolicy(_)
         | ClusterRow::Appraisal(_)
+        | ClusterRow::QuotaCaps
+        | ClusterRow::StorageMeter(_)
         | ClusterRow::Network(_) => None,
     }
 }
@@ -133,6 +142,8 @@ impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
             | ClusterRow::Retention(_)
             | ClusterRow::TrustPolicy(_)
             | ClusterRow::Appraisal(_)
+            | ClusterRow::QuotaCaps
+            | ClusterRow::StorageMeter(_)
             | ClusterRow::Network(_) => return,
         };
         *counted = if present { counted.saturating_add(1) } else { counted.saturating_sub(1) };
@@ -160,6 +171,8 @@ impl State {
                 | ClusterRow::Retention(_)
                 | ClusterRow::TrustPolicy(_)
                 | ClusterRow::Appraisal(_)
+                | ClusterRow::QuotaCaps
+                | ClusterRow::StorageMeter(_)
                 | ClusterRow::Network(_) => key.clone(),
             };
             let alike = matches!(
@@ -179,6 +192,8 @@ impl State {
                     | (ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(_))
                     | (ClusterKey::Appraisal(_), ClusterRow::Appraisal(_))
                     | (ClusterKey::Network(_), ClusterRow::Network(_))
+                    | (ClusterKey::QuotaCaps, ClusterRow::QuotaCaps)
+                    | (ClusterKey::StorageMeter, ClusterRow::StorageMeter(_))
             );
             if *key != id || !alike {
                 return Err(format!("a row of identities stands under another key: {key:?}"));
@@ -221,6 +236,8 @@ impl State {
                 ClusterRow::Certificate(..)
                 | ClusterRow::Nonce(_)
                 | ClusterRow::Retention(_)
+                | ClusterRow::QuotaCaps
+                | ClusterRow::StorageMeter(_)
                 | ClusterRow::TrustPolicy(_) => {}
             }
         }
@@ -256,6 +273,8 @@ impl RowKey for ClusterKey {
             ClusterKey::TrustPolicy => (13, &Digest::ZERO),
             ClusterKey::Appraisal(digest) => (14, digest),
             ClusterKey::Network(digest) => (15, digest),
+            ClusterKey::QuotaCaps => (16, &Digest::ZERO),
+            ClusterKey::StorageMeter => (17, &Digest::ZERO),
         };
         out.push(kind);
         out.extend_from_slice(&digest.0);
@@ -279,6 +298,8 @@ impl RowKey for ClusterKey {
             13 if digest == Digest::ZERO => Some(ClusterKey::TrustPolicy),
             14 => Some(ClusterKey::Appraisal(digest)),
             15 => Some(ClusterKey::Network(digest)),
+            16 if digest == Digest::ZERO => Some(ClusterKey::QuotaCaps),
+            17 if digest == Digest::ZERO => Some(ClusterKey::StorageMeter),
             _ => None,
         }
     }

@@ -22,6 +22,7 @@ pub use mutant::*;
 pub(crate) use refusals::*;
 pub use transaction::*;
 
+use crate::billing::{MeteredDay, PriceLists, TenantDay};
 use crate::cluster::{Drafts, Meta};
 use crate::content::{DeletedContent, InputIndex, InputKey, InputRow, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
@@ -91,6 +92,8 @@ declare::declare_state! {
         disconnect_settings: Table<TenantId, DisconnectSetting> = 59;
         inputs: KeyedTable<InputKey, InputRow, InputIndex> = 60;
         parked: KeyedTable<TaskId, JobId, ParkedJobs> = 61;
+        prices: PriceLists = 62;
+        metered_days: Table<TenantDay, MeteredDay> = 63;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, AttemptResult, DIRECTORY_LEVEL, Effect, Event, EventKind,
-    ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL, Outcome,
-    Rejection, ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot,
-    StatementVersion, TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits, report_digest,
+    Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, DIRECTORY_LEVEL, Effect, Event,
+    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL,
+    Outcome, Rejection, ReportFields, ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL,
+    SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits,
+    report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -71,6 +72,8 @@ impl Report {
 struct Tally {
     runs: Vec<ReportedRun>,
     refused: Vec<u32>,
+    /// The refused leaves whose tasks were cancelled.
+    cancelled: Vec<u32>,
     pointers: Vec<(TaskRange, u32, u32)>,
     jobs: BTreeSet<JobId>,
     latest_wall_ms: u64,
@@ -195,8 +198,11 @@ impl Transaction<'_> {
             if let Some(live) = &live {
                 self.charge_output(live.group, &run.result)?;
             }
-            let live = live.filter(|live| !matches!(live.phase, Phase::Stopping { .. }));
-            let Some(live) = live else {
+            let is_cancelled = live.as_ref().is_some_and(|live| matches!(live.phase, Phase::Stopping { .. }));
+            if is_cancelled && self.rows.meta.feature_level >= BILLING_LEVEL {
+                tally.cancelled.push(leaf.saturating_add(offset));
+            }
+            let Some(live) = live.filter(|_| !is_cancelled) else {
                 self.refuse_result(worker, attempt, Ran::Stopped(duration_us))?;
                 tally.refused.push(leaf.saturating_add(offset));
                 if let Some((tasks, first_leaf)) = accepted.take() {
@@ -361,6 +367,9 @@ impl Transaction<'_> {
             index: self.index,
             refused: core::mem::take(&mut tally.refused),
             runs: core::mem::take(&mut tally.runs),
+            added: ReportFields {
+                cancelled: Some(core::mem::take(&mut tally.cancelled)).filter(|leaves| !leaves.is_empty()),
+            },
         };
         let entry = LogEntry {
             report_digest: report_digest(cluster, &record, leaf_count),

@@ -352,6 +352,21 @@ fn a_long_task_starts_beside_a_stream_of_short_ones() {
 }
 
 #[test]
+fn a_long_task_behind_many_unplaceable_ones_starts_beside_short_ones() {
+    let mut cluster = Cluster::new(&[2]);
+    let (short, long) = (cluster.add_tenant(1, 5), cluster.add_tenant(1, 10_000));
+    cluster.submit(short, task(1), 50_000);
+    cluster.run(2_000);
+    for cores in 3..100 {
+        cluster.submit(long, task(cores), 1);
+    }
+    let first = cluster.submit(long, task(1), 1);
+    cluster.run(4_000);
+    let waited_ms = cluster.starts[&first] - 2_000;
+    assert!(waited_ms <= 2 * REVOKE_INTERVAL_MS, "it waited {waited_ms} ms behind tasks of 5 ms");
+}
+
+#[test]
 fn a_task_of_high_priority_starts_before_the_backlog_of_its_tenant() {
     let mut cluster = Cluster::new(&[2]);
     let tenant = cluster.add_tenant(1, 500);

@@ -5,6 +5,7 @@ mod after_jobs;
 mod appraisal;
 mod audit;
 mod authority;
+mod billing;
 mod breaker;
 mod choice;
 mod disconnection;

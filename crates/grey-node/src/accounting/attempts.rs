@@ -19,10 +19,12 @@ pub(crate) struct ReportedAttempt<'a> {
     /// Its place in the report.
     pub(crate) leaf: u32,
     /// Whether its result was refused, because the task was cancelled before.
-    pub(super) is_cancelled: bool,
+    pub(crate) is_cancelled: bool,
+    /// Whether it counts in bills. Reports from before the level of billing do not mark cancelled attempts.
+    pub(crate) is_billed: bool,
     pub(crate) context: &'a RunContext,
     pub(super) finished: &'a Finished,
-    pub(super) task: TaskId,
+    pub(crate) task: TaskId,
     pub(super) usage: &'a Usage,
 }
 
@@ -92,13 +94,11 @@ impl ReportScan {
     }
 }
 
-/// The accepted attempts of a report that ended in the period.
-pub(crate) fn accepted(report: &ReportRecord, period: Period) -> impl Iterator<Item = ReportedAttempt<'_>> {
-    accepted_or_cancelled(report, period).filter(|attempt| !attempt.is_cancelled)
-}
-
 /// The attempts of a report that ended in the period, with those whose results were refused after a cancel.
-fn accepted_or_cancelled(report: &ReportRecord, period: Period) -> impl Iterator<Item = ReportedAttempt<'_>> {
+pub(crate) fn accepted_or_cancelled(
+    report: &ReportRecord,
+    period: Period,
+) -> impl Iterator<Item = ReportedAttempt<'_>> {
     let attempts = report.runs.iter().flat_map(|run| {
         let attempts = run.finished.tasks.tasks().zip(&run.finished.usage);
         attempts.enumerate().map(move |(offset, (task, usage))| (run, offset, task, usage))
@@ -108,10 +108,14 @@ fn accepted_or_cancelled(report: &ReportRecord, period: Period) -> impl Iterator
         let is_refused = report.refused.binary_search(&leaf).is_ok();
         // `assigned` is (0, 0) for an attempt that its worker did not hold.
         let was_held = context.assigned.get(offset).is_some_and(|assigned| *assigned != (0, 0));
-        let is_cancelled = is_refused && was_held && run.finished.result.outcome == Outcome::Cancelled;
+        let is_marked =
+            report.added.cancelled.as_ref().is_some_and(|leaves| leaves.binary_search(&leaf).is_ok());
+        let is_cancelled =
+            is_marked || (is_refused && was_held && run.finished.result.outcome == Outcome::Cancelled);
         (!is_refused || is_cancelled).then_some(ReportedAttempt {
             leaf,
             is_cancelled,
+            is_billed: !is_refused || is_marked,
             context,
             finished: &run.finished,
             task,

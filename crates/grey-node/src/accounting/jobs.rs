@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use grey_api::Problem;
-use grey_core::{Flow, JobId, JobInfo, Resources, State, TaskId, TaskRange};
+use grey_core::{Devices, Flow, JobId, JobInfo, Resources, State, TaskId, TaskRange};
+use grey_proof::Reservation;
 use tokio::runtime::Handle;
 
 use super::damaged;
@@ -44,23 +45,36 @@ pub(super) struct JobFacts {
     pub(super) info: JobInfo,
     pub(super) waits: Waits,
     /// The reservation of each group of tasks, in order.
-    groups: Vec<(TaskRange, Resources)>,
+    groups: Vec<(TaskRange, Resources, Vec<Devices>)>,
 }
 
 impl JobFacts {
     fn of_live(state: &State, id: JobId) -> Option<JobFacts> {
         let info = state.jobs().get(&id)?.info.as_ref().clone();
         let groups = state.groups().range(info.tasks.first..info.tasks.end());
-        let groups = groups.filter_map(|(first, group)| Some((group.tasks, state.spec(*first)?.resources)));
+        let groups = groups.filter_map(|(first, group)| {
+            state.spec(*first).map(|spec| (group.tasks, spec.resources, spec.devices.clone()))
+        });
         let groups = groups.collect();
         Some(JobFacts { info, waits: Waits::of_live(state, id), groups })
     }
 
-    /// The reservation of a task.
+    fn group(&self, task: TaskId) -> Option<&(TaskRange, Resources, Vec<Devices>)> {
+        let next = self.groups.partition_point(|(tasks, ..)| tasks.first <= task);
+        self.groups.get(next.checked_sub(1)?).filter(|(tasks, ..)| tasks.contains(task))
+    }
+
+    /// The resources that a task reserves.
     pub(super) fn resources(&self, task: TaskId) -> Resources {
-        let next = self.groups.partition_point(|(tasks, _)| tasks.first <= task);
-        let group = next.checked_sub(1).and_then(|place| self.groups.get(place));
-        group.filter(|(tasks, _)| tasks.contains(task)).map(|(_, resources)| *resources).unwrap_or_default()
+        self.group(task).map(|(_, resources, _)| *resources).unwrap_or_default()
+    }
+
+    /// The reservation of a task, as a bill has it.
+    pub(super) fn reservation(&self, task: TaskId) -> Reservation {
+        let Resources { cpu_millicores, memory_bytes, .. } = self.resources(task);
+        let devices = self.group(task).into_iter().flat_map(|(.., devices)| devices);
+        let devices = devices.map(|kind| (kind.name.clone(), kind.count)).collect();
+        Reservation { cpu_millicores, memory_bytes, devices }
     }
 }
 
@@ -81,7 +95,11 @@ impl JobFinder {
         let Some(record) = self.records.job(id).map_err(damaged)? else { return Ok(None) };
         let flow = self.records.flow(id).map_err(damaged)?.map(|kept| Arc::new(kept.flow));
         let for_jobs = record.groups.first().is_some_and(|(_, spec)| spec.options.after_jobs.is_some());
-        let groups = record.groups.iter().map(|(tasks, spec)| (*tasks, spec.resources)).collect();
+        let groups = record
+            .groups
+            .iter()
+            .map(|(tasks, spec)| (*tasks, spec.resources, spec.devices.clone()))
+            .collect();
         Ok(Some(JobFacts { info: record.info, waits: Waits { flow, for_jobs }, groups }))
     }
 
@@ -95,6 +113,11 @@ impl JobFinder {
             // The job ended between the two searches, or its record was removed.
             None => self.ended(id),
         }
+    }
+
+    /// The reservation of a task. It is empty if the record of its job is gone.
+    pub(crate) fn reservation(&mut self, job: JobId, task: TaskId) -> Result<Reservation, Problem> {
+        Ok(self.job(job)?.map(|job| job.reservation(task)).unwrap_or_default())
     }
 
     /// A job, if its record still exists.

@@ -7,14 +7,14 @@ pub(crate) mod request_use;
 mod timeline;
 mod usage;
 
+pub(crate) use attempts::{REPORTS_READ, ReportScan, accepted_or_cancelled};
+pub(crate) use fairness::fairness;
 use grey_api::Problem;
+pub(crate) use jobs::JobFinder;
+pub(crate) use usage::{Grouping, Tariff, UsageQuery, usage};
 
 use crate::history::records::Records;
 use crate::problems::unreadable;
-pub(crate) use attempts::{REPORTS_READ, ReportScan, accepted};
-pub(crate) use fairness::fairness;
-pub(crate) use jobs::JobFinder;
-pub(crate) use usage::{Grouping, UsageQuery, usage};
 
 /// The label of a re-execution's job, beside those of the verified job. Its value is the verified task.
 pub(crate) const VERIFIES_LABEL: &str = "verifies";

@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use grey_api::{ErrorCode, Problem, UsageReport, UsageRow};
-use grey_core::{Outcome, Resources};
+use grey_proof::{AttemptUsage, Ending, PriceList, StorageDay, UsageSum};
 
 use super::attempts::{ReportedAttempt, ended_attempts};
 use super::jobs::{JobFacts, JobFinder};
 use super::{Period, VERIFIES_LABEL, damaged, incomplete_before, narrow};
-use crate::config::Prices;
 use crate::history::records::{LastBlock, Records};
 
 /// The most rows of a report.
 const MAX_ROWS: usize = 10_000;
-const MIB: u128 = 1 << 20;
 
 /// The groups of a usage report within a tenant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +26,7 @@ pub(crate) enum Grouping {
 }
 
 impl Grouping {
-    /// Whether an attempt's group depends on its job.
+    /// The group of an attempt of a job, or of stored content, which belongs to no job.
     fn group(&self, job: Option<&JobFacts>, completed_at_ms: u64) -> Option<String> {
         let info = job.map(|job| &job.info);
         Some(match self {
@@ -68,73 +66,71 @@ pub(crate) struct UsageQuery {
     pub(crate) tenant: Option<String>,
 }
 
-/// Sums over attempts, in units that lose nothing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The parts of a period's bill that come from the state.
+#[derive(Debug, Clone)]
+pub(crate) struct Tariff {
+    /// The price lists that are in force during the period.
+    pub(crate) prices: Vec<PriceList>,
+    pub(crate) storage: Vec<StorageDay>,
+}
+
+/// The sums of a row.
+#[derive(Debug, Default)]
 struct Sum {
-    completed: u64,
-    failed: u64,
-    cancelled: u64,
-    cpu_us: u128,
-    memory_byte_us: u128,
-    reserved_millicore_us: u128,
-    reserved_byte_us: u128,
-    output_bytes: u128,
+    usage: UsageSum,
     started: u64,
     waiting_ms: u128,
 }
 
 impl Sum {
-    fn add(&mut self, attempt: &ReportedAttempt<'_>, job: Option<&JobFacts>, is_first: bool) {
-        // No proof has its result, so the tenant does not pay for it. One without a duration never started.
-        if attempt.is_cancelled {
-            self.cancelled += u64::from(attempt.usage.duration_us > 0);
+    fn add(
+        &mut self,
+        attempt: &ReportedAttempt<'_>,
+        job: Option<&JobFacts>,
+        is_first: bool,
+        prices: &[PriceList],
+    ) {
+        let (result, usage) = (&attempt.finished.result, attempt.usage);
+        if !attempt.is_billed {
+            self.usage.cancelled += u64::from(usage.duration_us > 0);
             return;
         }
-        let (result, usage) = (&attempt.finished.result, attempt.usage);
-        match result.outcome {
-            outcome if outcome.is_success() => self.completed += 1,
-            Outcome::Cancelled => self.cancelled += 1,
-            _ => self.failed += 1,
-        }
-        if let Some(job) = job.filter(|_| is_first) {
+        if let Some(job) = job.filter(|_| is_first && !attempt.is_cancelled) {
             self.started += 1;
             self.waiting_ms += u128::from(usage.started_at_ms.saturating_sub(job.info.created_at_ms));
         }
-        // The cluster caused the failure, so the tenant does not pay for the attempt.
-        if result.outcome == Outcome::Infrastructure {
-            return;
-        }
-        let duration_us = u128::from(usage.duration_us);
-        self.cpu_us += u128::from(usage.cpu_time_us);
-        self.memory_byte_us += u128::from(usage.peak_memory_bytes) * duration_us;
-        let Resources { cpu_millicores, memory_bytes, .. } =
-            job.map(|job| job.resources(attempt.task)).unwrap_or_default();
-        self.reserved_millicore_us += u128::from(cpu_millicores) * duration_us;
-        self.reserved_byte_us += u128::from(memory_bytes) * duration_us;
         let files = result.files.iter().map(|file| file.content.size_bytes());
-        // Standard error is not in the signed result.
-        let output: u64 = files.chain([result.stdout.size_bytes()]).sum();
-        self.output_bytes += u128::from(output);
+        let signed = AttemptUsage {
+            ending: Ending::of(
+                result.outcome.class(),
+                Some(result.outcome.exit_code().into()),
+                attempt.is_cancelled,
+            ),
+            completed_at_ms: usage.completed_at_ms(),
+            duration_us: usage.duration_us,
+            cpu_time_us: usage.cpu_time_us,
+            peak_memory_bytes: usage.peak_memory_bytes,
+            // Standard error is not in the signed result.
+            output_bytes: files.fold(result.stdout.size_bytes(), u64::saturating_add),
+        };
+        let reserved = job.map(|job| job.reservation(attempt.task)).unwrap_or_default();
+        self.usage.add_attempt(&signed, &reserved, prices);
     }
+}
 
-    fn row(&self, tenant: &str, group: Option<String>, prices: Option<&Prices>) -> UsageRow {
-        let cost =
-            prices.map(|prices| prices.cost_micros(self.cpu_us, self.memory_byte_us, self.output_bytes));
-        UsageRow {
-            tenant: tenant.to_owned(),
-            group,
-            completed: self.completed,
-            failed: self.failed,
-            cancelled: self.cancelled,
-            cpu_ms: narrow(self.cpu_us / 1_000),
-            memory_mib_s: narrow(self.memory_byte_us / MIB / 1_000_000),
-            reserved_cpu_ms: narrow(self.reserved_millicore_us / 1_000_000),
-            reserved_memory_mib_s: narrow(self.reserved_byte_us / MIB / 1_000_000),
-            output_bytes: narrow(self.output_bytes),
-            started: self.started,
-            waiting_ms: narrow(self.waiting_ms),
-            cost_micros: cost,
+/// Sums by tenant and group.
+#[derive(Default)]
+struct Rows(BTreeMap<(String, Option<String>), Sum>);
+
+impl Rows {
+    fn of(&mut self, tenant: &str, group: Option<String>) -> Result<&mut Sum, Problem> {
+        let key = (tenant.to_owned(), group);
+        if self.0.len() >= MAX_ROWS && !self.0.contains_key(&key) {
+            let detail = format!("the report has more than {MAX_ROWS} rows");
+            let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("by").limit(MAX_ROWS as u64);
+            return Err(problem.hint("ask for a shorter period, for one tenant, or for other groups"));
         }
+        Ok(self.0.entry(key).or_default())
     }
 }
 
@@ -143,10 +139,9 @@ pub(crate) fn usage(
     records: &Records,
     mut jobs: JobFinder,
     query: &UsageQuery,
-    prices: Option<&Prices>,
+    Tariff { prices, storage }: Tariff,
 ) -> Result<UsageReport, Problem> {
-    let mut sums: BTreeMap<(String, Option<String>), Sum> = BTreeMap::new();
-    let mut block = LastBlock::default();
+    let (mut rows, mut block) = (Rows::default(), LastBlock::default());
     ended_attempts(records, query.period, |attempt| {
         let tenant = &attempt.context.tenant;
         if query.tenant.as_ref().is_some_and(|only| **only != **tenant) {
@@ -154,22 +149,25 @@ pub(crate) fn usage(
         }
         let job = jobs.job(attempt.context.job)?;
         let group = query.grouping.group(job.as_deref(), attempt.usage.completed_at_ms());
-        let key = (tenant.as_ref().to_owned(), group);
-        if sums.len() >= MAX_ROWS && !sums.contains_key(&key) {
-            let detail = format!("the report has more than {MAX_ROWS} rows");
-            let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("by").limit(MAX_ROWS as u64);
-            return Err(problem.hint("ask for a shorter period, for one tenant, or for other groups"));
-        }
         let is_first = records.is_first_attempt(attempt.task, attempt.finished.epoch, &mut block);
-        sums.entry(key).or_default().add(attempt, job.as_deref(), is_first.map_err(damaged)?);
+        rows.of(tenant, group)?.add(attempt, job.as_deref(), is_first.map_err(damaged)?, &prices);
         Ok(())
     })?;
-    let rows = sums.into_iter().map(|((tenant, group), sum)| sum.row(&tenant, group, prices));
+    for day in &storage {
+        rows.of(&day.tenant, query.grouping.group(None, day.until_ms))?.usage.add_storage(day, &prices);
+    }
+    let rows = rows.0.into_iter().map(|((tenant, group), sum)| UsageRow {
+        group,
+        started: sum.started,
+        waiting_ms: narrow(sum.waiting_ms),
+        ..UsageRow::of(tenant, &sum.usage, &prices)
+    });
     Ok(UsageReport {
         from_ms: query.period.from_ms,
         until_ms: query.period.until_ms,
-        currency: prices.map(|prices| prices.currency.clone()),
+        currency: PriceList::common_currency(&prices).map(str::to_owned),
         incomplete_before_ms: incomplete_before(records, query.period),
         rows: rows.collect(),
+        prices: prices.into_iter().map(Into::into).collect(),
     })
 }

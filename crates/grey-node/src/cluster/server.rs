@@ -39,6 +39,7 @@ use crate::error::NodeError;
 use crate::files::lock_after_predecessor;
 use crate::format::check_node_directory;
 use crate::http::{self, metrics_listener};
+use crate::leader::billing::keep_books;
 use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
@@ -494,6 +495,7 @@ async fn serve(
     spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
+    spawn_task("billing", keep_books(Arc::downgrade(&node)));
     spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
     let listens = spawn_task(

@@ -135,7 +135,8 @@ async fn work(
     let (itself, messages) = channel();
     let sink_to = itself.clone();
     let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
-    let resources = machine_resources(directory)?;
+    let mut resources = machine_resources(directory)?;
+    resources.memory_bytes = resources.memory_bytes.min(config.memory_bytes.unwrap_or(u64::MAX));
     let process_options = ProcessOptions {
         work_dir: directory.join("attempts"),
         launcher,

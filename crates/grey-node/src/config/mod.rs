@@ -30,6 +30,7 @@ use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
+use grey_proof::PriceList;
 use grey_request::text;
 use grey_request::units::{duration_ms, size_bytes};
 use grey_taskfile::document::{Section, Setting, Settings};
@@ -43,7 +44,6 @@ pub use log::{LogConfig, LogFormat};
 pub use mounts::MountConfig;
 pub(crate) use mounts::all_labels;
 pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
-pub use prices::Prices;
 pub use retention::Retention;
 pub(crate) use retention::{SECOND_MS, shown};
 pub use traces::{HTTP_PATH, TracesConfig};
@@ -143,8 +143,8 @@ pub struct ServerConfig {
     pub retention: Retention,
     /// The operator's own certificate for clients; unset, they get the node's.
     pub certificate: Option<CertificateFiles>,
-    /// The prices of usage reports; unset, the reports have no costs.
-    pub prices: Option<Prices>,
+    /// The cluster's first prices.
+    pub prices: Option<PriceList>,
     /// Limits for submissions.
     pub intake: Intake,
     /// The failure detector for workers, while this server leads.
@@ -196,6 +196,8 @@ pub struct WorkerConfig {
     pub cdi_dirs: Vec<PathBuf>,
     /// The most bytes of unpacked archives and images; unset, a part of the disk.
     pub trees_bytes: Option<u64>,
+    /// The most memory that the worker offers to tasks, in bytes; unset, all of the machine's.
+    pub memory_bytes: Option<u64>,
     /// How long copies of inputs and outputs stay after their last use.
     pub cache_time: Duration,
     /// Caps of tasks at the level `limits` that name none.
@@ -422,7 +424,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let join = join(section.section("join"));
     let retention = retention(section.section("retention"));
     let certificate = certificate(&mut section);
-    let prices = prices(section.section("prices"));
+    let prices = prices::prices(section.section("prices"));
     let intake = intake(section.section("intake"));
     let checkpoint_bytes = section.parsed("checkpoint_every", checkpoint_bytes).unwrap_or(CHECKPOINT_BYTES);
     let detector = failure_detector(&mut section);
@@ -529,6 +531,7 @@ fn worker(
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
+    let memory_bytes = section.parsed("memory", size_bytes);
     let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
@@ -555,6 +558,7 @@ fn worker(
         mounts,
         cdi_dirs,
         trees_bytes,
+        memory_bytes,
         cache_time,
         default_limits,
         network_allow,
@@ -627,20 +631,6 @@ fn certificate(section: &mut Section<'_>) -> Option<CertificateFiles> {
         section.wrong("certificate", problem);
     }
     Some(CertificateFiles { certificate: certificate?, key: key? })
-}
-
-fn prices(mut section: Section<'_>) -> Option<Prices> {
-    if !section.exists() {
-        return None;
-    }
-    let prices = Prices {
-        currency: section.required("currency", "\"EUR\"", prices::currency).unwrap_or_default(),
-        cpu_hour_micros: section.decimal("cpu_hour", prices::price_micros).unwrap_or_default(),
-        memory_gib_hour_micros: section.decimal("memory_gib_hour", prices::price_micros).unwrap_or_default(),
-        output_gib_micros: section.decimal("output_gib", prices::price_micros).unwrap_or_default(),
-    };
-    section.end();
-    Some(prices)
 }
 
 fn node_name(text: &str) -> Result<String, String> {

@@ -64,6 +64,8 @@ pub struct OidcProvider {
     pub cli_client_secret: Option<String>,
     /// Further scopes that logins request.
     pub scopes: Vec<String>,
+    /// Whether rules also see the claims that the provider's UserInfo endpoint has about a person.
+    pub userinfo: bool,
     /// The audience of accepted ID tokens, beside the clients.
     pub audience: String,
     /// The address at which browsers reach the web page; unset, nobody logs in there.
@@ -96,6 +98,13 @@ fn url(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+fn issuer(text: &str) -> Result<String, String> {
+    match text.trim_end_matches('/').strip_suffix("/.well-known/openid-configuration") {
+        Some(issuer) => Err(format!("this is the address of the provider's description; write \"{issuer}\"")),
+        None => url(text),
+    }
+}
+
 fn filled(text: &str) -> Result<String, String> {
     let is_usable = !text.trim().is_empty() && text.len() <= limits::LOGIN_TEXT_BYTES;
     is_usable.then(|| text.to_owned()).ok_or_else(|| "it is empty or too long".to_owned())
@@ -124,9 +133,10 @@ fn holders(text: &str, has_client: bool) -> Result<RuleHolders, String> {
 }
 
 fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
-    let claims = section.texts("claims");
+    let table = section.section("claims");
+    let claims = table.dotted_values("; a rule names 1 value of a claim, so write a rule for each");
     // Some issuers authenticate everybody in the world.
-    if claims.is_empty() {
+    if table.keys().is_empty() && (table.exists() || !section.has("claims")) {
         section
             .wrong("claims", "name at least 1 claim with its value, such as claims = { groups = \"dev\" }");
     }
@@ -163,7 +173,7 @@ fn rule(mut section: Section<'_>, has_client: bool) -> Option<OidcRule> {
 }
 
 fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
-    let issuer = section.required("issuer", "\"https://login.example.com\"", url);
+    let issuer = section.required("issuer", "\"https://login.example.com\"", issuer);
     let client_id = section.parsed("client_id", filled);
     let cli_client_id = section.parsed("cli_client_id", filled);
     let cli_client_secret = section.parsed("cli_client_secret", filled);
@@ -174,6 +184,7 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
         );
     }
     let scopes = section.list("scopes", scope);
+    let userinfo = section.flag("userinfo").unwrap_or(false);
     let audience = section.parsed("audience", filled).or_else(|| client_id.clone().or(cli_client_id.clone()));
     if audience.is_none() && !["audience", "client_id", "cli_client_id"].iter().any(|name| section.has(name))
     {
@@ -198,6 +209,7 @@ fn provider(name: String, mut section: Section<'_>) -> Option<OidcProvider> {
         cli_client_id,
         cli_client_secret,
         scopes,
+        userinfo,
         audience,
         web_url,
         token_ms,
@@ -249,6 +261,28 @@ mod tests {
         assert_eq!((corp.audience.as_str(), corp.token_ms), ("grey", 8 * 3_600 * 1_000));
         assert_eq!(corp.rules[0].tenant, RuleTenant::None);
         assert_eq!(corp.rules[1].tenant, RuleTenant::OfClaim("org".to_owned()));
+    }
+
+    #[test]
+    fn claims_are_read_as_tokens_have_them() {
+        let with = |issuer: &str, claims: &str| {
+            let rule = format!("[[oidc.a.rule]]\nclaims = {claims}\nrole = \"operator\"\n");
+            read(&format!("[oidc.a]\nissuer = \"https://login.example{issuer}\"\naudience = \"g\"\n{rule}"))
+        };
+        let found = with("", "{ realm_access.roles = 'dev', email_verified = true, repository_id = 12_345 }")
+            .unwrap();
+        let claims =
+            Vec::from_iter(found[0].rules[0].claims.iter().map(|(name, value)| format!("{name}={value}")));
+        assert_eq!(claims, ["email_verified=true", "realm_access.roles=dev", "repository_id=12345"]);
+        for (issuer, claims, told) in [
+            ("", "{ groups = ['a', 'b'] }", "write a rule for each"),
+            ("", "{ realm_access = {} }", "not a table"),
+            ("", "'groups'", "a table is expected"),
+            ("/.well-known/openid-configuration", "{ a = 'b' }", "write \"https://login.example\""),
+        ] {
+            let errors = with(issuer, claims).unwrap_err();
+            assert!(errors.contains(told) && !errors.contains("at least 1 claim"), "{errors}");
+        }
     }
 
     #[test]

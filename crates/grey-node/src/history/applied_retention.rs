@@ -123,6 +123,7 @@ mod tests {
             version: StatementVersion::V1,
         };
         let mut report = ReportRecord {
+            added: grey_core::ReportFields::default(),
             position: 0,
             node: Digest::ZERO,
             certificate: Digest::ZERO,

@@ -537,6 +537,7 @@ mod tests {
     fn report(position: u64, version: StatementVersion) -> ReportRecord {
         let signed = SignedRoot { root: Digest::ZERO, salt: [0; 32], signature: Vec::new(), version };
         ReportRecord {
+            added: grey_core::ReportFields::default(),
             position,
             node: Digest::ZERO,
             certificate: Digest::ZERO,

@@ -33,7 +33,7 @@ use middleware::shared_check::SharedCheck;
 use middleware::{MiddlewareState, drain_body, guard};
 use reply::Refusal;
 use tasks::{ended, exec, logs, verification};
-use tenants::{metrics, quota, schedules, secrets, simulation, task_bounds, usage, usage_proofs};
+use tenants::{metrics, prices, quota, schedules, secrets, simulation, task_bounds, usage, usage_proofs};
 
 use crate::auth::Entrance;
 use crate::node::Node;
@@ -97,6 +97,8 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/usage", get(usage::show))
         .route(simulation::PATH, post(simulation::simulate))
         .route("/v1/usage/proofs", get(usage_proofs::list))
+        .route("/v1/usage/bill", get(usage_proofs::bill))
+        .route("/v1/prices", get(prices::show).post(prices::change))
         .route("/v1/fairness", get(usage::shares))
         .route("/v1/audit", get(audit::list))
         .route("/v1/audit/export", get(audit::export))
@@ -125,6 +127,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
         .route("/v1/cluster/load", get(cluster::load))
         .route("/v1/cluster/trust-policy", get(trust::show).post(trust::change))
+        .route("/v1/cluster/caps", post(quota::set_caps))
         .route("/v1/cluster/retention", get(retention::show).post(retention::change))
         .route("/v1/cluster/quota", get(quota::show_default).post(quota::change_default))
         .route("/v1/cluster/authority/request", post(authority::request))

@@ -39,7 +39,17 @@ struct Message {
     #[serde(rename = "type")]
     kind: &'static str,
     timestamp: String,
+    /// Chats show this field.
+    text: String,
     data: JobStatus,
+}
+
+/// A sentence on the end of a job. Its name is code, so that a chat takes nothing in it for a mention or a link.
+fn sentence(job: &JobStatus) -> String {
+    let name = job.name.replace('`', "'").replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let name = if name.is_empty() { name } else { format!(" `{name}`") };
+    let JobStatus { id, tenant, state, tasks, counts, .. } = job;
+    format!("Job {id}{name} of {tenant} ended as {state}: {} of {tasks} task(s) completed.", counts.completed)
 }
 
 /// A due delivery.
@@ -170,7 +180,7 @@ async fn due(node: &Node, after: TenantId) -> Result<Vec<Due>, Problem> {
 async fn send(node: Weak<Node>, due: Due) -> WebhookResult {
     let sent_ms = wall_ms();
     let outcome = match prepare(&node, &due, sent_ms).await {
-        Ok((webhooks, key, event)) => webhooks.deliver(&due.webhook.url, &key, event).await,
+        Ok((webhooks, key, event)) => webhooks.deliver(&due.webhook.url, key.as_ref(), event).await,
         Err(undelivered) => Err(undelivered),
     };
     let outcome = match outcome {
@@ -193,7 +203,7 @@ async fn prepare(
     node: &Weak<Node>,
     due: &Due,
     now_ms: u64,
-) -> Result<(Arc<Webhooks>, SigningKey, Event), Undelivered> {
+) -> Result<(Arc<Webhooks>, Option<SigningKey>, Event), Undelivered> {
     let failed = |reason: String| Undelivered { reason, is_final: false };
     let node = node.upgrade().ok_or_else(|| failed("the server stops".to_owned()))?;
     let key = signing_key(&node, due.tenant, &due.webhook.secret).await;
@@ -203,7 +213,7 @@ async fn prepare(
         reason: problem.detail,
     })?;
     let timestamp = utc(data.ended_at_ms.unwrap_or(now_ms)).unwrap_or_default();
-    let body = serde_json::to_vec(&Message { kind: "job.ended", timestamp, data });
+    let body = serde_json::to_vec(&Message { kind: "job.ended", timestamp, text: sentence(&data), data });
     let body = body.map_err(|error| failed(error.to_string()))?;
     let mut id = DigestBuilder::domain("grey/webhook/v1");
     id.field(&node.signing.cluster.0);

@@ -34,6 +34,7 @@ use crate::error::NodeError;
 use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::{self, MetricsListener};
+use crate::leader::billing::keep_books;
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::webhooks::deliver_webhooks;
@@ -270,6 +271,7 @@ async fn serve(
     let node = Node::new(threads, parts);
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
+    spawn_task("billing", keep_books(Arc::downgrade(&node)));
     spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let metrics = listen_for_metrics(options, threads, &node).await?;
     let sandbox = capabilities.sandbox.name().to_owned();

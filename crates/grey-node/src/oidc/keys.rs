@@ -32,6 +32,8 @@ pub(crate) struct Endpoints {
     pub(crate) authorization_endpoint: Option<String>,
     #[serde(default)]
     pub(crate) token_endpoint: Option<String>,
+    #[serde(default)]
+    pub(crate) userinfo_endpoint: Option<String>,
 }
 
 #[derive(Deserialize)]

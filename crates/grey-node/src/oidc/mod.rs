@@ -4,22 +4,24 @@ mod holder;
 mod keys;
 mod rules;
 mod token;
+mod userinfo;
 
 use axum::body::Body;
 use axum::http::Request;
-use grey_api::Role;
+use axum::http::request::Builder;
+use grey_api::{CodeLogin, LoginRequest, Role, client_authorization};
 use grey_core::{LoginNonce, limits};
 use grey_proof::DigestBuilder;
+use holder::Holder;
+use keys::Documents;
+pub(crate) use keys::{Endpoints, READ_INTERVAL};
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use token::Unverified;
 
 use crate::clock::wall_ms;
 use crate::config::OidcProvider;
 use crate::outbound::Outbound;
-use keys::Documents;
-pub(crate) use keys::Endpoints;
-pub(crate) use keys::READ_INTERVAL;
-use token::Unverified;
 
 /// The largest ID token, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 * 1024;
@@ -45,6 +47,8 @@ pub(crate) enum LoginError {
     /// The token cannot be checked now.
     #[error("the keys of the identity provider cannot be read: {0}")]
     Provider(String),
+    #[error("UserInfo of the identity provider cannot be read: {0}")]
+    UserInfo(String),
 }
 
 impl From<String> for LoginError {
@@ -75,6 +79,7 @@ pub(crate) struct Providers {
 #[derive(Deserialize)]
 struct TokenAnswer {
     id_token: String,
+    access_token: Option<String>,
 }
 
 fn text<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
@@ -108,12 +113,9 @@ impl Providers {
         self.all.iter().find(|provider| provider.config.name == name)
     }
 
-    /// Checks an ID token. `nonce` is that of the request to the provider, if there was one.
-    pub(crate) async fn identify(
-        &self,
-        token: &str,
-        nonce: Option<&str>,
-    ) -> Result<(&Provider, Identity), LoginError> {
+    /// Checks the ID token of a login.
+    pub(crate) async fn identify(&self, login: &LoginRequest) -> Result<(&Provider, Identity), LoginError> {
+        let (token, nonce) = (login.id_token.as_str(), login.nonce.as_deref());
         if token.len() > MAX_TOKEN_BYTES {
             return Err(format!("the ID token has more than {MAX_TOKEN_BYTES} bytes").into());
         }
@@ -129,10 +131,13 @@ impl Providers {
         let key = key
             .map_err(LoginError::Provider)?
             .ok_or("the provider does not publish the key that signed the ID token")?;
-        let claims = unverified.verify(&key).ok_or("the signature of the ID token is wrong")?;
+        let mut claims = unverified.verify(&key).ok_or("the signature of the ID token is wrong")?;
         check_claims(&claims, config, wall_ms() / 1_000)?;
         check_party(&claims, config)?;
         let nonce = login_nonce(&claims, nonce, config)?;
+        if config.userinfo && Holder::of(&claims, config) == Holder::Person {
+            self.add_userinfo(provider, login.access_token.as_deref(), &mut claims).await?;
+        }
         let (role, tenant) = rules::mapped(config, &claims).inspect_err(|reason| {
             tracing::info!(provider = config.name, name = name(&claims), reason, "a login was refused");
         })?;
@@ -147,18 +152,35 @@ impl Providers {
         provider.documents.endpoints(&self.outbound, &provider.config.issuer).await
     }
 
-    /// Exchanges the code of a browser's login for an ID token.
-    pub(crate) async fn redeem(&self, provider: &Provider, form: String) -> Result<String, String> {
+    /// Exchanges the code of a browser's login for the request that logs it in.
+    pub(crate) async fn redeem(
+        &self,
+        provider: &Provider,
+        login: &CodeLogin<'_>,
+        code: &str,
+        secret: Option<&str>,
+    ) -> Result<LoginRequest, String> {
         let endpoint = self.endpoints(provider).await?.token_endpoint;
         let endpoint = endpoint.ok_or("the provider has no endpoint for tokens")?;
-        let request = Request::post("/")
-            .header("content-type", "application/x-www-form-urlencoded")
-            .header("accept", "application/json")
-            .body(Body::from(form))
-            .map_err(|error| error.to_string())?;
-        let answer: TokenAnswer =
-            keys::ask(&self.outbound, &provider.config.issuer, &endpoint, request).await?;
-        Ok(answer.id_token)
+        let ask = async |request: Builder, form: String| -> Result<TokenAnswer, String> {
+            let request = request
+                .header("content-type", "application/x-www-form-urlencoded")
+                .header("accept", "application/json")
+                .body(Body::from(form))
+                .map_err(|error| error.to_string())?;
+            keys::ask(&self.outbound, &provider.config.issuer, &endpoint, request).await
+        };
+        let answer = match (ask(Request::post("/"), login.redemption(code, secret)).await, secret) {
+            // A client is registered for one way of sending its secret, and no document tells which.
+            (Err(reason), Some(secret)) if reason.contains("invalid_client") => {
+                let credentials = client_authorization(login.client_id, secret);
+                ask(Request::post("/").header("authorization", credentials), login.redemption(code, None))
+                    .await?
+            }
+            (answer, _) => answer?,
+        };
+        let access_token = answer.access_token.filter(|_| provider.config.userinfo);
+        Ok(LoginRequest { id_token: answer.id_token, nonce: Some(login.nonce.to_owned()), access_token })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The check of the webhook of a submission, and the key that signs it.
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Submit, TenantId};
+use grey_core::{JobWebhook, Submit, TenantId};
 use zeroize::Zeroizing;
 
 use crate::node::Node;
@@ -34,10 +34,18 @@ pub(crate) enum Unsigned {
     Wrong(String),
 }
 
-pub(crate) async fn signing_key(node: &Node, tenant: TenantId, name: &str) -> Result<SigningKey, Unsigned> {
+/// The key of a secret; `None` if it is the default one and the tenant does not have it.
+pub(crate) async fn signing_key(
+    node: &Node,
+    tenant: TenantId,
+    name: &str,
+) -> Result<Option<SigningKey>, Unsigned> {
     let wanted = name.to_owned();
     let read = node.control.read_local(move |replica| replica.state().secret(tenant, &wanted).cloned());
     let secret = read.await.map_err(|problem| Unsigned::Missing(problem.detail))?;
+    if secret.is_none() && name == JobWebhook::DEFAULT_SECRET {
+        return Ok(None);
+    }
     let secret = secret.ok_or_else(|| {
         Unsigned::Missing(format!(
             "the secret `{name}` was removed; `grey secret set {name}` creates it again"
@@ -48,7 +56,7 @@ pub(crate) async fn signing_key(node: &Node, tenant: TenantId, name: &str) -> Re
     let place = SecretPlace { cluster: node.signing.cluster, tenant, name, version: secret.version };
     let value = key.open(&place, &secret).map(Zeroizing::new);
     let value = value.ok_or_else(|| Unsigned::Wrong(format!("the stored value of `{name}` is damaged")))?;
-    SigningKey::of_secret(&value).ok_or_else(|| {
+    SigningKey::of_secret(&value).map(Some).ok_or_else(|| {
         Unsigned::Wrong(format!("the secret `{name}` is not `whsec_` with 24 to 64 bytes in base64"))
     })
 }

@@ -5,6 +5,7 @@ mod estimate;
 mod explanation;
 pub(crate) mod isolation;
 mod jobs;
+pub(crate) mod quota_caps;
 mod quota_wait;
 mod results;
 pub(crate) mod storage;

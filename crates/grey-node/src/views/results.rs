@@ -91,7 +91,7 @@ pub(crate) fn status_and_attempt(
 ) -> Result<(TaskStatus, Option<Attempt>), Problem> {
     let attempts = attempts(node, facts)?;
     let latest = attempts.last().map(|found| reports.attempt(&node.records, *found)).transpose()?;
-    let result = latest.as_ref().and_then(|attempt| task_result(facts.task, facts.job, attempt));
+    let result = latest.as_ref().and_then(|attempt| task_result(node, facts.task, facts.job, attempt));
     let live = facts.live.as_ref();
     let (state, reason, attempt) = match live {
         Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(node)), live.attempt),
@@ -144,7 +144,7 @@ fn content_status(content: &Content) -> ContentStatus {
 }
 
 /// The result of an attempt as the API shows it.
-pub(crate) fn task_result(task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
+pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
     let (run, offset) = attempt.run()?;
     let usage: &Usage = run.finished.usage.get(offset as usize)?;
     let result = &run.finished.result;
@@ -171,6 +171,7 @@ pub(crate) fn task_result(task: TaskId, job: JobId, attempt: &Attempt) -> Option
         message: result.message.clone(),
         sandbox: result.sandbox.name().to_owned(),
         worker: attempt.report.node.to_string(),
+        node: node.worker_name(&attempt.report.node),
         started_at_ms: usage.started_at_ms,
         duration_us: usage.duration_us,
         cpu_time_us: usage.cpu_time_us,

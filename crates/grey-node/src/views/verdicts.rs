@@ -6,11 +6,12 @@ use grey_core::{ComparedResult, JobId, TaskId, Verification};
 use crate::node::Node;
 
 /// A verification as the API shows it.
-fn shown(task: TaskId, row: &Verification) -> TaskVerification {
+fn shown(node: &Node, task: TaskId, row: &Verification) -> TaskVerification {
     let result = |result: &ComparedResult| VerifiedResult {
         task: result.task.to_string(),
         attempt: result.epoch.0,
         worker: result.node.to_string(),
+        node: node.worker_name(&result.node),
         outcome: result.outcome.class().to_owned(),
         exit_code: result.outcome.exit_code(),
         result_hash: result.result_hash.to_string(),
@@ -27,10 +28,8 @@ fn shown(task: TaskId, row: &Verification) -> TaskVerification {
 
 /// The verification of a task, if there is one.
 pub(crate) async fn of_task(node: &Node, task: TaskId) -> Result<Option<TaskVerification>, Problem> {
-    let read = move |replica: &grey_replica::Replica| {
-        replica.state().verification(task).map(|verification| shown(task, verification))
-    };
-    node.control.read_linearizable(read).await
+    let read = move |replica: &grey_replica::Replica| replica.state().verification(task).cloned();
+    Ok(node.control.read_linearizable(read).await?.map(|verification| shown(node, task, &verification)))
 }
 
 /// The verified tasks of a job by verdict, if there are any.

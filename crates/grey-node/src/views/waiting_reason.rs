@@ -86,20 +86,17 @@ fn closure_words(worker: &Worker) -> (&'static str, &'static str) {
 pub(crate) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
     let row = state.workers().get(&worker)?;
     if row.slots == 0 {
-        return Some(format!("worker {worker} ({}) {}", row.name, closure_words(row).1));
+        return Some(format!("worker {} {}", row.name, closure_words(row).1));
     }
     if !state.is_prefetched(task) {
         let (first, group) = state.group_of(task)?;
         let stage = state.flow(group.job).and_then(|flow| flow.stage_of(task));
         let gathers = stage.is_some_and(|(_, stage)| !stage.inputs.is_empty());
         let has_inputs = gathers || state.spec(first)?.blobs().next().is_some();
-        return has_inputs.then(|| format!("worker {worker} ({}) prepares its inputs", row.name));
+        return has_inputs.then(|| format!("worker {} prepares its inputs", row.name));
     }
     let running = state.running_on(worker);
-    Some(format!(
-        "it is next on worker {worker} ({}), where {running} task(s) run and leave no room",
-        row.name
-    ))
+    Some(format!("it is next on worker {}, where {running} task(s) run and leave no room", row.name))
 }
 
 fn no_room_reason(state: &State, spec: &TaskSpec) -> String {

@@ -8,15 +8,15 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use grey_core::WebhookUrl;
 use grey_exec::is_machine_local;
+pub(crate) use signature::{SigningKey, form_of_secrets};
 
 use crate::config::WebhookHosts;
 use crate::outbound::Outbound;
-pub(crate) use signature::{SigningKey, form_of_secrets};
 
 /// Bytes of an answer that are read, so that the receiver sees no broken connection.
 const ANSWER_BYTES: usize = 64 * 1024;
 
-/// A signed event for a receiver.
+/// An event for a receiver.
 pub(crate) struct Event {
     /// The same for each delivery of the event.
     pub(crate) id: String,
@@ -57,15 +57,23 @@ impl Webhooks {
     }
 
     /// Delivers an event once.
-    pub(crate) async fn deliver(&self, url: &str, key: &SigningKey, event: Event) -> Result<(), Undelivered> {
+    pub(crate) async fn deliver(
+        &self,
+        url: &str,
+        key: Option<&SigningKey>,
+        event: Event,
+    ) -> Result<(), Undelivered> {
         let failed = |reason: String| Undelivered { reason, is_final: false };
         let url = self.check(url).map_err(failed)?;
-        let signature = key.sign(&event.id, event.timestamp_s, &event.body);
-        let request = Request::post("/")
+        let mut request = Request::post("/");
+        if let Some(key) = key {
+            request =
+                request.header("webhook-signature", key.sign(&event.id, event.timestamp_s, &event.body));
+        }
+        let request = request
             .header("content-type", "application/json")
             .header("webhook-id", event.id)
             .header("webhook-timestamp", event.timestamp_s)
-            .header("webhook-signature", signature)
             .body(Body::from(event.body))
             .map_err(|error| failed(error.to_string()))?;
         let may_reach = |address: IpAddr| !is_machine_local(address) || self.hosts.name_address(address);

@@ -4,6 +4,7 @@
 //! A plan is made from one state and applied to a later one, so a single placement may look unfair although it was
 //! fair. Therefore the limit is a number of plans.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{Presence, ReadyKey, Resources, SERVICE_LEVEL, State, TaskId, TenantId};
@@ -67,6 +68,7 @@ impl Fairness {
             (sum.checked_add(&worker.capacity).unwrap_or(sum), slots + u64::from(worker.slots))
         });
         let none = (Resources::default(), 0);
+        let reserved = LazyCell::new(|| grey_core::reserved_service(state));
         let mut groups: BTreeMap<TaskId, TaskId> = BTreeMap::new();
         for one in placed {
             groups.entry(one.group).or_insert(one.attempt.task);
@@ -100,7 +102,16 @@ impl Fairness {
                 }
                 let still = now.get(other);
                 for (task, (_, resources)) in line {
-                    if resources.fits(&needs) && still.is_some_and(|line| line.contains_key(task)) {
+                    // Reservations for its tenant's earlier tasks may have taken the turn. They cost a plan to find, so
+                    // they count only for a task that was passed over before.
+                    let had_turn = || {
+                        let is_repeated = by_service && self.unfair.contains_key(task);
+                        is_repeated && theirs + reserved.get(other).copied().unwrap_or(0) + 2 * largest >= own
+                    };
+                    if resources.fits(&needs)
+                        && still.is_some_and(|line| line.contains_key(task))
+                        && !had_turn()
+                    {
                         passed_over.insert(*task, (tenant, own, theirs));
                     }
                 }

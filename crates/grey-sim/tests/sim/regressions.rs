@@ -74,3 +74,10 @@ fn follower_keeps_a_snapshot_of_a_later_term() {
 fn worker_without_a_lasting_session_may_start_what_it_has_prefetched() {
     holds(&Options { seconds: 10, ..Options::new(1_328) });
 }
+
+/// Short tasks of a tenant with more service kept a worker full, because only the first 8 kinds of waiting tasks could stop
+/// their prefetching. `grey-core` has the test that reproduces this.
+#[test]
+fn short_tasks_give_way_to_a_task_behind_many_larger_ones() {
+    holds(&Options::new(9_200_006));
+}

@@ -1,13 +1,15 @@
 //! Seeds that must keep every promise, and tests of the simulator's own guarantees.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
 
 use grey_sim::{Counters, Fault, Options, run};
 
 /// Storms are shorter here than by default, so that many seeds fit into a test's time.
 const SECONDS: u64 = 10;
-/// Number of seeds, unless `GREY_SIM_SEEDS` sets another one. They begin at 1, or at `GREY_SIM_FIRST_SEED`.
+/// Number of seeds, unless `GREY_SIM_SEEDS` sets another one. They begin at 1, or at `GREY_SIM_FIRST_SEED`, which may be
+/// `random`.
 const SEEDS: u64 = 100;
 
 fn options(seed: u64) -> Options {
@@ -27,9 +29,13 @@ fn quiet() {
 #[test]
 fn every_seed_holds_every_promise_and_every_class_of_fault_fires() {
     quiet();
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let (seeds, first) =
-        (number("GREY_SIM_SEEDS").unwrap_or(SEEDS), number("GREY_SIM_FIRST_SEED").unwrap_or(1));
+    let seeds = std::env::var("GREY_SIM_SEEDS").map_or(SEEDS, |text| text.parse().unwrap());
+    let first = match std::env::var("GREY_SIM_FIRST_SEED").as_deref() {
+        Ok("random") => RandomState::new().hash_one(()) % 1_000_000_000_000,
+        Ok(text) => text.parse().unwrap(),
+        Err(_) => 1,
+    };
+    println!("the same as: grey sim --seconds {SECONDS} --seeds {first}..{}", first + seeds);
     let (next, counters) = (Mutex::new(first..first + seeds), Mutex::new(Counters::default()));
     std::thread::scope(|scope| {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);

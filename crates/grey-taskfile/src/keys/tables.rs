@@ -59,7 +59,7 @@ pub static JOB: Table = Table {
         ),
         field(
             "notify_secret",
-            "Secret of the tenant that signs this request; `WEBHOOK_SECRET` when left out.",
+            "Secret of the tenant that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.",
             Shape::Text(&SECRET),
         ),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grey_api::LoginProvider;
+use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -28,6 +28,7 @@ pub struct Endpoints {
 #[derive(Deserialize)]
 pub struct Tokens {
     pub id_token: Option<String>,
+    access_token: Option<String>,
     pub error: Option<String>,
     pub error_description: Option<String>,
 }
@@ -73,6 +74,11 @@ fn no_answer(error: reqwest::Error) -> CliError {
 
 /// Sends a request and reads a JSON document. Answers with an error are documents, too.
 pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, CliError> {
+    document(sent(request).await?)
+}
+
+/// The status and the body of the answer to a request.
+async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, Vec<u8>), CliError> {
     let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
     let (status, mut body) = (response.status(), Vec::new());
     while let Some(part) = response.chunk().await.map_err(no_answer)? {
@@ -81,6 +87,10 @@ pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Re
             return Err(CliError::failed("the identity provider's answer is too long"));
         }
     }
+    Ok((status, body))
+}
+
+fn document<T: DeserializeOwned>((status, body): (reqwest::StatusCode, Vec<u8>)) -> Result<T, CliError> {
     // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
     serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
         Ok(answer) if answer.error.is_some() => answer.refusal(),
@@ -114,7 +124,9 @@ pub fn refused(reason: Option<&str>) -> CliError {
 pub struct ProviderClient {
     client: reqwest::Client,
     pub client_id: String,
-    pub client_secret: Option<String>,
+    client_secret: Option<String>,
+    /// Whether the cluster wants the access token.
+    userinfo: bool,
     pub scopes: Vec<String>,
     pub endpoints: Endpoints,
 }
@@ -130,13 +142,35 @@ impl ProviderClient {
         let published = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         let endpoints = answer(client.get(published)).await?;
         let (client_secret, scopes) = (provider.client_secret.clone(), provider.scopes.clone());
-        Ok(ProviderClient { client, client_id, client_secret, scopes, endpoints })
+        Ok(ProviderClient {
+            client,
+            client_id,
+            client_secret,
+            userinfo: provider.userinfo,
+            scopes,
+            endpoints,
+        })
     }
 
-    /// Sends a form to an endpoint.
+    /// Sends a form to an endpoint, with the client's secret if it has one.
     pub async fn post<T: DeserializeOwned>(&self, url: &str, form: &str) -> Result<T, CliError> {
-        let request = self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
-        answer(request.body(form.to_owned())).await
+        let request = || self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
+        let Some(secret) = &self.client_secret else { return answer(request().body(form.to_owned())).await };
+        let first =
+            sent(request().body(format!("{form}&{}", form_encoded(&[("client_secret", secret)])))).await?;
+        // A client is registered for one way of sending its secret, and no document tells which.
+        let error = serde_json::from_slice::<Tokens>(&first.1).ok().and_then(|tokens| tokens.error);
+        if error.as_deref() != Some("invalid_client") {
+            return document(first);
+        }
+        let credentials = client_authorization(&self.client_id, secret);
+        answer(request().header("authorization", credentials).body(form.to_owned())).await
+    }
+
+    /// The request for a token of the cluster, from the provider's tokens.
+    pub fn login(&self, tokens: Tokens, nonce: Option<String>) -> Result<LoginRequest, CliError> {
+        let Some(id_token) = tokens.id_token.clone() else { return Err(tokens.refusal()) };
+        Ok(LoginRequest { id_token, nonce, access_token: tokens.access_token.filter(|_| self.userinfo) })
     }
 
     /// Asks for tokens.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Client, LoginProvider, LoginProviders, LoginRequest, TokenCreated, Trust, form_encoded, login_scope,
+    Client, LoginProvider, LoginProviders, LoginRequest, TokenCreated, Trust, code_challenge, form_encoded,
+    login_scope,
 };
 use serde::Deserialize;
 
@@ -15,6 +16,7 @@ use crate::cli::connection::choice::{Choice, Said};
 use crate::cli::connection::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
+use crate::cli::random::fresh_key;
 use crate::cli::system::runtime;
 
 /// The interval between two questions for the result of a login, in seconds, if the provider names none (RFC 8628).
@@ -194,14 +196,34 @@ fn chosen(
     }
 }
 
-/// Lets a person log in with any browser (RFC 8628), and returns the ID token.
-async fn by_device(provider: &ProviderClient, endpoint: &str, output: &Output) -> Result<String, CliError> {
-    let client_id = provider.client_id.as_str();
-    let form = |fields: &[(&str, &str)]| {
-        let secret = provider.client_secret.as_deref().map(|secret| ("client_secret", secret));
-        form_encoded(&[&[("client_id", client_id)], fields, secret.as_slice()].concat())
-    };
-    let login: Device = provider.post(endpoint, &form(&[("scope", &login_scope(&provider.scopes))])).await?;
+/// Begins a login by a device. Returns it with its verifier, if the provider demands PKCE: the device flow does not
+/// define it, so other providers get none.
+async fn begin_device(
+    provider: &ProviderClient,
+    endpoint: &str,
+) -> Result<(Device, Option<String>), CliError> {
+    let form = form_encoded(&[("client_id", &provider.client_id), ("scope", &login_scope(&provider.scopes))]);
+    match provider.post(endpoint, &form).await {
+        Err(error) if error.message.contains("code_challenge") => {
+            let verifier = format!("{}{}", fresh_key()?, fresh_key()?);
+            let challenge = code_challenge(&verifier);
+            let pkce = form_encoded(&[("code_challenge", &challenge), ("code_challenge_method", "S256")]);
+            Ok((provider.post(endpoint, &format!("{form}&{pkce}")).await?, Some(verifier)))
+        }
+        begun => Ok((begun?, None)),
+    }
+}
+
+/// Lets a person log in with any browser (RFC 8628).
+async fn by_device(
+    provider: &ProviderClient,
+    endpoint: &str,
+    output: &Output,
+) -> Result<LoginRequest, CliError> {
+    let (login, verifier) = begin_device(provider, endpoint).await.map_err(|error| match error.hint {
+        None => error.hint("if the client may not use the device flow, log in with --browser"),
+        Some(_) => error,
+    })?;
     let address = login.verification_uri_complete.or(login.verification_uri).or(login.verification_url);
     let (Some(address), Some(valid_s)) = (address, login.expires_in.get()) else {
         let error =
@@ -212,10 +234,13 @@ async fn by_device(provider: &ProviderClient, endpoint: &str, output: &Output) -
     output.line_on_stderr(&format!("and confirm the code {}", harmless(&login.user_code)));
     let begun = Instant::now();
     let mut interval_s = login.interval.and_then(|interval| interval.get()).unwrap_or(POLL_S).clamp(1, 60);
-    let asked = form(&[
+    let mut fields = vec![
+        ("client_id", provider.client_id.as_str()),
         ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
         ("device_code", &login.device_code),
-    ]);
+    ];
+    fields.extend(verifier.as_deref().map(|verifier| ("code_verifier", verifier)));
+    let asked = form_encoded(&fields);
     let mut failures = 0;
     while begun.elapsed().as_secs() < valid_s {
         tokio::time::sleep(Duration::from_secs(interval_s)).await;
@@ -229,11 +254,10 @@ async fn by_device(provider: &ProviderClient, endpoint: &str, output: &Output) -
         };
         failures = 0;
         match (&tokens.id_token, tokens.error.as_deref()) {
-            (Some(id_token), _) => return Ok(id_token.clone()),
             (None, Some("authorization_pending")) => {}
             (None, Some("slow_down")) => interval_s += POLL_S,
             (None, Some("expired_token")) => break,
-            (None, _) => return Err(tokens.refusal()),
+            _ => return provider.login(tokens, None),
         }
     }
     Err(CliError::failed("nobody confirmed the login in time").hint("run `grey login` again"))
@@ -247,11 +271,9 @@ async fn of_person(
 ) -> Result<LoginRequest, CliError> {
     let provider = ProviderClient::new(provider).await?;
     if let (None, Some(endpoint)) = (browser_port, &provider.endpoints.device_authorization_endpoint) {
-        let id_token = by_device(&provider, endpoint, output).await?;
-        return Ok(LoginRequest { id_token, nonce: None });
+        return by_device(&provider, endpoint, output).await;
     }
-    let login = by_browser(&provider, browser_port.unwrap_or(0), output).await?;
-    Ok(LoginRequest { id_token: login.id_token, nonce: Some(login.nonce) })
+    by_browser(&provider, browser_port.unwrap_or(0), output).await
 }
 
 /// The ID token of a GitHub Actions job.
@@ -292,7 +314,7 @@ async fn request(
             return Err(CliError::usage(format!("the variable {} has no ID token", harmless(name)))
                 .hint("a job of GitLab CI gets one by `id_tokens`"));
         }
-        return Ok(LoginRequest { id_token: token.trim().to_owned(), nonce: None });
+        return Ok(LoginRequest { id_token: token.trim().to_owned(), nonce: None, access_token: None });
     }
     let providers: LoginProviders = client.get("/v1/login/oidc").await?;
     let name = arguments.provider.as_deref();
@@ -301,7 +323,11 @@ async fn request(
             providers.providers.iter().any(|provider| provider.name == *last && provider.client_id.is_none())
         };
         let name = name.or(context.provider.as_deref().filter(is_for_programs));
-        return Ok(LoginRequest { id_token: of_github(providers, name).await?, nonce: None });
+        return Ok(LoginRequest {
+            id_token: of_github(providers, name).await?,
+            nonce: None,
+            access_token: None,
+        });
     }
     of_person(&chosen(providers, name, context.provider.as_deref())?, arguments.browser, output).await
 }

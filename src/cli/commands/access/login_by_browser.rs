@@ -5,13 +5,13 @@ use std::io::IsTerminal;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use grey_api::CodeLogin;
+use grey_api::{CodeLogin, LoginRequest};
 use reqwest::Url;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::identity_provider::{ProviderClient, Tokens, refused};
+use super::identity_provider::{ProviderClient, refused};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
@@ -23,12 +23,6 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most bytes of a request that are read.
 const MAX_REQUEST_BYTES: usize = 32 * 1024;
-
-/// An ID token, and the nonce that it has.
-pub struct BrowserLogin {
-    pub id_token: String,
-    pub nonce: String,
-}
 
 /// The outcome of a request to the redirect address.
 #[derive(Debug, PartialEq)]
@@ -108,7 +102,7 @@ pub async fn by_browser(
     provider: &ProviderClient,
     port: u16,
     output: &Output,
-) -> Result<BrowserLogin, CliError> {
+) -> Result<LoginRequest, CliError> {
     let Some(endpoint) = &provider.endpoints.authorization_endpoint else {
         return Err(CliError::failed("the identity provider has no login for browsers"));
     };
@@ -142,10 +136,7 @@ pub async fn by_browser(
             return Err(CliError::failed("nobody logged in within 10 minutes").hint("run `grey login` again"));
         }
     };
-    match provider.tokens(&login.redemption(&code, provider.client_secret.as_deref())).await? {
-        Tokens { id_token: Some(id_token), .. } => Ok(BrowserLogin { id_token, nonce }),
-        tokens => Err(tokens.refusal()),
-    }
+    provider.login(provider.tokens(&login.redemption(&code, None)).await?, Some(nonce))
 }
 
 #[cfg(test)]

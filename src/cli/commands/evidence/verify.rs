@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use grey_directory::Summary;
 use grey_proof::{
     DIRECTORY_MARK, Digest, Evidence, EvidenceFile, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile,
     Salt, Verification,
@@ -18,7 +19,6 @@ use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
 use crate::cli::system::{bytes_of, is_executable, path_of_descriptor, private};
 use crate::cli::units;
-use grey_directory::Summary;
 
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;
@@ -34,11 +34,11 @@ Examples:
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
-  grey verify --root root.json bill.jsonl             the proofs of `grey tenant usage --proofs`, and their sums
+  grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
 The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
 pub struct VerifyArguments {
-    /// The proof, or a file with one proof per line
+    /// The proof, a bill, or a file with one proof per line
     #[arg(value_name = "PROOF")]
     proof: PathBuf,
     /// Root file to trust [default: the local cluster's]
@@ -193,7 +193,7 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     let copy = PipeCopy::of(&arguments.proof)?;
     let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
     let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
-    let has_several = verify_usage::has_several_proofs(path)?;
+    let has_several = verify_usage::has_bill_header(path)? || verify_usage::has_several_proofs(path)?;
     if has_several
         || (!compares && verify_usage::is_bill(&arguments.proof) && !verify_usage::is_indented(path)?)
     {

@@ -1,4 +1,4 @@
-//! `grey verify` for a file with many proofs: the check of each, and the usage that they prove.
+//! `grey verify` for a bill, or a file with many proofs: the check of each, and the usage that they prove.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -6,71 +6,29 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use grey_api::{UsageReport, UsageRow};
-use grey_proof::{Evidence, MAX_BUNDLE_BYTES, Proof, RootFile, utc};
+use grey_proof::{
+    AttemptUsage, BILL_TYPE, BillEntry, BillHeader, BillReader, Evidence, MAX_BUNDLE_BYTES, PriceList, Proof,
+    ProofError, Reservation, RootFile, StorageDay, UsageSum, utc,
+};
 
+use crate::cli::commands::operate::prices;
 use crate::cli::commands::operate::tenant_usage::shown;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::files::reading::{as_utf8, unreadable};
 use crate::cli::output::{Output, harmless};
 
-/// Outcome of an attempt that failed because of the cluster. It costs nothing.
-const INFRASTRUCTURE: &str = "infrastructure";
-const MIB: u128 = 1 << 20;
+const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Sums over proven attempts, in units that lose nothing.
-#[derive(Default)]
-struct Sum {
-    completed: u64,
-    failed: u64,
-    cancelled: u64,
-    cpu_us: u128,
-    memory_byte_us: u128,
-    output_bytes: u128,
-}
-
-impl Sum {
-    fn add(&mut self, proof: &Proof) {
-        let (statement, result) = (proof.claims(), proof.result());
-        match (statement.outcome, statement.exit_code) {
-            ("exited", Some(0)) => self.completed += 1,
-            ("cancelled", _) => self.cancelled += 1,
-            _ => self.failed += 1,
-        }
-        if statement.outcome == INFRASTRUCTURE {
-            return;
-        }
-        self.cpu_us += u128::from(statement.cpu_time_us);
-        self.memory_byte_us += u128::from(statement.peak_memory_bytes) * u128::from(statement.duration_us);
-        self.output_bytes += u128::from(result.stdout_size_bytes);
-        self.output_bytes += result.files.iter().map(|file| u128::from(file.size_bytes)).sum::<u128>();
+/// The fields of a row that a file has. A 0 for the others would read as a measured value.
+fn fields(row: &UsageRow, is_bill: bool) -> serde_json::Value {
+    const SIGNED: [&str; 7] =
+        ["tenant", "completed", "failed", "cancelled", "cpu_ms", "memory_mib_s", "output_bytes"];
+    let mut fields = serde_json::json!(row);
+    if let Some(fields) = fields.as_object_mut() {
+        let is_stated = |name: &str| is_bill && !["started", "waiting_ms"].contains(&name);
+        fields.retain(|name, _| SIGNED.contains(&name.as_str()) || is_stated(name));
     }
-
-    fn row(self, tenant: String) -> UsageRow {
-        let narrow = |amount: u128| u64::try_from(amount).unwrap_or(u64::MAX);
-        UsageRow {
-            tenant,
-            completed: self.completed,
-            failed: self.failed,
-            cancelled: self.cancelled,
-            cpu_ms: narrow(self.cpu_us / 1_000),
-            memory_mib_s: narrow(self.memory_byte_us / MIB / 1_000_000),
-            output_bytes: narrow(self.output_bytes),
-            ..UsageRow::default()
-        }
-    }
-}
-
-/// Proofs have no waiting times and no reserved resources, and a 0 for these would read as a measured value.
-fn signed_fields(row: &UsageRow) -> serde_json::Value {
-    serde_json::json!({
-        "tenant": row.tenant,
-        "completed": row.completed,
-        "failed": row.failed,
-        "cancelled": row.cancelled,
-        "cpu_ms": row.cpu_ms,
-        "memory_mib_s": row.memory_mib_s,
-        "output_bytes": row.output_bytes,
-    })
+    fields
 }
 
 /// The lines of a file. A longer one than a proof can have is an error.
@@ -119,6 +77,134 @@ pub fn has_several_proofs(path: &Path) -> Result<bool, CliError> {
     Ok(true)
 }
 
+/// Whether the first line of a file is that of a bill.
+pub fn has_bill_header(path: &Path) -> Result<bool, CliError> {
+    Ok(Lines::open(path)?.next(path)?.is_some_and(is_bill_header))
+}
+
+fn is_bill_header(line: &[u8]) -> bool {
+    String::from_utf8_lossy(line).contains(BILL_TYPE)
+}
+
+/// The sums over the lines of a file that hold so far.
+struct Tally<'a> {
+    root: &'a RootFile,
+    evidence: Evidence,
+    /// Unset for a file of whole proofs.
+    bill: Option<(BillHeader, BillReader)>,
+    places: HashSet<(u64, u32)>,
+    storage_days: HashSet<(String, u64)>,
+    /// The earliest and the latest end of an attempt.
+    ends_ms: Option<(u64, u64)>,
+    tenants: BTreeMap<String, UsageSum>,
+}
+
+impl Tally<'_> {
+    /// Adds a line. The error is the reason why it is refused.
+    fn add(&mut self, line: &[u8], is_first: bool) -> Result<(), String> {
+        let text = |error: ProofError| error.to_string();
+        if is_first && is_bill_header(line) {
+            self.bill = Some((BillHeader::decode(line).map_err(text)?, BillReader::default()));
+            return Ok(());
+        }
+        let entry = match &mut self.bill {
+            Some((_, reader)) => reader.read(line).map_err(text)?,
+            None => match Proof::decode(line) {
+                Err(_) if String::from_utf8_lossy(line).contains(grey_proof::AUDIT_EXPORT_TYPE) => {
+                    return Err("it belongs to an audit export; `grey audit verify` checks those".to_owned());
+                }
+                proof => Some(BillEntry::Attempt(Box::new(proof.map_err(text)?), Reservation::default())),
+            },
+        };
+        match entry {
+            None => Ok(()),
+            Some(BillEntry::Attempt(proof, reserved)) => self
+                .add_attempt(&proof, &reserved)
+                .map_err(|refusal| format!("task t{}: {refusal}", proof.claims().task_id)),
+            Some(BillEntry::Storage(day)) => self.add_storage(day),
+        }
+    }
+
+    fn check_period(&self, time_ms: u64) -> Result<(), String> {
+        match &self.bill {
+            Some((header, _)) if !(header.from_ms..header.until_ms).contains(&time_ms) => {
+                Err("it lies outside of the bill's period".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn sum_of(&mut self, tenant: &str) -> (&mut UsageSum, &[PriceList]) {
+        let prices = self.bill.as_ref().map_or(&[][..], |(header, _)| &header.prices);
+        (self.tenants.entry(tenant.to_owned()).or_default(), prices)
+    }
+
+    fn add_attempt(&mut self, proof: &Proof, reserved: &Reservation) -> Result<(), String> {
+        let verify = if self.bill.is_some() { Proof::verify_usage } else { Proof::verify };
+        let checks = verify(proof, self.root, &self.evidence).checks;
+        checks.into_iter().find_map(|check| check.refusal).map_or(Ok(()), Err)?;
+        let usage = AttemptUsage::of(proof);
+        let end_ms = usage.completed_at_ms;
+        self.check_period(end_ms)?;
+        if !self.places.insert(proof.place()) {
+            return Err("the proof is in the file twice".to_owned());
+        }
+        let (first_ms, last_ms) = self.ends_ms.unwrap_or((end_ms, end_ms));
+        self.ends_ms = Some((end_ms.min(first_ms), end_ms.max(last_ms)));
+        let (sum, prices) = self.sum_of(proof.claims().tenant);
+        sum.add_attempt(&usage, reserved, prices);
+        Ok(())
+    }
+
+    fn add_storage(&mut self, day: StorageDay) -> Result<(), String> {
+        self.check_period(day.until_ms)?;
+        if !self.storage_days.insert((day.tenant.clone(), day.until_ms / DAY_MS)) {
+            return Err("the stored content of this day is in the file twice".to_owned());
+        }
+        let (sum, prices) = self.sum_of(&day.tenant);
+        sum.add_storage(&day, prices);
+        Ok(())
+    }
+
+    fn report(&self) -> UsageReport {
+        let header = self.bill.as_ref().map(|(header, _)| header);
+        let prices = header.map_or(&[][..], |header| &header.prices);
+        UsageReport {
+            from_ms: header.map_or(0, |header| header.from_ms),
+            until_ms: header.map_or(0, |header| header.until_ms),
+            currency: PriceList::common_currency(prices).map(harmless),
+            prices: prices.iter().cloned().map(Into::into).collect(),
+            incomplete_before_ms: None,
+            rows: self
+                .tenants
+                .iter()
+                .map(|(tenant, sum)| UsageRow::of(tenant.clone(), sum, prices))
+                .collect(),
+        }
+    }
+
+    /// The sums of a file that holds, for people.
+    fn shown(&self, report: &UsageReport) -> String {
+        if report.rows.is_empty() {
+            return "There are no proofs, so the file proves no usage.\n".to_owned();
+        }
+        let mut text = shown(report, None) + "\n";
+        if !report.prices.is_empty() {
+            text += &prices::shown(&report.prices);
+            text += "\nWorkers sign usage. Prices, reservations and stored content are as the cluster states them.\n";
+        }
+        if let Some((first_ms, last_ms)) = self.ends_ms {
+            let [first, last] = [first_ms, last_ms].map(|end_ms| utc(end_ms).unwrap_or_default());
+            let (count, root) = (self.places.len(), self.root.class.name());
+            let hold = if count == 1 { "The proof holds" } else { "All proofs hold" };
+            text += &format!(
+                "The attempts ended from {first} to {last}.\n{hold} ({count}), under a {root} root.\n"
+            );
+        }
+        text
+    }
+}
+
 /// Verifies each proof of a file, and sums up the usage of each tenant. `name` is the path that the user gave.
 pub fn verify_all(
     path: &Path,
@@ -127,69 +213,44 @@ pub fn verify_all(
     quorum: Option<u32>,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let evidence = Evidence { quorum, ..Evidence::default() };
+    let mut tally = Tally {
+        root,
+        evidence: Evidence { quorum, ..Evidence::default() },
+        bill: None,
+        places: HashSet::new(),
+        storage_days: HashSet::new(),
+        ends_ms: None,
+        tenants: BTreeMap::new(),
+    };
     let (mut lines, mut number, mut refusal) = (Lines::open(path)?, 0_u64, None);
-    let (mut places, mut ends_ms) = (HashSet::new(), None);
-    let mut tenants: BTreeMap<String, Sum> = BTreeMap::new();
     while let Some(line) = lines.next(path)? {
         number += 1;
         if line.is_empty() {
             continue;
         }
-        let refused = match Proof::decode(line) {
-            Err(_) if String::from_utf8_lossy(line).contains(grey_proof::AUDIT_EXPORT_TYPE) => {
-                Some("it belongs to an audit export; `grey audit verify` checks those".to_owned())
-            }
-            Err(error) => Some(error.to_string()),
-            Ok(proof) => {
-                let verification = proof.verify(root, &evidence);
-                let claims = proof.claims();
-                let refused = verification.checks.into_iter().find_map(|check| {
-                    check.refusal.map(|refusal| format!("task t{}: {refusal}", claims.task_id))
-                });
-                let is_new = places.insert(proof.place());
-                if refused.is_none() && is_new {
-                    tenants.entry(claims.tenant.to_owned()).or_default().add(&proof);
-                    let end_ms = claims.completed_at_ms;
-                    let (first_ms, last_ms) = ends_ms.unwrap_or((end_ms, end_ms));
-                    ends_ms = Some((end_ms.min(first_ms), end_ms.max(last_ms)));
-                }
-                refused.or_else(|| {
-                    (!is_new).then(|| format!("task t{}: the proof is in the file twice", claims.task_id))
-                })
-            }
-        };
-        if let Some(refused) = refused {
+        if let Err(refused) = tally.add(line, number == 1) {
             refusal = Some(format!("line {number}: {refused}"));
             break;
         }
-        output.progress(&format!("{number} proof(s) verified"));
+        output.progress(&format!("{} proof(s) verified", tally.places.len()));
     }
-    let holds = refusal.is_none();
-    let rows = tenants.into_iter().map(|(tenant, sum)| sum.row(tenant)).collect();
-    let report = UsageReport { from_ms: 0, until_ms: 0, currency: None, incomplete_before_ms: None, rows };
-    let document = serde_json::json!({
-        "holds": holds,
+    let (report, is_bill) = (tally.report(), tally.bill.is_some());
+    let mut document = serde_json::json!({
+        "holds": refusal.is_none(),
         "root_class": root.class.name(),
-        "proofs": places.len(),
+        "proofs": tally.places.len(),
         "refusal": refusal,
-        "first_end_ms": ends_ms.map(|(first_ms, _)| first_ms),
-        "last_end_ms": ends_ms.map(|(_, last_ms)| last_ms),
-        "usage": report.rows.iter().map(signed_fields).collect::<Vec<_>>(),
+        "first_end_ms": tally.ends_ms.map(|(first_ms, _)| first_ms),
+        "last_end_ms": tally.ends_ms.map(|(_, last_ms)| last_ms),
+        "usage": report.rows.iter().map(|row| fields(row, is_bill)).collect::<Vec<_>>(),
     });
+    if let Some(document) = document.as_object_mut().filter(|_| is_bill) {
+        document.insert("currency".to_owned(), serde_json::json!(report.currency));
+        document.insert("prices".to_owned(), serde_json::json!(report.prices));
+    }
     output.result(&document, || match &refusal {
         Some(refusal) => format!("REFUSED  {}: {}\n", name.display(), harmless(refusal)),
-        None if places.is_empty() => "There are no proofs, so the file proves no usage.\n".to_owned(),
-        None => {
-            let hold = if places.len() == 1 { "The proof holds" } else { "All proofs hold" };
-            let (usage, root) = (shown(&report, None), root.class.name());
-            let (first_ms, last_ms) = ends_ms.unwrap_or_default();
-            let [first, last] = [first_ms, last_ms].map(|end_ms| utc(end_ms).unwrap_or_default());
-            format!(
-                "{usage}\nThe attempts ended from {first} to {last}.\n{hold} ({}), under a {root} root.\n",
-                places.len()
-            )
-        }
+        None => tally.shown(&report),
     })?;
-    Ok(if holds { 0 } else { ANSWER_IS_NO })
+    Ok(if refusal.is_none() { 0 } else { ANSWER_IS_NO })
 }

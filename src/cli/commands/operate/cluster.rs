@@ -5,12 +5,13 @@ use std::ops::RangeInclusive;
 use clap::builder::PossibleValuesParser;
 use grey_api::{
     ClusterStatus, FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred,
-    LeastIsolation, NodeList, QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife, TransferRequest,
-    WidestNetwork,
+    LeastIsolation, NodeList, QuotaCaps, QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife,
+    TransferRequest, WidestNetwork,
 };
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
+use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::status::{faded, status};
 use super::tenant_quota::{LimitArguments, limits_text};
 use crate::cli::connection::session::{Target, connect};
@@ -57,6 +58,9 @@ const CLUSTER_QUOTA_EXAMPLES: &str = "\
 Examples:
   grey cluster quota
   grey cluster quota --max-memory 16GiB --max-concurrent 100";
+const CAPS_HELP: &str = "\
+From the sandbox level `limits` on, a task is capped at what it reserves of its tenant's quota. A task that names no
+memory gets a quarter of the quota, up to 1 GiB. One that names no processors gets its tenant's default.";
 const REKEY_EXAMPLES: &str = "\
 Examples:
   grey cluster rekey --root-key safe/root.key";
@@ -203,6 +207,16 @@ pub enum ClusterCommand {
     /// Show or change the limits of tenants that have none of their own
     #[command(after_help = CLUSTER_QUOTA_EXAMPLES)]
     Quota(LimitArguments),
+    /// Set whether quotas of memory and processors cap tasks. It applies to jobs that are submitted afterwards
+    #[command(after_help = CAPS_HELP)]
+    Caps {
+        /// The setting; new clusters have `on`
+        #[arg(value_parser = ["on", "off"])]
+        setting: String,
+    },
+    /// Show or change the prices of usage
+    #[command(after_help = PRICES_HELP)]
+    Prices(PriceArguments),
     /// Write a backup of the whole cluster to a file
     #[command(after_help = SNAPSHOT_EXAMPLES, hide = IS_ABSENT)]
     Snapshot(SnapshotArguments),
@@ -279,7 +293,7 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
 
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    use ClusterCommand::{Disconnect, HalfLife, Isolation, Network, Quota, Retention, Upgrade};
+    use ClusterCommand::{Caps, Disconnect, HalfLife, Isolation, Network, Prices, Quota, Retention, Upgrade};
     if matches!(
         command,
         Upgrade
@@ -289,6 +303,8 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             | Disconnect(_)
             | Retention(_)
             | Quota(_)
+            | Caps { .. }
+            | Prices(_)
     ) {
         output.must_not_be_names()?;
     }
@@ -374,6 +390,12 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 };
                 output.result(&now, || format!("{}\n", limits_text(&now)))?;
             }
+            ClusterCommand::Caps { setting } => {
+                let now: QuotaCaps = client.post_repeatable("/v1/cluster/caps", &QuotaCaps { on: setting == "on" }).await?;
+                let effect = if now.on { "cap tasks from the sandbox level limits on" } else { "count only reservations" };
+                output.result(&now, || format!("quotas {effect}\n"))?;
+            }
+            ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
             ClusterCommand::Root { quorum } => {
                 let bytes = client.get_bytes("/v1/cluster/root").await?;
                 output.bytes(&root::asking(&bytes, *quorum)?)?;

@@ -6,7 +6,7 @@ use grey_api::{ClientError, ClusterStatus};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::cluster::EARLIER_LOCAL;
-use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, unisolated, within};
+use super::status::{RETRIES, kept, secrets_key, takes_no_tasks, uncapped, unisolated, within};
 use super::{backup, servers};
 use crate::cli::connection::session::Target;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
@@ -103,6 +103,7 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             // It is no failure: the operator may trust all tenants.
             findings.push(finding("tenants", true, warning));
         }
+        findings.extend(uncapped(status).map(|warning| finding("quotas", true, warning)));
         if !status.servers.is_empty() {
             findings.push(workers(status));
             findings.push(finding(

@@ -160,7 +160,7 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
             if wide { node.id.clone() } else { node.id.chars().take(SHOWN_DIGITS).collect() },
             harmless(&node.name),
             harmless(&node.role),
-            number.or_else(|| node.worker.clone()).unwrap_or_default(),
+            number.unwrap_or_default(),
             doing(node),
             harmless(&node.tier),
             node.held.map(|held| held.to_string()).unwrap_or_default(),
@@ -173,10 +173,7 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
 }
 
 fn described(node: &NodeStatus) -> String {
-    let number = node.server.map(|number| format!(" {number}")).or_else(|| {
-        let worker = node.worker.as_ref()?;
-        Some(format!(" {}", harmless(worker)))
-    });
+    let number = node.server.map(|number| format!(" {number}"));
     let mut text = format!(
         "node      {}\nname      {}\nrole      {}{}\nstate     {}, trusted as {}\n",
         node.id,

@@ -260,6 +260,13 @@ pub fn unisolated(status: &ClusterStatus) -> Option<String> {
     })
 }
 
+/// A warning about tenants whose quota counts only reservations.
+pub fn uncapped(status: &ClusterStatus) -> Option<String> {
+    status.uncapped_tenants.map(|tenants| {
+        format!("tasks of {tenants} tenant(s) can use more than their quota; `grey tenant show NAME` has the remedy")
+    })
+}
+
 /// Whether the servers have the key of the secrets, and the words for it.
 pub fn secrets_key(key: &SecretsKeyStatus, has_leader: bool) -> (bool, String) {
     let problem =
@@ -311,6 +318,9 @@ fn text(shown: &Shown) -> String {
     if let Some(warning) = unisolated(status) {
         text.push_str(&format!("tenants   {warning}\n"));
     }
+    if let Some(warning) = uncapped(status) {
+        text.push_str(&format!("quotas    {warning}\n"));
+    }
     if let Some(key) = &status.issuing_key {
         text.push_str(&format!("issuing   key {}\n", issuing_key(key)));
     }
@@ -329,7 +339,6 @@ fn text(shown: &Shown) -> String {
         .iter()
         .map(|worker| {
             vec![
-                worker.id.clone(),
                 harmless(&worker.name),
                 worker_state(worker),
                 worker.sandbox.clone(),
@@ -340,7 +349,7 @@ fn text(shown: &Shown) -> String {
         })
         .collect();
     text.push('\n');
-    text.push_str(&table(&["WORKER", "HOST", "STATE", "SANDBOX", "RUNNING", "CPU", "MEMORY"], &rows));
+    text.push_str(&table(&["WORKER", "STATE", "SANDBOX", "RUNNING", "CPU", "MEMORY"], &rows));
     text
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{QuotaLimits, QuotaRequest, SubmissionRate};
+use grey_api::{QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate};
 
 use crate::cli::error::CliError;
+use crate::cli::output::harmless;
 use crate::cli::units;
 
 pub const QUOTA_EXAMPLES: &str = "\
@@ -146,6 +147,18 @@ impl QuotaArguments {
         }
         Ok(request)
     }
+}
+
+/// The caps of tasks that name no amounts, and the warning, as lines of `grey tenant show`.
+pub fn parts_text(parts: &QuotaParts) -> String {
+    let cpu = parts.cpu_millicores.map(|cpu| format!("{cpu}m of processors"));
+    let memory = parts.memory_bytes.map(|size| format!("{} of memory", units::shown_size(size)));
+    let amounts = cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu} and {memory}"));
+    let caps = amounts.map(|amounts| {
+        format!("caps      a task at the level limits or full gets {amounts}, unless it names others\n")
+    });
+    let warning = parts.warning.as_ref().map(|warning| format!("warning   {}\n", harmless(warning)));
+    caps.into_iter().chain(warning).collect()
 }
 
 /// The limits in force, in words.

@@ -1,13 +1,14 @@
 //! `grey tenant usage` and `grey tenant fairness`: reports on what tenants used, were owed and got.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, percent_encoded};
-use grey_proof::{Proof, utc, utc_ms};
+use grey_proof::utc_ms;
 
-use crate::cli::clock::time_ms;
+use super::usage_files::{save_bill, save_proofs};
+use crate::cli::clock::{minute, time_ms};
 use crate::cli::error::CliError;
-use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::{Output, harmless, table};
 use crate::cli::units;
 
@@ -16,11 +17,11 @@ Examples:
   grey tenant usage --month 2026-11                       a bill for each tenant
   grey tenant usage --tenant team-a --by day --from 7d
   grey tenant usage --by label:project --csv > usage.csv
-  grey tenant usage --month 2026-11 --tenant team-a --proofs bill.jsonl
-  grey verify --root root.json bill.jsonl                 anywhere: the same sums, from signed reports only
+  grey tenant usage --month 2026-11 --tenant team-a --bill bill.jsonl
+  grey verify --root root.json bill.jsonl                 anywhere: the same sums and cost
 
-An attempt counts in the period in which it ended. Processor time and peak memory are the figures that workers sign. An
-attempt that failed because of the cluster costs nothing.";
+An attempt counts in the period in which it ended. Processor time and peak memory are the figures that workers sign. Only
+an attempt that failed because of the cluster costs nothing.";
 
 pub const FAIRNESS_HELP: &str = "\
 A tenant's fair share is its weight over the weights of all active tenants. Over the period, a tenant was owed its fair
@@ -48,7 +49,10 @@ pub struct UsageArguments {
     /// Write comma-separated values, for spreadsheets
     #[arg(long, help_heading = "Report")]
     csv: bool,
-    /// Also write the proof of each attempt to a file, for `grey verify`
+    /// Also write a bill for `grey verify`: the prices, and the signed usage of each attempt
+    #[arg(long, value_name = "FILE", help_heading = "Report")]
+    bill: Option<PathBuf>,
+    /// Also write the whole proof of each result to a file, one per line
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     proofs: Option<PathBuf>,
 }
@@ -73,35 +77,28 @@ fn month(text: &str) -> Result<(u64, u64), String> {
 }
 
 impl UsageArguments {
+    /// The path of a file about exactly the period of a report.
+    fn path_of_file(&self, path: &str, report: &UsageReport) -> String {
+        let tenant = self.tenant.as_ref().map(|tenant| format!("&tenant={}", percent_encoded(tenant)));
+        format!(
+            "{path}?from_ms={}&until_ms={}{}",
+            report.from_ms,
+            report.until_ms,
+            tenant.unwrap_or_default()
+        )
+    }
+
     fn path(&self) -> String {
-        self.query("/v1/usage", self.by.as_ref())
-    }
-
-    /// The path of the proofs of a report.
-    fn path_of_proofs(&self, report: &UsageReport) -> String {
-        let exact = UsageArguments {
-            from: Some(report.from_ms),
-            to: Some(report.until_ms),
-            month: None,
-            tenant: self.tenant.clone(),
-            by: None,
-            csv: false,
-            proofs: None,
-        };
-        exact.query("/v1/usage/proofs", None)
-    }
-
-    fn query(&self, path: &str, by: Option<&String>) -> String {
         let (from_ms, until_ms) = match self.month {
             Some((from_ms, until_ms)) => (Some(from_ms), Some(until_ms)),
             None => (self.from, self.to),
         };
         let times = [("from_ms", from_ms), ("until_ms", until_ms)];
         let times = times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?)));
-        let texts = [("tenant", self.tenant.as_ref()), ("by", by)];
+        let texts = [("tenant", self.tenant.as_ref()), ("by", self.by.as_ref())];
         let texts =
             texts.into_iter().filter_map(|(name, text)| Some(format!("{name}={}", percent_encoded(text?))));
-        format!("{path}?{}", times.chain(texts).collect::<Vec<_>>().join("&"))
+        format!("/v1/usage?{}", times.chain(texts).collect::<Vec<_>>().join("&"))
     }
 }
 
@@ -141,10 +138,15 @@ fn total(rows: &[UsageRow]) -> UsageRow {
             (&mut total.cpu_ms, row.cpu_ms),
             (&mut total.memory_mib_s, row.memory_mib_s),
             (&mut total.output_bytes, row.output_bytes),
+            (&mut total.stored_mib_s, row.stored_mib_s),
             (&mut total.started, row.started),
             (&mut total.waiting_ms, row.waiting_ms),
         ];
         sums.into_iter().for_each(|(sum, part)| *sum = sum.saturating_add(part));
+        for (kind, time_ms) in &row.device_ms {
+            let sum = total.device_ms.entry(kind.clone()).or_default();
+            *sum = sum.saturating_add(*time_ms);
+        }
         if let Some(cost) = row.cost_micros {
             total.cost_micros = Some(total.cost_micros.unwrap_or_default().saturating_add(cost));
         }
@@ -152,12 +154,24 @@ fn total(rows: &[UsageRow]) -> UsageRow {
     total
 }
 
-/// The report as a table.
+/// The kinds of devices in a report.
+fn device_kinds(report: &UsageReport) -> BTreeSet<&str> {
+    report.rows.iter().flat_map(|row| row.device_ms.keys()).map(String::as_str).collect()
+}
+
+/// The report as a table. It has columns for cancelled attempts, devices and storage only if there are any.
 pub fn shown(report: &UsageReport, by: Option<&str>) -> String {
     let mut header = vec!["TENANT".to_owned()];
     header.extend(by.map(|by| harmless(by.strip_prefix("label:").unwrap_or(by)).to_uppercase()));
-    let columns = ["COMPLETED", "FAILED", "CPU HOURS", "GIB HOURS", "OUTPUT", "MEAN WAIT"];
-    header.extend(columns.map(str::to_owned));
+    let has = |field: fn(&UsageRow) -> u64| report.rows.iter().any(|row| field(row) > 0);
+    let (has_cancelled, has_storage) = (has(|row| row.cancelled), has(|row| row.stored_mib_s));
+    let kinds = device_kinds(report);
+    header.extend(["COMPLETED", "FAILED"].map(str::to_owned));
+    header.extend(has_cancelled.then(|| "CANCELLED".to_owned()));
+    header.extend(["CPU HOURS", "GIB HOURS"].map(str::to_owned));
+    header.extend(kinds.iter().map(|kind| format!("{} HOURS", harmless(kind).to_uppercase())));
+    header.extend(has_storage.then(|| "STORED GIB HOURS".to_owned()));
+    header.extend(["OUTPUT", "MEAN WAIT"].map(str::to_owned));
     header.extend(report.currency.as_ref().map(|currency| format!("COST {currency}")));
     let row = |row: &UsageRow| {
         let mut cells = vec![harmless(&row.tenant)];
@@ -166,7 +180,10 @@ pub fn shown(report: &UsageReport, by: Option<&str>) -> String {
             cells.push(group.map_or_else(|| "-".to_owned(), harmless));
         }
         cells.extend([row.completed.to_string(), row.failed.to_string()]);
+        cells.extend(has_cancelled.then(|| row.cancelled.to_string()));
         cells.extend([hours(row.cpu_ms), gib_hours(row.memory_mib_s)]);
+        cells.extend(kinds.iter().map(|kind| hours(row.device_ms.get(*kind).copied().unwrap_or(0))));
+        cells.extend(has_storage.then(|| gib_hours(row.stored_mib_s)));
         cells.extend([units::shown_size(row.output_bytes), mean_wait(row)]);
         cells.extend(row.cost_micros.map(money));
         cells
@@ -178,7 +195,7 @@ pub fn shown(report: &UsageReport, by: Option<&str>) -> String {
 
 /// A cell of a CSV file. Spreadsheets take text that begins like a formula as text after an apostrophe.
 fn cell(text: &str) -> String {
-    let is_formula = text.starts_with(['=', '+', '-', '@', '\t', '\r']);
+    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
     let text = if is_formula { format!("'{text}") } else { text.to_owned() };
     if text.contains(['"', ',', '\n', '\r', ';']) {
         format!("\"{}\"", text.replace('"', "\"\""))
@@ -189,8 +206,11 @@ fn cell(text: &str) -> String {
 
 fn csv(report: &UsageReport) -> String {
     let mut lines = "tenant,group,completed,failed,cancelled,cpu_ms,memory_mib_s,reserved_cpu_ms,\
-                     reserved_memory_mib_s,output_bytes,started,waiting_ms,cost,currency\r\n"
+                     reserved_memory_mib_s,output_bytes,started,waiting_ms,cost,currency,stored_mib_s"
         .to_owned();
+    let kinds = device_kinds(report);
+    lines.extend(kinds.iter().map(|kind| format!(",{}", cell(&format!("device_ms.{kind}")))));
+    lines.push_str("\r\n");
     for row in &report.rows {
         let numbers = [
             row.completed,
@@ -209,51 +229,13 @@ fn csv(report: &UsageReport) -> String {
         let cells = texts
             .into_iter()
             .chain(numbers.map(|number| number.to_string()))
-            .chain([cost.unwrap_or_default(), report.currency.clone().unwrap_or_default()]);
+            .chain([cost.unwrap_or_default(), report.currency.clone().unwrap_or_default()])
+            .chain([row.stored_mib_s.to_string()])
+            .chain(kinds.iter().map(|kind| row.device_ms.get(*kind).copied().unwrap_or(0).to_string()));
         lines.push_str(&cells.collect::<Vec<_>>().join(","));
         lines.push_str("\r\n");
     }
     lines
-}
-
-/// A time in UTC, to the minute.
-fn minute(time_ms: u64) -> String {
-    let time = utc(time_ms).unwrap_or_default();
-    time.get(..16).unwrap_or_default().replace('T', " ")
-}
-
-/// Writes the proofs behind a report to a file, one per line.
-async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) -> Result<(), CliError> {
-    let proofs = write_proofs(client, path, AtomicFile::named(file)?, output).await?;
-    let sums = if proofs > 1 { "sums them up" } else { "checks it" };
-    output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
-    Ok(())
-}
-
-/// Returns the number of proofs.
-async fn write_proofs(
-    client: &Client,
-    path: &str,
-    mut file: AtomicFile,
-    output: &Output,
-) -> Result<u64, CliError> {
-    let (mut after, mut proofs) = (String::new(), 0_u64);
-    loop {
-        let page = client.get_bytes(&format!("{path}{after}")).await?;
-        let lines = page.trim_ascii_end();
-        let Some(last) = lines.rsplit(|byte| *byte == b'\n').next().filter(|line| !line.is_empty()) else {
-            break;
-        };
-        let last = Proof::decode(last)
-            .map_err(|error| CliError::failed(format!("the cluster sent an invalid proof: {error}")))?;
-        let (report, leaf) = last.place();
-        after = format!("&after={report}.{leaf}");
-        proofs += lines.split(|byte| *byte == b'\n').count() as u64;
-        file.write(&page)?;
-        output.progress(&format!("{proofs} proof(s)"));
-    }
-    file.finish()?;
-    Ok(proofs)
 }
 
 fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
@@ -275,7 +257,16 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
     });
     warn_if_incomplete(report.incomplete_before_ms, output);
     if let Some(file) = &arguments.proofs {
-        save_proofs(client, &arguments.path_of_proofs(&report), file, output).await?;
+        save_proofs(client, &arguments.path_of_file("/v1/usage/proofs", &report), file, output).await?;
+        if report.rows.iter().any(|row| row.cancelled > 0) {
+            output.note("cancelled attempts have no proof of a result; --bill also has their usage");
+        }
+    }
+    if let Some(file) = &arguments.bill {
+        save_bill(client, &arguments.path_of_file("/v1/usage/bill", &report), file, output).await?;
+    }
+    if report.currency.is_none() && !report.prices.is_empty() {
+        output.line_on_stderr("the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
     }
     if arguments.csv {
         output.bytes(csv(&report).as_bytes())?;
@@ -362,6 +353,7 @@ mod tests {
     fn csv_keeps_text_of_users_as_text() {
         assert_eq!(cell("a,\"b\""), "\"a,\"\"b\"\"\"");
         assert_eq!(cell("=1+1"), "'=1+1");
+        assert_eq!(cell(" =1+1"), "' =1+1");
         assert_eq!(cell("plain"), "plain");
     }
 }

@@ -61,7 +61,7 @@ pub struct RunArguments {
     /// URL that gets a signed request when the task has ended; the operator must allow its host
     #[arg(long, value_name = "URL", help_heading = JOB_SUBJECT)]
     notify: Option<String>,
-    /// Secret of the tenant that signs this request [default: WEBHOOK_SECRET]
+    /// Secret of the tenant that signs this request [default: WEBHOOK_SECRET, if the tenant has it]
     #[arg(long, value_name = "NAME", requires = "notify", help_heading = JOB_SUBJECT)]
     notify_secret: Option<String>,
     /// Idempotency key: repeating the command with the same key returns the same task

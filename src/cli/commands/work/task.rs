@@ -148,11 +148,7 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
         if wide {
             row.push(harmless(&task.name));
             row.push(harmless(&task.tenant));
-            // A result names its worker by the identity, whose beginning `grey node list` shows.
-            let ran_on = result.and_then(|result| result.worker.get(..SHOWN_DIGITS));
-            row.push(harmless(
-                task.node.as_deref().or(task.worker.as_deref()).or(ran_on).unwrap_or_default(),
-            ));
+            row.push(harmless(machine(task).unwrap_or_default()));
             let memory_bytes =
                 result.map(|result| result.peak_memory_bytes).or(task.usage.map(|usage| usage.memory_bytes));
             row.push(memory_bytes.map(units::shown_size).unwrap_or_default());
@@ -161,6 +157,13 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
         row
     };
     tasks.iter().map(row).collect()
+}
+
+/// The worker that holds a task, or that ran it last. One that has left the cluster has only its identity.
+fn machine(task: &TaskStatus) -> Option<&str> {
+    let ran_on =
+        task.result.as_ref().and_then(|result| result.node.as_deref().or(result.worker.get(..SHOWN_DIGITS)));
+    task.node.as_deref().or(task.worker.as_deref()).or(ran_on)
 }
 
 /// An attempt's result as text.
@@ -176,7 +179,10 @@ pub fn result_text(result: &TaskResult) -> String {
         units::shown_time(result.cpu_time_us),
         units::shown_size(result.peak_memory_bytes),
         result.sandbox,
-        result.worker,
+        result
+            .node
+            .as_deref()
+            .map_or_else(|| result.worker.clone(), |name| format!("{} ({})", harmless(name), result.worker)),
         units::shown_size(result.stdout.size_bytes),
         result.stdout.digest,
         units::shown_size(result.stderr.size_bytes),
@@ -216,7 +222,7 @@ fn status_text(status: &TaskStatus) -> String {
     if let Some(item) = &status.item {
         text.push_str(&format!("item      {}\n", harmless(item)));
     }
-    if let Some(worker) = status.node.as_ref().or(status.worker.as_ref()) {
+    if let Some(worker) = machine(status).filter(|_| status.worker.is_some() || status.ended()) {
         text.push_str(&format!("worker    {}\n", harmless(worker)));
     }
     if let Some(running_ms) = status.running_ms {

@@ -46,7 +46,7 @@ pub fn text(verification: &TaskVerification) -> String {
         vec![
             result.task.clone(),
             result.attempt.to_string(),
-            result.worker.chars().take(12).collect(),
+            result.node.as_deref().map_or_else(|| result.worker.chars().take(12).collect(), harmless),
             result.outcome.clone(),
             result.exit_code.to_string(),
             format!("{}{}", result.result_hash, if differs { "  differs" } else { "" }),
@@ -137,14 +137,16 @@ async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_api::VerifiedResult;
+
+    use super::*;
 
     fn verification(verdict: Option<&str>, hashes: &[&str]) -> TaskVerification {
         let result = |(number, hash): (u32, &&str)| VerifiedResult {
             task: format!("t{number}"),
             attempt: 1,
             worker: "ab".repeat(32),
+            node: None,
             outcome: "exited".to_owned(),
             exit_code: 0,
             result_hash: (*hash).to_owned(),

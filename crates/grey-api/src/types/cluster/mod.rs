@@ -143,6 +143,10 @@ pub struct ClusterStatus {
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unisolated_tenants: Option<u64>,
+    /// Number of tenants whose tasks can use more memory or processors than their quota, because the caps are off or
+    /// their sandbox level is below `limits`. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncapped_tenants: Option<u64>,
     /// The newest feature level that every server understands.
     #[serde(default)]
     pub understood_by_all: u16,

@@ -101,6 +101,10 @@ impl WebhookUrl {
 }
 
 impl JobWebhook {
+    /// The secret of a webhook that names none. While the tenant does not have it, requests are not signed: chats
+    /// check no signature.
+    pub const DEFAULT_SECRET: &str = "WEBHOOK_SECRET";
+
     pub(crate) fn check(&self) -> Result<(), Rejection> {
         let refuse = |problem: &str, limit: usize| {
             Err(Rejection::OutOfBounds {

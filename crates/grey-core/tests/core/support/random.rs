@@ -81,7 +81,7 @@ pub fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(kind, tenant, name, key)| Step::Secret { kind, tenant, name, key }),
         3 => (0u8..12, 0u8..3, any::<u8>()).prop_map(|(kind, name, number)| Step::Schedule { kind, name, number }),
         1 => (any::<u8>(), 0u8..4).prop_map(|(number, kind)| Step::Webhook { number, kind }),
-        4 => (0u8..12, 0u8..4, 0u64..60_000).prop_map(|(kind, worker, ms)| Step::Contact { kind, worker, ms }),
+        4 => (0u8..15, 0u8..4, 0u64..60_000).prop_map(|(kind, worker, ms)| Step::Contact { kind, worker, ms }),
         1 => any::<u32>().prop_map(|ms| Step::Tick { ms }),
     ]
 }

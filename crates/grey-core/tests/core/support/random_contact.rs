@@ -1,9 +1,10 @@
-//! Random tolerances, waits for disconnected attempts, parked attempts, and series.
+//! Random tolerances, waits for disconnected attempts, parked attempts, series, caps and prices.
 
 use grey_core::{
-    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, ParkAttempt, RecordSeries, Sample,
-    Series, SetDisconnect, State, TenantId, WorkerSeries,
+    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, MeterStorage, ParkAttempt, RecordSeries,
+    Sample, Series, SetDisconnect, SetPrices, SetQuotaCaps, State, TenantId, WorkerSeries,
 };
+use grey_proof::PriceList;
 
 use super::{held_by, pick_worker};
 
@@ -18,6 +19,13 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
                 longest_ms: ms.is_multiple_of(3).then_some(ms),
             },
         }),
+        12 => Command::SetQuotaCaps(SetQuotaCaps { is_on: number > 0 }),
+        13 => {
+            let micros = [("storage_gib_month".to_owned(), u64::from(number))].into();
+            let list = PriceList { from_ms: ms, currency: "EUR".to_owned(), micros };
+            Command::SetPrices(SetPrices { list, wall_ms: ms / 2 })
+        }
+        14 => Command::MeterStorage(MeterStorage { wall_ms: ms }),
         1 => Command::DeclareOff(DeclareOff { node: row.node }),
         2 if ms.is_multiple_of(2) => attempts
             .map(|attempt| Command::ParkAttempt(ParkAttempt { worker, attempt }))

@@ -111,6 +111,7 @@ pub(crate) async fn show(
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
             disconnect: crate::views::disconnect::setting(state, None),
             unisolated_tenants: unisolated_tenants(state),
+            uncapped_tenants: crate::views::quota_caps::uncapped_tenants(state),
             understood_by_all: state.understood_by_all(),
             service_half_life_ms: state.service_half_life_ms(),
             issuing_key: issuing.as_ref().and_then(|issuing| issuing.status()),

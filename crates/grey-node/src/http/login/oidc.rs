@@ -25,6 +25,7 @@ pub(crate) async fn providers(State(node): State<Arc<Node>>) -> Result<Response,
         client_secret: provider.config.cli_client_secret.clone(),
         scopes: provider.config.scopes.clone(),
         audience: provider.config.audience.clone(),
+        userinfo: provider.config.userinfo,
         web: provider.config.web_url.is_some() && provider.config.client_id.is_some(),
     };
     json(&LoginProviders { providers: node.providers.all.iter().map(provider).collect() })
@@ -44,11 +45,13 @@ pub(crate) async fn exchange(
     if node.providers.all.is_empty() {
         return Err(refused("no identity provider is configured".to_owned()).into());
     }
-    let identified = node.providers.identify(&request.id_token, request.nonce.as_deref()).await;
+    let identified = node.providers.identify(&request).await;
     let (provider, identity) = identified.map_err(|error| match error {
         LoginError::Refused(reason) => refused(reason),
-        LoginError::Provider(_) => Problem::new(ErrorCode::Unavailable, error.to_string())
-            .retry_after_ms(READ_INTERVAL.as_secs() * 1_000),
+        LoginError::Provider(_) | LoginError::UserInfo(_) => {
+            Problem::new(ErrorCode::Unavailable, error.to_string())
+                .retry_after_ms(READ_INTERVAL.as_secs() * 1_000)
+        }
     })?;
     let (directory, created_wall_ms) = (node.directory(), wall_ms());
     let tenant = match &identity.tenant {

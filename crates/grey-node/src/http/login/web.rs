@@ -9,7 +9,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
-use grey_api::{CodeLogin, LoginRequest, Problem, TokenCreated, form_encoded};
+use grey_api::{CodeLogin, Problem, TokenCreated, form_encoded};
 use grey_proof::Digest;
 use grey_ui::{own_page, set_session_cookie};
 use serde::Deserialize;
@@ -237,11 +237,9 @@ async fn session(
             .map_err(|_| upstream("the server cannot read the client's secret".to_owned()))?,
     };
     let secret = Some(secret.trim()).filter(|secret| !secret.is_empty());
-    let form = code_login.redemption(code, secret);
-    let id_token = login.node.providers.redeem(provider, form).await.map_err(upstream)?;
+    let redeemed = login.node.providers.redeem(provider, code_login, code, secret).await.map_err(upstream)?;
     // The API's own endpoint creates the token, so that the leader does it.
-    let nonce = Some(code_login.nonce.to_owned());
-    let body = serde_json::to_vec(&LoginRequest { id_token, nonce }).unwrap_or_default();
+    let body = serde_json::to_vec(&redeemed).unwrap_or_default();
     let request = Request::post("/v1/login/oidc")
         .header(header::HOST, host_of(web_url))
         .header(header::CONTENT_TYPE, "application/json")

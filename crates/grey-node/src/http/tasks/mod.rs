@@ -121,7 +121,7 @@ pub(crate) async fn result(
     let (facts, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
     note_shown(&node, principal.scope(), id, &attempt);
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
-    json(&views::task_result(id, facts.job, &attempt).ok_or_else(damaged)?)
+    json(&views::task_result(&node, id, facts.job, &attempt).ok_or_else(damaged)?)
 }
 
 /// `GET /v1/tasks/{id}/outputs/{number}`.

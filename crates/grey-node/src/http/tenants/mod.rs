@@ -1,6 +1,7 @@
 //! Tenants.
 
 pub(crate) mod metrics;
+pub(crate) mod prices;
 pub(crate) mod quota;
 pub(crate) mod schedules;
 pub(crate) mod secrets;
@@ -19,11 +20,11 @@ use grey_api::{ErrorCode, Problem, StoredContent, TenantDefaults, TenantList, Te
 use grey_core::{
     Answer, Command, CreateTenant, Resources, SetTenantSuspended, TaskDefaults, Tenant, TenantId,
 };
+use quota::Change;
 
 use super::reply::{Refusal, json, parse, whole};
 use crate::auth::{Principal, Scope, unknown_tenant};
 use crate::node::Node;
-use quota::Change;
 
 /// The longest name of a tenant, in bytes: names of hosts and of files may contain it.
 const MAX_NAME_BYTES: usize = 63;
@@ -61,6 +62,7 @@ fn status(
             inputs_bytes: stored.inputs,
         }),
         quota: quota::shown(state, id, tenant, rate),
+        quota_parts: crate::views::quota_caps::of_tenant(state, id),
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: crate::views::disconnect::setting(state, Some(id)),

@@ -7,10 +7,12 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
-use grey_api::{ErrorCode, PriorityWeight, Problem, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota};
+use grey_api::{
+    ErrorCode, PriorityWeight, Problem, QuotaCaps, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota,
+};
 use grey_core::{
     Command, QuotaResource, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, ResourceQuota, STORAGE_LEVEL,
-    SetResourceQuota, SetTenantQuota, State as Replicated, Tenant, TenantId, limits,
+    SetQuotaCaps, SetResourceQuota, SetTenantQuota, State as Replicated, Tenant, TenantId, limits,
 };
 use grey_request::rejected;
 
@@ -200,6 +202,16 @@ pub(crate) async fn change_default(
     }
     node.control.propose(Command::SetResourceQuota(SetResourceQuota { tenant: None, limits })).await?;
     show_default(State(node)).await
+}
+
+/// `POST /v1/cluster/caps`.
+pub(crate) async fn set_caps(
+    State(node): State<Arc<Node>>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let wanted: QuotaCaps = parse(&whole(body)?, "the setting")?;
+    node.control.propose(Command::SetQuotaCaps(SetQuotaCaps { is_on: wanted.on })).await?;
+    json(&wanted)
 }
 
 const _: () = assert!(limits::QUOTA_AMOUNT == 281_474_976_710_656, "the API describes this limit");

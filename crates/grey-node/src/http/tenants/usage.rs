@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::extract::{Extension, Query, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem};
+use grey_proof::PriceList;
 use tokio::runtime::Handle;
 
-use crate::accounting::{Grouping, JobFinder, Period, UsageQuery, fairness, usage};
+use crate::accounting::{Grouping, JobFinder, Period, Tariff, UsageQuery, fairness, usage};
 use crate::auth::{Principal, Scope, listed};
 use crate::clock::wall_ms;
 use crate::http::query::Parameters;
@@ -47,7 +48,7 @@ pub(crate) async fn complete_history(node: &Node) -> Result<(), Problem> {
     node.control.wait_for_missing_history().await
 }
 
-fn finder(node: &Node) -> JobFinder {
+pub(super) fn finder(node: &Node) -> JobFinder {
     JobFinder::new(node.records.clone(), node.control.clone(), Handle::current())
 }
 
@@ -77,6 +78,18 @@ pub(crate) fn only_tenant(
     })
 }
 
+/// The prices of a period, and the stored content of one tenant or of all.
+pub(super) async fn tariff(node: &Node, period: Period, tenant: Option<String>) -> Result<Tariff, Problem> {
+    let Period { from_ms, until_ms } = period;
+    let mut prices = super::prices::lists(node).await?;
+    prices.retain(|list| list.from_ms < until_ms);
+    prices.drain(..PriceList::in_force(&prices, from_ms).unwrap_or(0));
+    let read = node
+        .control
+        .read_local(move |replica| replica.state().storage_days(from_ms, until_ms, tenant.as_deref()));
+    Ok(Tariff { prices, storage: read.await? })
+}
+
 /// `GET /v1/usage`.
 pub(crate) async fn show(
     State(node): State<Arc<Node>>,
@@ -89,11 +102,12 @@ pub(crate) async fn show(
     let grouping = grouping(query.get("by").map(String::as_str))?;
     let place = node.reports.take(principal.scope()).await?;
     complete_history(&node).await?;
-    let (records, prices, jobs) = (node.records.clone(), node.prices.clone(), finder(&node));
+    let (records, tariff, jobs) =
+        (node.records.clone(), tariff(&node, period, tenant.clone()).await?, finder(&node));
     let asked = UsageQuery { period, grouping, tenant };
     let report = blocking(move || {
         let _place = place;
-        usage(&records, jobs, &asked, prices.as_ref())
+        usage(&records, jobs, &asked, tariff)
     });
     json(&report.await?)
 }

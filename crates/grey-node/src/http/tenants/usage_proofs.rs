@@ -1,4 +1,4 @@
-//! The proofs behind a usage report.
+//! The proofs behind a usage report, one by one or as a bill.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::extract::{Extension, Query, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, percent_encoded};
+use grey_proof::{BillEntry, BillHeader, BillWriter};
 use tokio::runtime::Handle;
 
-use super::usage::{complete_history, only_tenant, period};
-use crate::accounting::{Period, REPORTS_READ, ReportScan, accepted};
+use super::usage::{complete_history, finder, only_tenant, period, tariff};
+use crate::accounting::{JobFinder, Period, REPORTS_READ, ReportScan, Tariff, accepted_or_cancelled};
 use crate::auth::Principal;
 use crate::history::records::Records;
 use crate::http::query::Parameters;
@@ -32,44 +33,105 @@ fn place(text: &str) -> Result<Place, Refusal> {
     })
 }
 
-/// The proofs after a place, one per line, and the last place if there may be more.
+/// The form of a page.
+enum Form {
+    /// A whole proof in each line, for the results that the cluster has accepted.
+    Proofs,
+    /// The lines of a bill, for all attempts that count in it.
+    Bill(Box<(BillWriter, JobFinder)>),
+}
+
+/// The attempts of a request.
+struct Selection {
+    period: Period,
+    tenant: Option<String>,
+    after: Option<Place>,
+}
+
+impl Selection {
+    fn of(node: &Node, principal: &Principal, query: &Parameters) -> Result<Selection, Refusal> {
+        let (period, tenant) = (period(query)?, only_tenant(node, principal, query)?);
+        Ok(Selection { period, tenant, after: query.get("after").map(|text| place(text)).transpose()? })
+    }
+
+    /// The query of the attempts after a place.
+    fn query_after(&self, (report, leaf): Place) -> String {
+        let Period { from_ms, until_ms } = self.period;
+        let tenant = self.tenant.as_ref().map(|tenant| format!("&tenant={}", percent_encoded(tenant)));
+        format!("from_ms={from_ms}&until_ms={until_ms}{}&after={report}.{leaf}", tenant.unwrap_or_default())
+    }
+}
+
+/// Appends the lines of the selected attempts. Returns the last place if there may be more.
 fn page(
     records: Records,
     prover: &Prover,
-    period: Period,
-    tenant: Option<&str>,
-    after: Option<Place>,
-) -> Result<(Vec<u8>, Option<Place>), Problem> {
+    Selection { period, tenant, after }: &Selection,
+    mut form: Form,
+    lines: &mut Vec<u8>,
+) -> Result<Option<Place>, Problem> {
     let runtime = Handle::current();
     let mut scan = match after {
-        Some((position, _)) => ReportScan::at(records, period, position),
-        None => ReportScan::new(records, period)?,
+        Some((position, _)) => ReportScan::at(records, *period, *position),
+        None => ReportScan::new(records, *period)?,
     };
-    let (mut lines, mut reports) = (Vec::new(), VecDeque::new());
+    let (mut reports, is_bill) = (VecDeque::new(), matches!(form, Form::Bill(_)));
     loop {
         if reports.is_empty() {
             reports.extend(scan.next(REPORTS_READ)?.into_iter().map(Arc::new));
         }
-        let Some(report) = reports.pop_front() else { break };
-        let of_tenant = accepted(&report, period)
-            .filter(|attempt| tenant.is_none_or(|tenant| *attempt.context.tenant == *tenant))
-            .map(|attempt| attempt.leaf)
-            .filter(|leaf| after.is_none_or(|after| (report.position, *leaf) > after));
-        let leaves: Vec<u32> = of_tenant.collect();
-        if leaves.is_empty() {
+        let Some(report) = reports.pop_front() else { return Ok(None) };
+        let mut attempts = accepted_or_cancelled(&report, *period)
+            .filter(|attempt| if is_bill { attempt.is_billed } else { !attempt.is_cancelled })
+            .filter(|attempt| tenant.as_ref().is_none_or(|tenant| *attempt.context.tenant == **tenant))
+            .filter(|attempt| after.is_none_or(|after| (report.position, attempt.leaf) > after))
+            .peekable();
+        if attempts.peek().is_none() {
             continue;
         }
-        let proof = runtime.block_on(ReportProof::of(prover, report.clone()))?;
-        for leaf in leaves {
-            serde_json::to_writer(&mut lines, &proof.attempt(leaf)?)
-                .map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
-            lines.push(b'\n');
+        let shared = runtime.block_on(ReportProof::of(prover, report.clone()))?;
+        for attempt in attempts {
+            let proof = shared.attempt(attempt.leaf)?;
+            match &mut form {
+                Form::Proofs => {
+                    serde_json::to_writer(&mut *lines, &proof)
+                        .map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
+                    lines.push(b'\n');
+                }
+                Form::Bill(bill) => {
+                    let (writer, jobs) = &mut **bill;
+                    let reserved = jobs.reservation(attempt.context.job, attempt.task)?;
+                    writer.write(BillEntry::Attempt(Box::new(proof), reserved), lines);
+                }
+            }
             if lines.len() >= PAGE_BYTES {
-                return Ok((lines, Some((report.position, leaf))));
+                return Ok(Some((report.position, attempt.leaf)));
             }
         }
     }
-    Ok((lines, None))
+}
+
+/// The answer with a page that begins with `lines`, and with a link to the next one at `path`.
+async fn answer(
+    (node, principal): (&Node, &Principal),
+    (path, selection): (&'static str, Selection),
+    form: Form,
+    mut lines: Vec<u8>,
+) -> Result<Response, Refusal> {
+    let permit = node.reports.take(principal.scope()).await?;
+    complete_history(node).await?;
+    let (records, prover) = (node.records.clone(), node.prover.clone());
+    let found = blocking(move || {
+        let _permit = permit;
+        let last = page(records, &prover, &selection, form, &mut lines)?;
+        Ok((lines, last.map(|last| selection.query_after(last))))
+    });
+    let (lines, next) = found.await?;
+    let response = typed("application/x-ndjson", lines);
+    Ok(match next {
+        Some(query) => with_next(response, &format!("{path}?{query}")),
+        None => response,
+    })
 }
 
 /// `GET /v1/usage/proofs`.
@@ -78,21 +140,23 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let (period, tenant) = (period(&query)?, only_tenant(&node, &principal, &query)?);
-    let after = query.get("after").map(|text| place(text)).transpose()?;
-    let permit = node.reports.take(principal.scope()).await?;
-    complete_history(&node).await?;
-    let (records, prover) = (node.records.clone(), node.prover.clone());
-    let only = tenant.clone();
-    let found = blocking(move || {
-        let _permit = permit;
-        page(records, &prover, period, only.as_deref(), after)
-    });
-    let (lines, next) = found.await?;
-    let response = typed("application/x-ndjson", lines);
-    let Some((report, leaf)) = next else { return Ok(response) };
-    let Period { from_ms, until_ms } = period;
-    let tenant = tenant.map(|tenant| format!("&tenant={}", percent_encoded(&tenant))).unwrap_or_default();
-    let query = format!("from_ms={from_ms}&until_ms={until_ms}{tenant}&after={report}.{leaf}");
-    Ok(with_next(response, &format!("/v1/usage/proofs?{query}")))
+    let selection = Selection::of(&node, &principal, &query)?;
+    answer((&node, &principal), ("/v1/usage/proofs", selection), Form::Proofs, Vec::new()).await
+}
+
+/// `GET /v1/usage/bill`. The first page begins with the prices and the stored content.
+pub(crate) async fn bill(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let selection = Selection::of(&node, &principal, &query)?;
+    let (mut writer, mut lines) = (BillWriter::default(), Vec::new());
+    if selection.after.is_none() {
+        let Tariff { prices, storage } = tariff(&node, selection.period, selection.tenant.clone()).await?;
+        BillHeader::new(selection.period.from_ms, selection.period.until_ms, prices).write(&mut lines);
+        storage.into_iter().for_each(|day| writer.write(BillEntry::Storage(day), &mut lines));
+    }
+    let form = Form::Bill(Box::new((writer, finder(&node))));
+    answer((&node, &principal), ("/v1/usage/bill", selection), form, lines).await
 }

@@ -306,6 +306,7 @@ mod tests {
             running_tasks: None,
             running_cpu_millicores: None,
             running_memory_bytes: None,
+            quota_parts: None,
             least_isolation: None,
             widest_network: None,
         }
