@@ -91,6 +91,16 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
 }
 
 #[test]
+fn worker_offers_no_more_memory_than_its_operator_allows() {
+    let cluster = TestCluster::founded(1);
+    let mut command = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    command.env("GREY_WORKER_MEMORY", "256MiB");
+    cluster.spawn("w1", command);
+    wait_until("the worker is there", || cluster.workers() == 1);
+    assert_eq!(cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["memory_bytes"], 256 << 20);
+}
+
+#[test]
 fn worker_without_inodes_takes_no_tasks() {
     let cluster = TestCluster::founded(1);
     let Some(disk) = on_small_disk(&cluster) else { return };

@@ -47,3 +47,17 @@ fn access_hint(error: &io::Error) -> &'static str {
         _ => "",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_device_names_the_group_that_may_open_it() {
+        let said = |kind: io::ErrorKind| {
+            TpmError::Open { path: "/dev/tpmrm0".into(), source: kind.into() }.to_string()
+        };
+        assert!(said(io::ErrorKind::PermissionDenied).contains("SupplementaryGroups=tss"));
+        assert!(!said(io::ErrorKind::NotFound).contains("tss"));
+    }
+}

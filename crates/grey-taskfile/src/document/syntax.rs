@@ -17,6 +17,9 @@ const MAX_JSON_DEPTH: usize = 64;
 /// The most values of a YAML document: several for each of the tasks that a list may make.
 const MAX_YAML_NODES: usize = 8_000_000;
 
+const NO_BREAK_CAUSE: &str =
+    "; the line has a no-break space, which looks like an ordinary one; write a normal space";
+
 /// A format of task files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -107,6 +110,7 @@ pub fn parse(format: Format, text: &str) -> Result<Node<'_>, Vec<Problem>> {
     };
     parsed.map_err(with_causes).map_err(|mut problems| {
         if let Some(first) = problems.first_mut()
+            && !first.message.ends_with(NO_BREAK_CAUSE)
             && let Some(found) = typography::found_near(text, first.at)
         {
             first.message.push_str(&format!("; the text there has {found}"));
@@ -121,7 +125,7 @@ fn with_cause(text: &str, problem: Problem) -> Problem {
     let begins = before.rfind('\n').map_or(0, |end| end + 1);
     let line = text.get(begins..).and_then(|rest| rest.lines().next()).unwrap_or_default();
     let cause = if line.contains('\u{a0}') {
-        "; the line has a no-break space, which looks like an ordinary one"
+        NO_BREAK_CAUSE
     } else if problem.message == "key must be a string" && after.starts_with('}') {
         "; remove the comma before `}`"
     } else if problem.message.starts_with("expected value") && after.starts_with(['/', '#']) {

@@ -155,7 +155,7 @@ pub fn parts_text(parts: &QuotaParts) -> String {
     let memory = parts.memory_bytes.map(|size| format!("{} of memory", units::shown_size(size)));
     let amounts = cpu.into_iter().chain(memory).reduce(|cpu, memory| format!("{cpu} and {memory}"));
     let caps = amounts.map(|amounts| {
-        format!("caps      a task at the level limits or full gets {amounts}, unless it names others\n")
+        format!("caps      a task at the level limits or full gets {amounts}, unless it names an amount\n")
     });
     let warning = parts.warning.as_ref().map(|warning| format!("warning   {}\n", harmless(warning)));
     caps.into_iter().chain(warning).collect()

@@ -65,9 +65,6 @@ fn has_setting(value: &toml::Value) -> bool {
 /// Reads the file of a new policy. Servers of earlier versions accept one that sets nothing, so this side refuses it.
 fn read_new_policy(file: &Path) -> Result<String, CliError> {
     let text = read_policy_text(file)?;
-    // The server knows the keys of its version. It only lacks the diagnosis of what cannot be seen.
-    text.parse::<grey_taskfile::document::Settings>()
-        .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
     if text.parse::<toml::Table>().is_ok_and(|table| !has_setting(&table.into())) {
         let message =
             format!("{} sets nothing, so it would allow any binary; the policy stays", file.display());

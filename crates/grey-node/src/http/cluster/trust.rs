@@ -7,9 +7,10 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{ErrorCode, NodeAppraisalStatus, Problem, TrustPolicyChange, TrustPolicyStatus};
-use grey_attest::TrustPolicy;
+use grey_attest::{PolicyError, TrustPolicy};
 use grey_core::{Command, NodeAppraisal, SetTrustPolicy, TrustPolicyRow};
 use grey_proof::{Digest, RootClass};
+use grey_taskfile::document::typed_toml;
 
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
@@ -34,7 +35,10 @@ pub(crate) async fn change(
     let change: TrustPolicyChange = parse(&whole(body)?, "the trust policy")?;
     let refuse = |detail: String| Problem::new(ErrorCode::InvalidRequest, detail);
     let policy = TrustPolicy::parse_new(change.policy.as_bytes()).map_err(|error| {
-        Refusal(refuse(error.to_string()).hint("check the file with `grey trust policy check FILE`"))
+        let diagnosed =
+            matches!(error, PolicyError::Syntax(_)).then(|| typed_toml::<TrustPolicy>(&change.policy).err());
+        let detail = diagnosed.flatten().map_or_else(|| error.to_string(), |problems| problems.to_string());
+        Refusal(refuse(detail).hint("check the file with `grey trust policy check FILE`"))
     })?;
     let lab = policy.lab.is_some();
     if lab && node.signing.root.class != RootClass::Lab {
