@@ -71,7 +71,7 @@ fn status_and_doctor_tell_a_blocked_worker_from_a_lost_one() {
     let cluster = with_workers();
     assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
     let status = cluster.grey(&["cluster", "status"]).text;
-    assert!(status.lines().any(|line| line.contains(" w1 ") && line.contains("blocked")), "{status}");
+    assert!(status.lines().any(|line| line.starts_with("w1 ") && line.contains("blocked")), "{status}");
     assert!(status.contains("blob(s), measured ") || status.contains("not measured yet"), "{status}");
     let doctor = cluster.grey(&["doctor"]).text;
     assert!(doctor.contains("1 present, 0 lost, 1 blocked"), "{doctor}");
