@@ -26,6 +26,8 @@ use tower::ServiceExt;
 
 /// Time limit for a connection, with TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the addresses of a host that a proxy connects to.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The head start of an address before the next one of its host, as in RFC 8305.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 /// Time limit for a whole request.
@@ -85,7 +87,7 @@ impl Outbound {
     }
 
     /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once, unless a
-    /// proxy resolves it. An answer keeps its status if its body fails.
+    /// proxy resolves it again. An answer keeps its status if its body fails.
     ///
     /// # Errors
     /// The reason why there is no answer, for the user who chose the URL.
@@ -122,7 +124,13 @@ impl Outbound {
         may_reach: impl Fn(IpAddr) -> bool,
     ) -> Result<hyper::client::conn::http1::SendRequest<Body>, String> {
         let stream = match self.proxy(url) {
-            Some((proxy, target)) => tunnel(&proxy, target).await?,
+            Some((proxy, target)) => {
+                // Behind a proxy, a machine may be unable to resolve names of the internet.
+                if let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, addresses(url)).await {
+                    check(url, &found, may_reach)?;
+                }
+                tunnel(&proxy, target).await?
+            }
             None => connect(url, may_reach).await?,
         };
         let refused = |error: hyper::Error| format!("the connection failed: {error}");
@@ -188,19 +196,27 @@ fn addressed(url: &WebhookUrl, request: Request<Body>) -> Result<Request<Body>, 
     Ok(Request::from_parts(head, body))
 }
 
-/// Connects to the first address of the host that answers. All of its addresses must be allowed, because a name that also
-/// leads to a forbidden one is not to be trusted.
+async fn addresses(WebhookUrl { host, port, .. }: &WebhookUrl) -> Result<Vec<SocketAddr>, String> {
+    let found = tokio::net::lookup_host((host.as_str(), *port)).await;
+    Ok(found.map_err(|error| format!("the host {host} has no address: {error}"))?.collect())
+}
+
+/// All addresses of a host must be allowed, because a name that also leads to a forbidden one is not to be trusted.
+fn check(url: &WebhookUrl, found: &[SocketAddr], may_reach: impl Fn(IpAddr) -> bool) -> Result<(), String> {
+    match found.iter().map(SocketAddr::ip).find(|address| !may_reach(*address)) {
+        Some(forbidden) => Err(format!(
+            "{} leads to {forbidden}, which only an operator can allow, by this very address",
+            url.host
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Connects to the first address of the host that answers.
 async fn connect(url: &WebhookUrl, may_reach: impl Fn(IpAddr) -> bool) -> Result<TcpStream, String> {
     let WebhookUrl { host, port, .. } = url;
-    let found = tokio::net::lookup_host((host.as_str(), *port)).await;
-    let found: Vec<SocketAddr> =
-        found.map_err(|error| format!("the host {host} has no address: {error}"))?.collect();
-    if let Some(forbidden) = found.iter().find(|address| !may_reach(address.ip())) {
-        return Err(format!(
-            "{host} leads to {}, which only an operator can allow, by this very address",
-            forbidden.ip()
-        ));
-    }
+    let found = addresses(url).await?;
+    check(url, &found, may_reach)?;
     let stream = connect_to_any(found).await;
     let stream = stream.map_err(|error| format!("no connection to {host}:{port}: {error}"))?;
     // Without it, requests would only be slower.
@@ -268,6 +284,16 @@ mod tests {
             assert!(request.starts_with("CONNECT login.example:443 ") && request.contains("Basic YWRhOnB3"));
             assert_eq!(opened.is_ok(), is_opened, "{opened:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn forbidden_address_is_refused_before_the_proxy_is_asked() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let outbound = Outbound::with_proxy(&format!("http://{}", listener.local_addr().unwrap()), "");
+        let url = WebhookUrl::parse("https://192.0.2.1").unwrap();
+        assert!(outbound.proxy(&url).is_some());
+        let refusal = outbound.send(&url, Request::new(Body::empty()), 0, |_| false).await.unwrap_err();
+        assert!(refusal.contains("only an operator can allow"), "{refusal}");
     }
 
     #[tokio::test]
