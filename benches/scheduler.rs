@@ -204,6 +204,7 @@ fn finished(task: TaskId) -> Finished {
             message: String::new(),
         },
         usage: vec![Usage::default()],
+        manifests: Vec::new(),
     }
 }
 

@@ -8,6 +8,7 @@ mod compat;
 mod examples;
 mod isolation;
 mod operations;
+mod pipelines;
 mod process;
 mod proofs;
 mod restart;

@@ -124,6 +124,7 @@ fn reportable(distinct: bool, version: StatementVersion) -> (State, Report, Vec<
                     epoch,
                     result: result(),
                     usage: vec![usage(); tasks.count as usize],
+                    manifests: Vec::new(),
                 },
             }
         })

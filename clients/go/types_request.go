@@ -100,6 +100,15 @@ type TaskRequest struct {
 	After []string `json:"after,omitempty"`
 	// `always` runs the task again on another worker once it has ended, and compares the results.
 	Verify string `json:"verify,omitempty"`
+	// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+	// succeeded.
+	AfterAny []string `json:"after_any,omitempty"`
+	// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
+	// granted network. `always` does so even then.
+	Cache string `json:"cache,omitempty"`
+	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
+	// `{name}` in the command.
+	Columns []string `json:"columns,omitempty"`
 	// Directories of any size for the working directory.
 	Directories []DirectoryRequest `json:"directories,omitempty"`
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
@@ -107,8 +116,16 @@ type TaskRequest struct {
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
 	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
 	ImageLayers []Content `json:"image_layers,omitempty"`
+	// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
+	// gets only their files from `inputs_from`.
+	ItemsAfter []string `json:"items_after,omitempty"`
+	// The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
+	// ended, 1 task stands for the array.
+	ItemsFrom string `json:"items_from,omitempty"`
 	// Patterns of files to keep that need no match.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
+	// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
+	Placeholders bool `json:"placeholders,omitempty"`
 }
 
 // Content describes uploaded content, named by its digest. See [Client.Upload].
@@ -131,8 +148,8 @@ type Input struct {
 
 // OutputsOf describes output files of other tasks, put into one directory.
 type OutputsOf struct {
-	// The name of tasks of the same job. Or completed tasks of earlier jobs, such as `t7` or `t9..t12`, if no task of
-	// the job has that name.
+	// The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
+	// `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
 	Task string `json:"task"`
 	// The directory for the files: a relative path without `..`.
 	Path string `json:"path"`

@@ -6,7 +6,7 @@ package grey
 type JobCreated struct {
 	// The job.
 	Job string `json:"job"`
-	// Its first task; the others follow without a gap.
+	// Its first task. The others follow without a gap, except behind an array with `items_from`.
 	FirstTask string `json:"first_task"`
 	// How many tasks.
 	Tasks uint32 `json:"tasks"`
@@ -143,6 +143,8 @@ type JobStatus struct {
 	Tasks uint32 `json:"tasks"`
 	// When it was accepted, by the server's clock.
 	CreatedAtMS int64 `json:"created_at_ms"`
+	// Its completed tasks that were cache hits, if there are any.
+	Cached *uint64 `json:"cached"`
 	// Whether a user has deleted its logs, output files and inputs.
 	ContentDeleted bool `json:"content_deleted"`
 	// When its last task ended, by the worker's clock.
@@ -180,7 +182,7 @@ type TaskStatus struct {
 	Disconnected *DisconnectedAttempt `json:"disconnected"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
-	// Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
+	// Its item in its array, as in `GREY_ITEM`,.
 	Item string `json:"item"`
 	// The name of the node that holds the attempt.
 	Node string `json:"node"`
@@ -496,6 +498,8 @@ type TaskResult struct {
 	Stderr Content `json:"stderr"`
 	// Output files, sorted by path. More than 1,024 are in `directory` instead.
 	Files []File `json:"files"`
+	// For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
+	CachedFrom string `json:"cached_from"`
 	// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
 	Directory *OutputDirectory `json:"directory"`
 	// A description of the outcome for users.

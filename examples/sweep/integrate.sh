@@ -1,8 +1,6 @@
-# One point of the sweep: reads the rule and the number of steps from GREY_ITEM and writes error, rule, steps and value.
+# One point of the sweep: takes the rule and the number of steps, and writes error, rule, steps and value.
 set -eu
-rule=$(printf '%s' "$GREY_ITEM" | sed -n 's/.*"rule":"\([a-z]*\)".*/\1/p')
-steps=$(printf '%s' "$GREY_ITEM" | sed -n 's/.*"steps":\([0-9]*\).*/\1/p')
-awk -v rule="$rule" -v steps="$steps" '
+awk -v rule="$1" -v steps="$2" '
 function f(x) { return 4 / (1 + x * x) }
 BEGIN {
     if (steps < 1 || (rule != "left" && rule != "midpoint" && rule != "trapezoid")) exit 1

@@ -116,6 +116,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
             run::run(&run, &target().map_err(CliError::in_run)?, output).map_err(CliError::in_run)
         }
         Command::Submit(submit) => submit::submit(&submit, &target()?, output),
+        Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
         Command::Dev(dev) => hosting::dev(&dev, &local()?, output),
         Command::Down => hosting::down(&local()?, output),
         Command::Task(command) => task::task(&command, &target()?, output),

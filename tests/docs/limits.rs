@@ -68,11 +68,15 @@ fn tasks() -> Vec<Row> {
 
 fn jobs() -> Vec<Row> {
     vec![
-        ("tasks, including those of arrays", count(limits::ARRAY_TASKS)),
+        (
+            "tasks, including those of arrays; as many again may follow item by item",
+            count(limits::ARRAY_TASKS),
+        ),
         ("tasks that are listed one by one; an array counts once", count(limits::BATCH_TASKS)),
         ("size of the job, with `defaults` copied into each listed task", size(limits::SUBMISSION_BYTES)),
         ("size of its request in JSON, and of any other request", size(grey_api::MAX_REQUEST_BYTES)),
         ("list of an array's items", size(limits::ITEMS_BYTES)),
+        ("columns of a table or a grid", count(limits::ITEM_COLUMNS)),
         ("stages: runs of tasks with the same name and dependencies", count(limits::STAGES)),
         ("dependencies of all stages together", count(limits::STAGE_LINKS)),
         ("jobs that it waits for", count(limits::AFTER_JOBS)),

@@ -190,3 +190,23 @@ fn pages_chart_the_use_of_a_task_the_progress_of_a_job_and_the_load_of_the_clust
         });
     }
 }
+
+#[test]
+fn pages_show_items_cache_hits_and_the_sources_of_inputs() {
+    let home = Home::new();
+    let make = json!({
+        "name": "make", "each": { "grid": { "size": ["<b>"] } }, "outputs": ["made"], "command": ["touch", "made"],
+    });
+    let take = json!({ "inputs": [{ "from": "make", "to": "in" }], "command": ["true"] });
+    std::fs::write(home.path("job.json"), json!({ "version": 1, "task": [make, take] }).to_string()).unwrap();
+    (0..2).for_each(|_| assert_eq!(home.grey(&["submit", "job.json", "--cache", "--wait"]).status, 0));
+    let (address, session) = logged_in(&home);
+    for (page, parts) in [
+        ("jobs/j2", &["2 tasks from the cache"][..]),
+        ("jobs/j2?stage=0", &["size", "&#60;b&#62;"]),
+        ("tasks/t4", &["t2 of j1", "in/made", "href=\"/ui/tasks/t3\""]),
+    ] {
+        let page = answered(&address, &format!("GET /ui/{page}"), &session, "");
+        parts.iter().for_each(|part| assert!(page.contains(part), "{part} is not in {page}"));
+    }
+}

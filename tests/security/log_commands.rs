@@ -111,6 +111,8 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ParkAttempt", &[Call("Work")]),
     ("SetPrices", &[Endpoint("post /v1/prices"), Server]),
     ("MeterStorage", &[Server]),
+    ("ExpandStage", &[Server]),
+    ("ResolveTasks", &[Server]),
     ("SetQuotaCaps", &[Endpoint("post /v1/cluster/caps")]),
     ("Requested", &[Server]),
     ("Tick", &[Server]),

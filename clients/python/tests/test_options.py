@@ -14,6 +14,9 @@ from grey.task_options import TASK_MEMBERS
 # The executor sets these members itself, or they make no sense for a call.
 WITHOUT_OPTION = {
     "after",
+    "after_any",
+    "cache",
+    "columns",
     "command",
     "count",
     "directories",
@@ -23,9 +26,12 @@ WITHOUT_OPTION = {
     "inputs",
     "inputs_from",
     "items",
+    "items_after",
+    "items_from",
     "name",
     "optional_outputs",
     "outputs",
+    "placeholders",
     "stdin",
     "verify",
 }

@@ -6,26 +6,28 @@ use std::sync::Arc;
 use contact::Age;
 use drain::Drain;
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Devices, Finished, FromWorker, JobId,
-    Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG,
-    SandboxLevel, Signer, Stage, StatementVersion, TaskSpec, ToWorker, Tolerance, Usage, WorkerId,
-    WorkerMessage, limits,
+    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Finished, FromWorker, JobId, Outcome,
+    RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG, SandboxLevel,
+    StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
 };
+use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
+pub use interface::{AgentOptions, Output, Start};
 use samples::Sampled;
 use starting::{OVERTAKEN, cancelled_before_start};
 
-use crate::contexts::{Contexts, GroupContext};
+use crate::contexts::{Contexts, GroupContext, definition};
 use crate::devices::FreeDevices;
 use crate::error::AgentError;
 use crate::executor::{Adoptable, StopReason};
-use crate::lease::{Lease, WorkerLeaseOptions};
+use crate::lease::Lease;
 use crate::outbox::{Ended, Outbox, RECORD_BYTES, hashed_bytes};
 use crate::prefetch::Prefetch;
 
 mod adoption;
 mod contact;
 mod drain;
+mod interface;
 mod labels;
 mod parking;
 mod samples;
@@ -45,81 +47,6 @@ const GATHER_US: u64 = 10_000;
 /// A result becomes durable after this long also when no report can be sent, in microseconds.
 const DURABLE_AFTER_US: u64 = 50_000;
 
-/// Identity and capacity of a worker.
-#[derive(Debug, Clone)]
-pub struct AgentOptions {
-    /// Cluster, node and certificate.
-    pub signer: Signer,
-    /// The host's name.
-    pub name: String,
-    /// Increases by 1 at every start of the worker.
-    pub incarnation: u64,
-    /// Its resources for tasks.
-    pub capacity: Resources,
-    /// The isolation that it can enforce.
-    pub sandbox: SandboxLevel,
-    /// The tags of the task options that it understands, ascending.
-    pub task_options: Vec<u16>,
-    /// Its labels, sorted by key.
-    pub labels: Vec<(String, String)>,
-    /// Its devices, sorted by name.
-    pub devices: Vec<Devices>,
-    /// The maximum of running attempts; at least 1.
-    pub parallel: u32,
-    /// Options of its lease; `None` if the leader runs in the same process, and so ends with the worker.
-    pub lease: Option<WorkerLeaseOptions>,
-    /// Whether it runs on the machine and in the directory of the last incarnation that has registered.
-    pub is_successor: bool,
-    /// 32 random bytes, from which the salts of this incarnation's reports are derived.
-    pub salt_seed: [u8; 32],
-    /// A deliberate bug, for tests of the simulator.
-    #[cfg(feature = "mutants")]
-    pub mutant: Option<grey_core::Mutant>,
-}
-
-/// An attempt to be started.
-#[derive(Debug, Clone)]
-pub struct Start {
-    pub attempt: AttemptId,
-    /// Name of the tenant whose task it is.
-    pub tenant: Arc<str>,
-    /// The job's id as users write it.
-    pub job: String,
-    /// Position of the task within its group, from zero.
-    pub index: u32,
-    pub spec: Arc<TaskSpec>,
-    /// Its data from other tasks, if its job has stages.
-    pub stage: Option<Arc<Stage>>,
-    pub timeout_ms: u64,
-    /// Its exclusive devices: the numbers of each kind, ascending.
-    pub devices: Vec<(String, Vec<u32>)>,
-    /// Index of the entry that assigned it. Its data from other tasks was committed before.
-    pub assigned_index: u64,
-    /// The record for the next worker, in case the attempt outlives this one; empty if it cannot.
-    pub record: Vec<u8>,
-}
-
-/// A request of the agent. The shell handles them in order.
-#[derive(Debug)]
-pub enum Output {
-    /// Send to the leader. The shell passes the answer to [`Agent::receive`], or calls [`Agent::unavailable`].
-    Send(FromWorker),
-    /// Run an attempt; answered by [`Agent::started`] and [`Agent::finished`].
-    Execute(Start),
-    /// Resume an attempt that was found; answered as [`Output::Execute`] is.
-    Adopt(Start),
-    /// The executor may forget these attempts of processes: their results are durable, or not wanted.
-    Release(Vec<AttemptId>),
-    /// Stop a running attempt; [`Agent::finished`] follows.
-    Stop(AttemptId, StopReason),
-    /// Change the timeout of a running attempt, in milliseconds from its start.
-    ChangeTimeout(AttemptId, u64),
-    /// Let a running attempt outlive the lease.
-    Tolerate(AttemptId, Tolerance),
-    /// Make changes of the outbox durable, then call [`Agent::persisted`].
-    Persist(Vec<(u64, Option<Vec<u8>>)>),
-}
-
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) context: Arc<GroupContext>,
@@ -132,6 +59,8 @@ pub(crate) struct Held {
     pub(crate) is_parked: bool,
     /// Set once its program runs, if the worker has a lease.
     pub(crate) age: Option<Box<Age>>,
+    /// Set once it has its inputs.
+    pub(crate) manifest: Option<Box<ManifestDigests>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -508,6 +437,7 @@ impl Agent {
                 devices: Vec::new(),
                 phase: HeldPhase::Waiting,
                 age: None,
+                manifest: None,
             };
             self.held.insert(attempt, held);
             self.waiting.push_back(attempt);
@@ -525,6 +455,12 @@ impl Agent {
             spec: assignment.spec.clone(),
             exec_key: assignment.spec.exec_key(assignment.stage.as_deref()),
             stage: assignment.stage.clone(),
+            // Manifests come with the same feature level as samples.
+            definition: self
+                .sampled
+                .is_offered
+                .then(|| definition(&assignment.spec, assignment.stage.as_deref()))
+                .flatten(),
         });
         self.contexts.insert(&context);
         context
@@ -625,7 +561,8 @@ impl Agent {
         }
         let hashed_bytes = hashed_bytes(&held.context.tenant, &result);
         self.ended_bytes += hashed_bytes;
-        let ended = Ended { context: held.context, assigned: held.assigned, result, usage, hashed_bytes };
+        let (assigned, manifest) = (held.assigned, held.manifest);
+        let ended = Ended { context: held.context, assigned, result, usage, manifest, hashed_bytes };
         self.ended.insert(attempt, ended);
     }
 

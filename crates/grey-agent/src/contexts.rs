@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use grey_core::{JobId, Stage, TaskId, TaskSpec};
+use grey_core::{Definition, ExecutorKind, JobId, Stage, TaskId, TaskSpec};
 use grey_proof::Digest;
 
 /// Below this number of groups, entries of unused ones are not removed.
@@ -18,6 +18,14 @@ pub(crate) struct GroupContext {
     pub(crate) spec: Arc<TaskSpec>,
     pub(crate) stage: Option<Arc<Stage>>,
     pub(crate) exec_key: Digest,
+    /// Unset if the cluster takes no manifests, and for tasks that run no process.
+    pub(crate) definition: Option<Box<Definition>>,
+}
+
+/// The definition for the manifests of a group's attempts, if they run a process.
+pub(crate) fn definition(spec: &TaskSpec, stage: Option<&Stage>) -> Option<Box<Definition>> {
+    let has_items = stage.is_some_and(|stage| stage.items.is_some());
+    (spec.executor == ExecutorKind::Process).then(|| Box::new(Definition::of(spec, has_items)))
 }
 
 /// The contexts of held attempts, by group. A context is dropped with its last attempt, and its entry by a later sweep.
@@ -73,6 +81,7 @@ mod tests {
         let spec =
             TaskSpec { priority: 0, timeout_ms: 1, output_limit_bytes: 1, ..grey_fixtures::noop_spec() };
         Arc::new(GroupContext {
+            definition: None,
             job: JobId(1),
             group: TaskId(group),
             tenant: "t".into(),

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptId, AttemptResult, Epoch, Finished, ReportedRun, RunContext, TaskId, TaskRange, Usage, limits,
+    AttemptId, AttemptResult, Epoch, Finished, ListedManifests, ReportedRun, RunContext, TaskId, TaskRange,
+    Usage, WithManifests, limits,
 };
+use grey_proof::provenance::ManifestDigests;
 use serde::{Deserialize, Serialize};
 
 use crate::contexts::GroupContext;
@@ -30,6 +32,7 @@ pub(crate) struct Ended {
     pub(crate) assigned: (u64, u64),
     pub(crate) result: AttemptResult,
     pub(crate) usage: Usage,
+    pub(crate) manifest: Option<Box<ManifestDigests>>,
     /// See [`hashed_bytes`].
     pub(crate) hashed_bytes: usize,
 }
@@ -115,8 +118,10 @@ impl Outbox {
     ) -> Result<Outbox, AgentError> {
         let mut outbox = Outbox::default();
         for (key, bytes) in found {
-            let record: RecordBytes =
+            let WithManifests::<RecordBytes>(mut record, manifests) =
                 postcard::from_bytes(bytes).map_err(|_| AgentError::DamagedRecord { key })?;
+            let runs = record.runs.iter_mut().map(|run| &mut run.finished);
+            manifests.put_into(runs).ok_or(AgentError::DamagedRecord { key })?;
             if record.version != RECORD_VERSION || key == u64::MAX || !is_one(&record.runs) {
                 return Err(AgentError::DamagedRecord { key });
             }
@@ -150,7 +155,8 @@ impl Outbox {
         }
         let record = RecordBytes { version: RECORD_VERSION, runs: runs(taken) };
         // Serialising to memory fails only for types without a known length, and runs have none of those.
-        let bytes = postcard::to_allocvec(&record).unwrap_or_default();
+        let manifests = ListedManifests::of(record.runs.iter().map(|run| &run.finished));
+        let bytes = postcard::to_allocvec(&WithManifests(&record, manifests)).unwrap_or_default();
         changes.push((self.next_key, Some(bytes)));
         self.attempts.insert(&record.runs);
         self.records.insert(self.next_key, record.runs);
@@ -262,12 +268,14 @@ fn runs(ended: Vec<(AttemptId, Ended)>) -> Vec<ReportedRun> {
                 run.finished.tasks.end() == attempt.task
                     && run.finished.epoch == attempt.epoch
                     && run.finished.result == one.result
+                    && run.finished.manifests.is_empty() == one.manifest.is_none()
             });
         next = Some((one.context.group, index.saturating_add(1)));
         match runs.last_mut() {
             Some(run) if joins => {
                 run.finished.tasks.count += 1;
                 run.finished.usage.push(one.usage);
+                run.finished.manifests.extend(one.manifest.as_deref());
                 if let Some(context) = &mut run.context {
                     context.assigned.push(one.assigned);
                 }
@@ -286,6 +294,7 @@ fn runs(ended: Vec<(AttemptId, Ended)>) -> Vec<ReportedRun> {
                     epoch: attempt.epoch,
                     result: one.result,
                     usage: vec![one.usage],
+                    manifests: one.manifest.as_deref().copied().into_iter().collect(),
                 },
             }),
         }
@@ -314,6 +323,7 @@ fn without(run: ReportedRun, unwanted: &BTreeSet<AttemptId>) -> Vec<ReportedRun>
             Some(last) if joins => {
                 last.finished.tasks.count += 1;
                 last.finished.usage.push(usage);
+                last.finished.manifests.extend(run.finished.manifests.get(offset));
                 if let Some(context) = &mut last.context {
                     context.assigned.push(assigned);
                 }
@@ -322,6 +332,7 @@ fn without(run: ReportedRun, unwanted: &BTreeSet<AttemptId>) -> Vec<ReportedRun>
                 let mut one = run.clone();
                 one.finished.tasks = TaskRange::single(task);
                 one.finished.usage = vec![usage];
+                one.finished.manifests = run.finished.manifests.get(offset).copied().into_iter().collect();
                 if let Some(context) = &mut one.context {
                     context.assigned = vec![assigned];
                     let offset = u32::try_from(offset).unwrap_or(u32::MAX);
@@ -337,9 +348,10 @@ fn without(run: ReportedRun, unwanted: &BTreeSet<AttemptId>) -> Vec<ReportedRun>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::{Content, ExecutorKind, JobId, SandboxLevel, UsageSource};
     use grey_proof::Digest;
+
+    use super::*;
 
     fn run(first: u64, count: u32, figures: usize) -> ReportedRun {
         let result = AttemptResult {
@@ -356,7 +368,13 @@ mod tests {
             assigned: vec![(1, 1); figures],
         };
         let tasks = TaskRange { first: TaskId(first), count };
-        let finished = Finished { tasks, epoch: Epoch(1), result, usage: vec![Usage::default(); figures] };
+        let finished = Finished {
+            tasks,
+            epoch: Epoch(1),
+            result,
+            usage: vec![Usage::default(); figures],
+            manifests: Vec::new(),
+        };
         ReportedRun { context: Some(context), finished }
     }
 

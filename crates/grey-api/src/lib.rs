@@ -31,7 +31,7 @@ pub use form::{form_encoded, percent_decoded, percent_encoded};
 pub use openapi::endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, openapi};
 pub use problem::{ErrorCode, Problem};
 pub use rights::{Right, Role, UnknownRole};
-pub use shell::shell_word;
+pub use shell::{shell_line, shell_word};
 pub use suggest::closest_match;
 pub use types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
@@ -58,7 +58,7 @@ pub use types::jobs::{
 pub use types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
-pub use types::proof::ExecutionKey;
+pub use types::proof::{ExecutionKey, ProvenanceInput, ProvenanceSource, TaskProvenance};
 pub use types::quota::{
     PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota,
 };

@@ -10,6 +10,7 @@ mod error;
 mod index;
 mod merkle;
 mod pack;
+mod provenance;
 
 pub use builder::Builder;
 pub use entry::{Blob, Entry, Kind, MAX_ENTRIES, MAX_FILES, MAX_PATH_BYTES, link_stays_inside, walk_order};
@@ -17,3 +18,4 @@ pub use error::DirectoryError;
 pub use index::{Index, MAX_INDEX_BYTES};
 pub use merkle::{Merkle, Order, Summary};
 pub use pack::{Cutter, LARGE_FILE_BYTES, MAX_PACK_BYTES, Pack, entries_of};
+pub use provenance::{WHOLE_RESULT, digest_of_listing, gathered_inputs};

@@ -13,7 +13,7 @@ use grey_agent::{
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
     AttemptId, LimitsObstacle, Outcome, Resources, SAMPLES_TAG, SandboxLevel, TOLERANCE_TAG, TaskLimits,
-    TaskOptions, Tolerance,
+    TaskOptions, Tolerance, architecture_tag,
 };
 
 use crate::attempt::limits::Limits;
@@ -499,7 +499,7 @@ fn task_options(
         .chain(programs)
         .chain(ports)
         .chain(tolerances)
-        .chain([SAMPLES_TAG])
+        .chain([SAMPLES_TAG, architecture_tag(std::env::consts::ARCH)])
         .collect()
 }
 

@@ -480,7 +480,7 @@ fn finished(tasks: TaskRange, epoch: Epoch, outcome: Outcome, usages: usize) -> 
         stdout: Content::Inline(b"hello\n".to_vec()),
         ..grey_fixtures::attempt_result()
     };
-    Finished { tasks, epoch, result, usage: vec![usage; usages] }
+    Finished { tasks, epoch, result, usage: vec![usage; usages], manifests: Vec::new() }
 }
 
 const OUTCOMES: [Outcome; 5] =

@@ -90,7 +90,13 @@ fn run(first: u64, count: u32) -> ReportedRun {
         assigned: vec![(1, 4); count as usize],
     };
     let tasks = TaskRange { first: TaskId(first), count };
-    let finished = Finished { tasks, epoch: Epoch(1), result, usage: vec![usage; count as usize] };
+    let finished = Finished {
+        tasks,
+        epoch: Epoch(1),
+        result,
+        usage: vec![usage; count as usize],
+        manifests: Vec::new(),
+    };
     ReportedRun { context: Some(context), finished }
 }
 

@@ -437,6 +437,7 @@ mod tests {
                     "get /v1/tasks/{id}/outputs/{number}",
                     "get /v1/tasks/{id}/outputs/{number}/parts",
                     "get /v1/tasks/{id}/proof",
+                    "get /v1/tasks/{id}/provenance",
                     "get /v1/tasks/{id}/usage",
                     "get /v1/tasks/busiest",
                     "get /v1/jobs/{id}/usage",
@@ -466,6 +467,8 @@ mod tests {
                     "delete /v1/jobs/{id}/content",
                     "post /v1/jobs/{id}/timeout",
                     "get /v1/tasks/{id}/exec-key",
+                    "get /v1/tasks/{id}/bundle",
+                    "get /v1/tasks/{id}/slsa",
                     "post /v1/tasks/{id}/verify",
                     "post /v1/tasks/{id}/cancel",
                     "post /v1/tasks/{id}/exec",
@@ -545,7 +548,15 @@ mod tests {
                 ],
             ),
             (".....ny.", &["post /v1/cluster/shutdown", "post /v1/cluster/web"]),
-            ("yyyyynyy", &["get /v1/cluster/root", "get /v1/identity", "get /openapi.json"]),
+            (
+                "yyyyynyy",
+                &[
+                    "get /v1/cluster/root",
+                    "get /v1/cluster/export-key",
+                    "get /v1/identity",
+                    "get /openapi.json",
+                ],
+            ),
             ("...yynyy", &["get /v1/audit", "get /v1/audit/export"]),
             (
                 "yyyyyyyy",

@@ -2,7 +2,6 @@
 
 use grey_core::{Resources, Submit, TaskDefaults};
 
-use crate::blobs::item_lists;
 use crate::http;
 
 /// The submissions that each endpoint reads from a body. Endpoints that refuse the body are left out.
@@ -22,5 +21,5 @@ pub fn batches(text: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, String> 
 
 /// The value of `GREY_ITEM` for a line of a list; `None` if the line is invalid.
 pub fn item(line: &[u8]) -> Option<String> {
-    item_lists::parse(line).ok().map(|item| item.text)
+    grey_request::parse_item(line).ok().map(|item| item.text)
 }

@@ -10,6 +10,7 @@ use grey_core::{
     ToWorker, Usage,
 };
 use grey_health::Level;
+use grey_proof::provenance::{Input, Item};
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::{
     FetchedSnapshot, OutgoingMessage, Peer, PersistBatch, Replica, ReplicaError, ReportChecked,
@@ -185,7 +186,7 @@ pub(crate) enum WorkerMessage {
     /// An event of an executor.
     Event(ExecutorEvent),
     /// The preparation of an attempt's inputs has ended.
-    Prepared(Box<Execution>, Result<(), GatherError>),
+    Prepared(Box<Execution>, Result<Received, GatherError>),
     /// An attempt's outputs are stored.
     Stored(AttemptId, Box<AttemptResult>, Usage),
     /// The outputs of an attempt still wait for room on the servers, or for the bucket.
@@ -204,4 +205,12 @@ pub(crate) enum WorkerMessage {
     Leave(oneshot::Sender<()>),
     /// The node ends.
     End,
+}
+
+/// The inputs of an attempt that its specification does not name.
+#[derive(Default)]
+pub(crate) struct Received {
+    pub(crate) item: Option<Item>,
+    /// Output files of other tasks.
+    pub(crate) gathered: Vec<Input>,
 }

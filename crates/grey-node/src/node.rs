@@ -98,6 +98,8 @@ pub(crate) struct Node {
     pub(crate) over_time: OverTime,
     pub(crate) data_dir: PathBuf,
     pub(crate) shutdown: Notify,
+    /// Wakes the loop that opens gates, when a job with one is submitted.
+    pub(crate) new_gates: Arc<Notify>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) uploads: ConcurrencyLimit,
     /// Places for streams that stay open.
@@ -258,6 +260,7 @@ impl Node {
             over_time: OverTime::default(),
             data_dir: parts.data_dir,
             shutdown: Notify::new(),
+            new_gates: Arc::default(),
             activity: Arc::new(Activity::new()),
             uploads: ConcurrencyLimit::new(UPLOAD_LIMIT),
             held: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),

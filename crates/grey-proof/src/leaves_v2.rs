@@ -3,7 +3,7 @@
 use crate::batch_hash::Batch;
 use crate::digest::Digest;
 use crate::error::ProofError;
-use crate::salts::{LeafSalts, SEAL_BYTES, SEED_BYTES, Salt, sealed, seed};
+use crate::salts::{LeafSalts, SEAL_BYTES, SEED_BYTES, Salt, seal_exec_key, sealed, seed};
 use crate::sha256::MAX_LANES;
 use crate::statement_v2::{AttemptStatement, LEAF_BYTES, seal_leaf};
 
@@ -55,6 +55,29 @@ impl AttemptLeaves {
         Ok(())
     }
 
+    /// Like [`AttemptLeaves::push`], for a statement of version 3. `salt` gets the index of the leaf.
+    ///
+    /// # Errors
+    /// As [`AttemptLeaves::push`].
+    pub fn push_with_salt(
+        &mut self,
+        attempt: &AttemptStatement,
+        exec_key: &Digest,
+        context: &Digest,
+        salt: impl FnOnce(u32) -> Salt,
+    ) -> Result<(), ProofError> {
+        attempt.check()?;
+        if self.waiting > 0 {
+            self.hash();
+        }
+        let index = u32::try_from(self.leaves.len()).unwrap_or(u32::MAX);
+        let sealed = seal_exec_key(&LeafSalts::of(&self.report_salt, index).exec_key, exec_key);
+        let mut bytes = attempt.leaf_bytes(context);
+        seal_leaf(&mut bytes, &salt(index), &sealed);
+        self.leaves.push(Digest::of(&bytes));
+        Ok(())
+    }
+
     /// Adds a leaf of an attempt that has no statement, because nobody knows its task. No proof can have it.
     pub fn push_unknown(&mut self) {
         self.hash();
@@ -89,9 +112,10 @@ impl AttemptLeaves {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::{ExecutionContext, ExecutionStatementV2, MAX_INTEGER, seal_exec_key};
-    use proptest::prelude::*;
 
     const REPORT_SALT: [u8; 32] = [7; 32];
 

@@ -7,7 +7,7 @@ use crate::claims::{Claims, Statement};
 use crate::error::ProofError;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
-use crate::verify::{Evidence, Subject, Verification, verify, verify_as};
+use crate::verify::{Evidence, Subject, Verification, Verifier, verify_as};
 
 /// A proof of either version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -94,16 +94,21 @@ impl Proof {
     /// [`Proof::verify`], it also holds for a result that the cluster has refused.
     pub fn verify_usage(&self, root: &RootFile, evidence: &Evidence) -> Verification {
         match self {
-            Proof::V1(proof) => verify_as(proof, root, evidence, Subject::Usage),
-            Proof::V2(proof) => verify_as(proof, root, evidence, Subject::Usage),
+            Proof::V1(proof) => verify_as(proof, &mut Verifier::new(root), evidence, Subject::Usage),
+            Proof::V2(proof) => verify_as(proof, &mut Verifier::new(root), evidence, Subject::Usage),
         }
     }
 
     /// Checks the proof as [`crate::verify`] does.
     pub fn verify(&self, root: &RootFile, evidence: &Evidence) -> Verification {
+        self.verify_with(&mut Verifier::new(root), evidence)
+    }
+
+    /// Like [`Proof::verify`], for one of many proofs.
+    pub fn verify_with(&self, verifier: &mut Verifier<'_>, evidence: &Evidence) -> Verification {
         match self {
-            Proof::V1(proof) => verify(proof, root, evidence),
-            Proof::V2(proof) => verify(proof, root, evidence),
+            Proof::V1(proof) => verify_as(proof, verifier, evidence, Subject::Result),
+            Proof::V2(proof) => verify_as(proof, verifier, evidence, Subject::Result),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Neighbouring tasks of a report have most members in common. These form the *context*. The leaf of an attempt has a
 //! fixed length and names the context by its digest, so that a leaf takes 3 blocks of SHA-256.
 
-use serde::de::Error as _;
+use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::canonical::{CanonicalWriter, check_number, check_time, parse_rfc3339, rfc3339};
@@ -186,13 +186,45 @@ struct AttemptJson {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PredicateJson {
+#[serde(bound(deserialize = "M: Deserialize<'de>"))]
+struct PredicateJson<M> {
     attempt: AttemptJson,
     context: ExecutionContext,
+    /// Only version 3 has it.
+    #[serde(
+        default = "Option::default",
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    manifest: Option<M>,
+}
+
+fn not_null<'de, D: Deserializer<'de>, M: Deserialize<'de>>(deserializer: D) -> Result<Option<M>, D::Error> {
+    M::deserialize(deserializer).map(Some)
 }
 
 impl Serialize for ExecutionStatementV2 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.serialize_as(PREDICATE_TYPE_V2, None::<()>, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ExecutionStatementV2 {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ExecutionStatementV2, D::Error> {
+        match ExecutionStatementV2::deserialize_as::<D, IgnoredAny>(PREDICATE_TYPE_V2, deserializer)? {
+            (statement, None) => Ok(statement),
+            (_, Some(_)) => Err(D::Error::unknown_field("manifest", &["attempt", "context"])),
+        }
+    }
+}
+
+impl ExecutionStatementV2 {
+    pub(crate) fn serialize_as<S: Serializer>(
+        &self,
+        predicate_type: &str,
+        manifest: Option<impl Serialize>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         let AttemptStatement { job_id, task_id, attempt_epoch, .. } = self.attempt;
         let started_at = rfc3339("started_at", self.attempt.started_at_ms);
         let attempt = AttemptJson {
@@ -207,20 +239,20 @@ impl Serialize for ExecutionStatementV2 {
             started_at: started_at.map_err(serde::ser::Error::custom)?,
             task_id,
         };
-        let predicate = PredicateJson { attempt, context: self.context.clone() };
-        StatementJson::new(PREDICATE_TYPE_V2, predicate, task_id, self.attempt.result_hash)
-            .serialize(serializer)
+        let predicate = PredicateJson { attempt, context: self.context.clone(), manifest };
+        StatementJson::new(predicate_type, predicate, task_id, self.attempt.result_hash).serialize(serializer)
     }
-}
 
-impl<'de> Deserialize<'de> for ExecutionStatementV2 {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ExecutionStatementV2, D::Error> {
-        let statement = StatementJson::<PredicateJson>::deserialize(deserializer)?;
-        let (PredicateJson { attempt, context }, result_hash) =
-            statement.open::<D::Error>(PREDICATE_TYPE_V2, |predicate| predicate.attempt.task_id)?;
+    pub(crate) fn deserialize_as<'de, D: Deserializer<'de>, M: Deserialize<'de>>(
+        predicate_type: &str,
+        deserializer: D,
+    ) -> Result<(ExecutionStatementV2, Option<M>), D::Error> {
+        let statement = StatementJson::<PredicateJson<M>>::deserialize(deserializer)?;
+        let (PredicateJson { attempt, context, manifest }, result_hash) =
+            statement.open::<D::Error>(predicate_type, |predicate| predicate.attempt.task_id)?;
         let started_at_ms = parse_rfc3339(&attempt.started_at)
             .ok_or_else(|| D::Error::custom(format_args!("`{}` is not a time", attempt.started_at)))?;
-        Ok(ExecutionStatementV2 {
+        let statement = ExecutionStatementV2 {
             attempt: AttemptStatement {
                 job_id: attempt.job_id,
                 task_id: attempt.task_id,
@@ -235,7 +267,8 @@ impl<'de> Deserialize<'de> for ExecutionStatementV2 {
             },
             sealed_exec_key: attempt.sealed_exec_key,
             context,
-        })
+        };
+        Ok((statement, manifest))
     }
 }
 

@@ -8,7 +8,7 @@ use crate::bundle::{BundledLog, ProofBundle};
 use crate::certificate::{Certificate, MAX_ISSUERS, Role};
 use crate::checkpoint::SignedCheckpoint;
 use crate::claims::{Claims, ExecutionEvidence, Statement};
-use crate::digest::Digest;
+use crate::digest::{Digest, DigestBuilder};
 use crate::envelope::Envelope;
 use crate::error::ProofError;
 use crate::keys::VerifyingKey;
@@ -90,7 +90,63 @@ pub fn verify<S: Statement>(
     root: &RootFile,
     evidence: &Evidence,
 ) -> Verification {
-    verify_as(bundle, root, evidence, Subject::Result)
+    verify_as(bundle, &mut Verifier::new(root), evidence, Subject::Result)
+}
+
+/// Results of checks, by the digest of all that they depend on.
+#[derive(Debug)]
+struct Remembered<T>(BTreeMap<Digest, T>);
+
+impl<T: Clone> Remembered<T> {
+    const MAX_RESULTS: usize = 10_000;
+
+    fn get(&mut self, key: Digest, check: impl FnOnce() -> T) -> T {
+        if self.0.len() >= Self::MAX_RESULTS {
+            self.0.clear();
+        }
+        self.0.entry(key).or_insert_with(check).clone()
+    }
+}
+
+fn identity<'a>(earlier: &Digest, bytes: &[u8], envelopes: impl IntoIterator<Item = &'a Envelope>) -> Digest {
+    let mut hash = DigestBuilder::domain("grey/checked");
+    hash.field(&earlier.0);
+    hash.field(bytes);
+    for envelope in envelopes {
+        hash.field(envelope.payload_type.as_bytes());
+        hash.field(&envelope.payload);
+        hash.number(envelope.signatures.len() as u64);
+        for signature in &envelope.signatures {
+            hash.field(signature.keyid.as_bytes());
+            hash.field(&signature.sig);
+        }
+    }
+    hash.finish()
+}
+
+/// Checks many proofs under one root. It checks each signature that they share only once.
+#[derive(Debug)]
+pub struct Verifier<'a> {
+    root: &'a RootFile,
+    keys: Vec<VerifyingKey>,
+    checked_issuers: Remembered<(String, Result<(), String>)>,
+    certificates: Remembered<Result<Certificate, String>>,
+    signatures: Remembered<Result<(), String>>,
+    checkpoints: Remembered<Result<Vec<Digest>, String>>,
+}
+
+impl<'a> Verifier<'a> {
+    /// A verifier that trusts this root.
+    pub fn new(root: &'a RootFile) -> Verifier<'a> {
+        Verifier {
+            root,
+            keys: root.verifying_keys().unwrap_or_default(),
+            checked_issuers: Remembered(BTreeMap::new()),
+            certificates: Remembered(BTreeMap::new()),
+            signatures: Remembered(BTreeMap::new()),
+            checkpoints: Remembered(BTreeMap::new()),
+        }
+    }
 }
 
 /// The fact that a verifier wants to have proven.
@@ -104,25 +160,29 @@ pub(crate) enum Subject {
 
 pub(crate) fn verify_as<S: Statement>(
     bundle: &ProofBundle<S, S::Salt>,
-    root: &RootFile,
+    verifier: &mut Verifier<'_>,
     evidence: &Evidence,
     subject: Subject,
 ) -> Verification {
+    let Verifier { root, keys, checked_issuers, certificates, signatures, checkpoints } = verifier;
+    let (root, keys) = (*root, keys.as_slice());
     let claims = bundle.statement.claims(&bundle.result);
     let mut verification =
         Verification { checks: Vec::new(), cosigners: Vec::new(), not_checked: Vec::new() };
-    let keys = root.verifying_keys().unwrap_or_default();
+    let of_issuers = identity(&Digest::ZERO, &[], &bundle.issuers);
     verification.record(
         "cluster",
         format!("the proof and the given root belong to cluster {}", root.cluster),
         cluster((&claims, &bundle.report), root),
     );
     if !bundle.issuers.is_empty() {
-        let (named, outcome) = issuers(&bundle.issuers, root, &keys);
+        let (named, outcome) = checked_issuers.get(of_issuers, || issuers(&bundle.issuers, root, keys));
         let meaning = format!("the root certified the keys that issued certificates here: {named}");
         verification.record("issuers", meaning, outcome);
     }
-    let certificate = Certificate::open_issued(&bundle.certificate, &keys, &bundle.issuers).map_err(text);
+    let of_certificate = identity(&of_issuers, &[], [&bundle.certificate]);
+    let open = || Certificate::open_issued(&bundle.certificate, keys, &bundle.issuers).map_err(text);
+    let certificate = certificates.get(of_certificate, open);
     verification.record(
         "certificate",
         "the root, or an issuer that it certified, certified the worker's key, and the statement names that certificate",
@@ -139,10 +199,11 @@ pub(crate) fn verify_as<S: Statement>(
     verification.record(
         "signature",
         "the worker signed the report",
-        certificate
-            .as_ref()
-            .map_err(|_| NO_CERTIFICATE.to_owned())
-            .and_then(|found| bundle.report.verify(&found.public_key, &bundle.signature).map_err(text)),
+        certificate.as_ref().map_err(|_| NO_CERTIFICATE.to_owned()).and_then(|found| {
+            let report = report_digest(&bundle.report, &bundle.signature).map_err(text)?;
+            let check = || bundle.report.verify(&found.public_key, &bundle.signature).map_err(text);
+            signatures.get(identity(&of_certificate, &report.0, []), check)
+        }),
     );
     verification.record("statement", "the statement is in the signed report", statement(bundle));
     let meaning = match subject {
@@ -156,10 +217,10 @@ pub(crate) fn verify_as<S: Statement>(
         "the report is in the cluster's log",
         checkpoint.as_ref().map_err(Clone::clone).and_then(|found| inclusion(&bundle.log, found)),
     );
-    let signed = checkpoint
-        .as_ref()
-        .map_err(Clone::clone)
-        .and_then(|found| signers((&bundle.log.servers, &bundle.issuers), root, &keys, found));
+    let signed = checkpoint.as_ref().map_err(Clone::clone).and_then(|found| {
+        let signed = identity(&of_issuers, bundle.log.checkpoint.as_bytes(), &bundle.log.servers);
+        checkpoints.get(signed, || signers((&bundle.log.servers, &bundle.issuers), root, keys, found))
+    });
     verification.cosigners = signed.clone().unwrap_or_default();
     let count = verification.cosigners.len();
     verification.record(
@@ -189,6 +250,9 @@ pub(crate) fn verify_as<S: Statement>(
             None => ensure(false, "the statement has a salted execution key, and the salt is missing"),
         };
         verification.record("execution", "the statement is about the given execution key", outcome);
+        let open =
+            "No file was compared with the execution key: compute the key yourself, or verify a bundle.";
+        verification.not_checked.push(open.to_owned());
     } else {
         let open = "Command, environment and inputs were not compared: give --exec-key KEY --exec-salt SALT.";
         verification.not_checked.push(open.to_owned());

@@ -144,7 +144,7 @@ impl Invariants {
         for effect in effects {
             let Effect::Event(event) = effect else { continue };
             let EventKind::AttemptEnded { task, retry: false, .. } = event.kind else { continue };
-            let waits = state.group_of(task).is_some_and(|(_, group)| group.pending.contains(task));
+            let waits = state.is_unfinished(task);
             let is_first = ended.insert(task);
             let ends_once = is_first && !waits && !state.live().contains_key(&task);
             self.check(Invariant::OneCompletion, ends_once, || {
@@ -166,8 +166,9 @@ fn exceeded_quota(state: &State, assignment: &Assignment) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::{Event, JobId};
+
+    use super::*;
 
     fn found(steps: impl FnOnce(&mut Invariants)) -> Vec<Invariant> {
         let mut invariants = Invariants::new(1, (5, 2));

@@ -2,7 +2,10 @@
 //! this code what every server checks.
 
 mod calendar;
+mod following;
+mod items;
 mod parse;
+mod placeholders;
 mod rejection;
 mod stages;
 mod submission;
@@ -11,7 +14,15 @@ pub mod text;
 pub mod units;
 
 pub use calendar::Calendar;
-pub use grey_core::{NEWEST_FEATURE_LEVEL, amount, is_place, limits};
+pub use grey_core::{
+    Definition, InputRole, Items, NEWEST_FEATURE_LEVEL, Source, StageSubmission, Submit, TaskSpec, amount,
+    is_place, limits,
+};
+pub use items::{ListedItem, parse_item};
 pub use parse::{named, ranges, refuse, value};
+pub use placeholders::{PlaceholderError, fill_in, has_placeholder, variable_of_column};
 pub use rejection::{placed, rejected};
-pub use submission::{JobFields, TaskGroup, TenantSettings, check_job, listed, push, submission};
+pub use stages::earlier_job;
+pub use submission::{
+    JobFields, TaskGroup, TenantSettings, check_job, checked, listed, push, submission, uncovered_input,
+};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{ErrorCode, Problem, TaskRequest};
 use grey_core::{
-    BlobReference, FlowSubmission, Items, Source, StageInput, StageSubmission, TaskRange, limits,
+    BlobReference, FlowSubmission, InputRole, Items, JobId, Source, StageInput, StageLinks, StageSubmission,
+    TaskRange, limits,
 };
 
 use crate::parse::{ranges, value};
@@ -21,19 +22,28 @@ fn same_stage(left: &TaskGroup, right: &TaskGroup) -> bool {
     let (left, right) = (&left.request, &right.request);
     left.name == right.name
         && left.after == right.after
+        && left.after_any == right.after_any
         && left.inputs_from == right.inputs_from
         && !has_items(left)
         && !has_items(right)
 }
 
 /// Whether a request has items. Its tasks are then a stage of their own.
-fn has_items(request: &TaskRequest) -> bool {
-    request.first_item.is_some() || request.items.is_some()
+pub(crate) fn has_items(request: &TaskRequest) -> bool {
+    request.first_item.is_some()
+        || request.items.is_some()
+        || request.items_from.is_some()
+        || !request.items_after.is_empty()
 }
 
 fn items(group: &TaskGroup) -> Result<Option<Items>, Problem> {
     let field = |name: &str| format!("tasks[{}].{name}", group.position);
     match (group.request.first_item, &group.request.items) {
+        (None, None) if group.request.items_from.is_some() => Ok(Some(Items::Outputs(None))),
+        _ if group.request.items_from.is_some() => {
+            Err(Problem::new(ErrorCode::InvalidRequest, "`items_from` excludes other items")
+                .field(field("items_from")))
+        }
         (None, None) => Ok(None),
         (Some(first), None) => {
             let count = group.request.count.unwrap_or(1).max(1);
@@ -55,18 +65,21 @@ fn items(group: &TaskGroup) -> Result<Option<Items>, Problem> {
     }
 }
 
-/// The stages of a request. There are none if no task has dependencies or items.
+/// The stages of a request, and the links of each group. There are none if no task has dependencies or items.
 pub fn flow(
     groups: &[TaskGroup],
     parallel: Option<u32>,
     max_failures: Option<u32>,
-) -> Result<FlowSubmission, Problem> {
+) -> Result<(FlowSubmission, Vec<Option<StageLinks>>), Problem> {
     let linked = groups.iter().any(|group| {
         let request = &group.request;
-        !request.after.is_empty() || !request.inputs_from.is_empty() || has_items(request)
+        !request.after.is_empty()
+            || !request.after_any.is_empty()
+            || !request.inputs_from.is_empty()
+            || has_items(request)
     });
     if !linked {
-        return Ok(FlowSubmission { parallel, max_failures, stages: Vec::new() });
+        return Ok((FlowSubmission { parallel, max_failures, stages: Vec::new() }, Vec::new()));
     }
     let stages: Vec<&[TaskGroup]> = groups.chunk_by(same_stage).collect();
     if stages.len() > limits::STAGES {
@@ -81,12 +94,14 @@ pub fn flow(
     // A name can refer to many stages, and tasks can repeat it many times, so the links are counted while
     // they are made.
     let mut room = limits::STAGE_LINKS;
-    let linked =
-        stages.iter().map(|stage| links(stage, &named, &mut room)).collect::<Result<Vec<_>, Problem>>()?;
+    let (linked, links): (Vec<_>, Vec<_>) =
+        stages.iter().map(|stage| links(stage, &named, &mut room)).collect::<Result<_, Problem>>()?;
     if let Some(circle) = circle(&linked) {
         return Err(in_a_circle(&stages, &circle));
     }
-    Ok(FlowSubmission { parallel, max_failures, stages: linked })
+    let of_groups =
+        stages.iter().zip(links).flat_map(|(stage, links)| core::iter::repeat_n(links, stage.len()));
+    Ok((FlowSubmission { parallel, max_failures, stages: linked }, of_groups.collect()))
 }
 
 /// Stages of which each waits for the next one, and the last one is the first; `None` if no stages do. A depth-first
@@ -151,7 +166,7 @@ fn links(
     stage: &[TaskGroup],
     named: &BTreeMap<&str, Vec<u32>>,
     room: &mut usize,
-) -> Result<StageSubmission, Problem> {
+) -> Result<(StageSubmission, Option<StageLinks>), Problem> {
     let Some(first) = stage.first() else { return Err(unknown("after", 0, "", named)) };
     let request = &first.request;
     let mut find = |field: &str, name: &str| {
@@ -159,42 +174,71 @@ fn links(
         *room = room.checked_sub(numbers.len()).ok_or_else(|| too_many(field, first.position))?;
         Ok::<_, Problem>(numbers.clone())
     };
-    let mut after = BTreeSet::new();
-    for name in &request.after {
-        after.extend(find("after", name)?);
-    }
-    let mut inputs: Vec<StageInput> = Vec::with_capacity(request.inputs_from.len());
+    let mut all = |field: &str, names: &[String]| {
+        let numbers = names.iter().map(|name| find(field, name)).collect::<Result<Vec<_>, Problem>>()?;
+        Ok::<BTreeSet<u32>, Problem>(numbers.into_iter().flatten().collect())
+    };
+    let (must_succeed, after_any) = (all("after", &request.after)?, all("after_any", &request.after_any)?);
+    let by_item = all("items_after", &request.items_after)?;
+    let mut after: BTreeSet<u32> =
+        [&must_succeed, &after_any, &by_item].into_iter().flatten().copied().collect();
+    let of_items = request.items_from.iter().filter(|_| by_item.is_empty());
+    let of_items = of_items.map(|name| (InputRole::Items, "", name));
+    let of_files = request.inputs_from.iter().map(|outputs| {
+        let role =
+            if request.items_after.contains(&outputs.task) { InputRole::SameItem } else { InputRole::All };
+        (role, outputs.path.as_str(), &outputs.task)
+    });
+    let without_files = request
+        .items_after
+        .iter()
+        .filter(|name| request.inputs_from.iter().all(|outputs| outputs.task != **name));
+    let without_files = without_files.map(|name| (InputRole::SameItem, "", name));
+    let (mut inputs, mut roles) = (Vec::<StageInput>::new(), Vec::new());
     let (mut places, mut taken) = (BTreeMap::new(), BTreeSet::new());
-    for outputs in request.inputs_from.iter().filter(|outputs| taken.insert((&outputs.path, &outputs.task))) {
-        let sources = match earlier(&outputs.task).filter(|_| !named.contains_key(outputs.task.as_str())) {
-            Some(tasks) => vec![Source::Tasks(tasks)],
+    for (role, path, name) in
+        of_files.chain(of_items).chain(without_files).filter(|(_, path, name)| taken.insert((*path, *name)))
+    {
+        let is_own = named.contains_key(name.as_str());
+        let sources = match earlier(name).filter(|_| !is_own) {
+            Some(ranges) => ranges.into_iter().map(Source::Tasks).collect(),
+            // A server replaces the name by tasks before it gets here.
+            None if !is_own && earlier_job(name).is_some() => Vec::new(),
             None => {
-                let numbers = find("inputs_from", &outputs.task)?;
+                let numbers =
+                    find(if role == InputRole::Items { "items_from" } else { "inputs_from" }, name)?;
                 after.extend(numbers.iter().copied());
                 numbers.into_iter().map(Source::Stage).collect()
             }
         };
-        // The core has one input for each directory.
-        let place = *places.entry(&outputs.path).or_insert(inputs.len());
+        // The core has one input for each directory that all tasks get.
+        let place =
+            if role == InputRole::All { *places.entry(path).or_insert(inputs.len()) } else { inputs.len() };
         match inputs.get_mut(place) {
             Some(input) => input.sources.extend(sources),
-            None => inputs.push(StageInput { path: outputs.path.clone(), sources }),
+            None => {
+                inputs.push(StageInput { path: path.to_owned(), sources });
+                roles.push(role);
+            }
         }
     }
-    Ok(StageSubmission {
-        groups: u32::try_from(stage.len()).unwrap_or(u32::MAX),
-        after: after.into_iter().collect(),
-        inputs,
-        items: items(first)?,
-    })
+    let [by_item, after_any] = [by_item, after_any].map(|numbers| Vec::from_iter(&numbers - &must_succeed));
+    let has_links = !after_any.is_empty() || roles.iter().any(|role| *role != InputRole::All);
+    let links =
+        has_links.then_some(StageLinks { roles, by_item, skips_failures: !after_any.is_empty(), after_any });
+    let groups = u32::try_from(stage.len()).unwrap_or(u32::MAX);
+    Ok((StageSubmission { groups, after: after.into_iter().collect(), inputs, items: items(first)? }, links))
+}
+
+/// The earlier job that a text names, such as `j7`, and the name of its tasks in `j7/split`.
+pub fn earlier_job(text: &str) -> Option<(JobId, Option<&str>)> {
+    let (job, name) = text.split_once('/').map_or((text, None), |(job, name)| (job, Some(name)));
+    Some((job.parse().ok()?, name))
 }
 
 /// The tasks of an earlier job that a text names, such as `t7` or `t9..t12`.
-fn earlier(text: &str) -> Option<TaskRange> {
-    match ranges(text).ok()?.as_slice() {
-        [range] => Some(*range),
-        _ => None,
-    }
+fn earlier(text: &str) -> Option<Vec<TaskRange>> {
+    ranges(text).ok()
 }
 
 fn too_many(field: &str, position: usize) -> Problem {
@@ -229,7 +273,7 @@ mod tests {
         let requests = named.chain([after]).enumerate();
         let groups: Vec<TaskGroup> =
             requests.map(|(position, request)| TaskGroup { request, count: 1, position }).collect();
-        flow(&groups, None, None)
+        flow(&groups, None, None).map(|(flow, _)| flow)
     }
 
     #[test]
@@ -250,7 +294,7 @@ mod tests {
         let requests = tasks.iter().map(request).enumerate();
         let groups: Vec<TaskGroup> =
             requests.map(|(position, request)| TaskGroup { request, count: 1, position }).collect();
-        flow(&groups, None, None)
+        flow(&groups, None, None).map(|(flow, _)| flow)
     }
 
     #[test]

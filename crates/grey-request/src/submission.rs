@@ -7,14 +7,16 @@ use grey_api::{
 };
 use grey_core::{
     AfterJob, BlobReference, Command, Constraints, Devices, DirectoryReference, Entry, EntryError,
-    ExecutorKind, GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook, Resources,
-    Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec,
-    TenantId, Tier, amount, limits, validate,
+    ExecutorKind, GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook,
+    Placeholders, Resources, Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork,
+    TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, amount, limits, validate,
 };
 
+use crate::following::inherit_items;
 use crate::parse::{named, refuse, value};
+use crate::placeholders::{as_code, variable_of_column};
 use crate::rejection::{placed, rejected};
-use crate::stages::flow;
+use crate::stages::{flow, has_items};
 use crate::surroundings;
 
 /// Consecutive equal tasks.
@@ -29,7 +31,7 @@ impl TaskGroup {
     /// Whether equal tasks may join it. An array keeps a group of its own: indexes and items count from its beginning.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.request.count.is_none() && self.request.first_item.is_none() && self.request.items.is_none()
+        self.request.count.is_none() && !has_items(&self.request)
     }
 }
 
@@ -116,15 +118,20 @@ pub fn submission(
     settings: &TenantSettings<'_>,
     key: Option<IdempotencyKey>,
     fields: JobFields,
-    groups: Vec<TaskGroup>,
+    mut groups: Vec<TaskGroup>,
     wall_ms: u64,
 ) -> Result<Submit, Problem> {
-    let flow = flow(&groups, fields.parallel, fields.max_failures)?;
+    inherit_items(&mut groups)?;
+    groups.iter().try_for_each(check_placeholders)?;
+    let (flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
     let after = after_jobs(&fields.after, &fields.after_any)?;
     let mut groups = groups
         .into_iter()
         .map(|group| Ok(GroupSubmission { count: group.count, spec: spec(group.request, settings)? }))
         .collect::<Result<Vec<_>, Problem>>()?;
+    for (group, links) in groups.iter_mut().zip(links).filter(|(_, links)| links.is_some()) {
+        group.spec.options.links = links;
+    }
     let verified = groups.iter().filter(|group| group.spec.options.reexecutions.is_some());
     let (count, limit) =
         (verified.map(|group| u64::from(group.count)).sum::<u64>(), limits::TENANT_VERIFICATIONS);
@@ -182,13 +189,7 @@ fn webhook(url: Option<String>, secret: Option<String>) -> Result<Option<JobWebh
 /// # Errors
 /// The refusal.
 pub fn check_job(request: JobRequest) -> Result<(), Problem> {
-    let defaults =
-        TaskDefaults { resources: Resources::default(), timeout_ms: 1, output_limit_bytes: 1, priority: 0 };
-    let (fields, groups) = listed(request)?;
-    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
-    let submission = submission(TenantId(0), &TenantSettings::free(&defaults), None, fields, groups, 0)?;
-    let at = |group: usize| positions.get(group).copied().unwrap_or(group);
-    validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
+    let submission = checked(request)?;
     // The tenant's defaults and the submitter's name only make the entry larger.
     match (Entry { time_ms: 0, command: Command::Submit(submission) }).encode() {
         Err(EntryError::TooLarge { size_bytes, limit_bytes }) => {
@@ -199,6 +200,77 @@ pub fn check_job(request: JobRequest) -> Result<(), Problem> {
             Err(Problem::new(ErrorCode::TooLarge, detail).field("tasks").limit(limit_bytes as u64))
         }
         _ => Ok(()),
+    }
+}
+
+/// The submission of a job within the limits of all clusters, without the settings of a tenant.
+///
+/// # Errors
+/// The refusal.
+pub fn checked(request: JobRequest) -> Result<Submit, Problem> {
+    let defaults =
+        TaskDefaults { resources: Resources::default(), timeout_ms: 1, output_limit_bytes: 1, priority: 0 };
+    let (fields, groups) = listed(request)?;
+    let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
+    let submission = submission(TenantId(0), &TenantSettings::free(&defaults), None, fields, groups, 0)?;
+    let at = |group: usize| positions.get(group).copied().unwrap_or(group);
+    validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
+    Ok(submission)
+}
+
+fn placeholders(request: &TaskRequest) -> Option<Placeholders> {
+    let placeholders = Placeholders { columns: request.columns.clone(), paths: request.placeholders };
+    (placeholders != Placeholders::default()).then_some(placeholders)
+}
+
+fn check_placeholders(TaskGroup { request, position, .. }: &TaskGroup) -> Result<(), Problem> {
+    let Some(placeholders) = placeholders(request) else { return Ok(()) };
+    let wrong = |name: &str, problem: String| {
+        let field = format!("tasks[{position}].{name}");
+        Err(refuse(&field, format!("`{field}` {problem}")))
+    };
+    if !has_items(request) && !request.env.contains_key("GREY_ITEM") {
+        return wrong(
+            if request.placeholders { "placeholders" } else { "columns" },
+            "needs items".to_owned(),
+        );
+    }
+    if request.columns.len() > limits::ITEM_COLUMNS {
+        return wrong("columns", format!("has more than {} columns", limits::ITEM_COLUMNS));
+    }
+    let mut variables = BTreeMap::new();
+    for column in &request.columns {
+        let variable = variable_of_column(column);
+        if let Some(other) = variables.insert(variable.clone(), column) {
+            return wrong(
+                "columns",
+                format!("has the columns `{other}` and `{column}`, which are both {variable}; rename one"),
+            );
+        }
+    }
+    as_code(&request.command, &placeholders).map_or(Ok(()), |problem| wrong("command", problem))
+}
+
+/// The inputs of a task that the key of the result cache cannot cover, if it has any.
+pub fn uncovered_input(request: &TaskRequest) -> Option<&'static str> {
+    if !request.secrets.is_empty() || !request.secret_files.is_empty() {
+        Some("secrets")
+    } else if !request.mounts.is_empty() {
+        Some("mounts")
+    } else {
+        request.network.as_ref().filter(|network| *network != TaskNetwork::None.name()).map(|_| "a network")
+    }
+}
+
+fn is_cached(request: &TaskRequest) -> Result<bool, Problem> {
+    match request.cache.as_deref() {
+        None | Some("off") => Ok(false),
+        Some("on") => Ok(uncovered_input(request).is_none()),
+        Some("always") => Ok(true),
+        Some(other) => {
+            let shown: String = other.chars().take(64).collect();
+            Err(refuse("cache", format!("`{shown}` is not a policy; use `on`, `off` or `always`")))
+        }
     }
 }
 
@@ -265,6 +337,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         ExecutorKind::Noop => Resources::default(),
     };
     let limits = caps(&request);
+    let (placeholders, cache) =
+        (placeholders(&request), is_cached(&request)? && executor == ExecutorKind::Process);
     let sized_pools = limits.cpu_millicores.filter(|_| executor == ExecutorKind::Process).map(drop);
     let mut constraints = constraints(request.constraints)?;
     // A task without processes sees nothing.
@@ -349,6 +423,10 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             output_bytes: None,
             image_layers,
             webhook: None,
+            links: None,
+            placeholders,
+            cache: cache.then_some(()),
+            cached_tasks: None,
         }
         .into(),
     })

@@ -50,7 +50,7 @@ fn claimed(state: &State, (task, live): (&TaskId, &LiveTask), epoch: Epoch) -> O
     let usage = vec![Usage { started_at_ms: WALL_MS, duration_us: 1_000, ..Usage::default() }];
     Some(ReportedRun {
         context: Some(context),
-        finished: Finished { tasks: TaskRange::single(*task), epoch, result, usage },
+        finished: Finished { tasks: TaskRange::single(*task), epoch, result, usage, manifests: Vec::new() },
     })
 }
 

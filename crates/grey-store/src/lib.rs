@@ -4,6 +4,7 @@
 //! sync a store accepts no more writes: the node ends, and restarts from the content of the disk.
 
 mod audit;
+mod cache_index;
 mod checkpoint;
 mod collector;
 mod database;
@@ -21,6 +22,7 @@ mod storage;
 mod tree;
 
 pub use audit::AUDIT_RECORDS;
+pub use cache_index::{CACHE_INDEX_FILE, CacheIndex};
 pub use checkpoint::{CheckpointStore, SidePosition};
 pub use collector::{HistoryCollector, RecordBatch, SegmentFacts};
 pub use disk::{DirectoryDisk, Disk, DiskFile};

@@ -2,14 +2,13 @@
 
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::metrics::free_port;
 use crate::switch::{Switch, Weather};
-use crate::{missing, repository, require, wait_until};
+use crate::{conda_program, require, wait_until};
 
 const VERSION: &str = "4.18";
 const KEY_ID: &str = "grey-test";
@@ -28,7 +27,7 @@ const PORT_FLAGS: [&str; 8] = [
 
 /// A store with the bucket `grey`.
 pub struct TestBucket {
-    program: &'static str,
+    program: String,
     directory: TempDir,
     ports: [u16; 8],
     switch: Switch,
@@ -38,20 +37,7 @@ pub struct TestBucket {
 impl TestBucket {
     /// `None` if this machine cannot run the store.
     pub fn start() -> Option<TestBucket> {
-        static PROGRAM: OnceLock<Result<String, String>> = OnceLock::new();
-        let install = || {
-            let ran = Command::new(repository().join(".ci/conda"))
-                .args(["seaweedfs", VERSION, "weed"])
-                .output()
-                .unwrap();
-            let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-            if ran.status.success() { Ok(text(&ran.stdout)) } else { Err(text(&ran.stderr)) }
-        };
-        let program = PROGRAM
-            .get_or_init(install)
-            .as_ref()
-            .inspect_err(|reason| missing("conda-forge", reason))
-            .ok()?;
+        let program = conda_program("seaweedfs", VERSION, "weed")?;
         let (directory, ports) = (tempfile::tempdir().unwrap(), PORT_FLAGS.map(|_| free_port()));
         let credentials = [json!({ "accessKey": KEY_ID, "secretKey": SECRET_KEY })];
         let identity = json!({ "name": "grey", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] });
@@ -77,7 +63,7 @@ impl TestBucket {
     pub fn restart(&mut self) {
         self.kill_9();
         let log = File::options().create(true).append(true).open(self.directory.path().join("log")).unwrap();
-        let mut command = Command::new(self.program);
+        let mut command = Command::new(&self.program);
         command.args([
             "server",
             "-s3",

@@ -42,7 +42,7 @@ use std::path::Path;
 
 #[cfg(feature = "nodes")]
 pub use home::*;
-pub use require::{missing, require};
+pub use require::{conda_program, missing, require};
 
 /// The root of the checkout.
 pub fn repository() -> &'static Path {

@@ -1,6 +1,7 @@
 //! Programs and rights that a test needs. The script `.ci/require` knows them, and decides whether a test may go without.
 
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
 /// The exit status of the script for a capability that is missing, and may be.
 const NOT_RUN: i32 = 77;
@@ -19,6 +20,23 @@ pub fn require(capability: &str) -> bool {
 /// Like a [`require`] that fails, for a test that has found out by itself. `reason` is its evidence.
 pub fn missing(capability: &str, reason: &str) {
     ask(capability, Some(reason));
+}
+
+/// The path of a program from conda-forge, which the first caller installs. `None` is like a [`require`] that fails.
+pub fn conda_program(package: &str, version: &str, program: &str) -> Option<String> {
+    static INSTALLING: Mutex<()> = Mutex::new(());
+    let ran = {
+        let _alone = INSTALLING.lock();
+        Command::new(crate::repository().join(".ci/conda"))
+            .args([package, version, program])
+            .output()
+            .unwrap()
+    };
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    if !ran.status.success() {
+        missing("conda-forge", &text(&ran.stderr));
+    }
+    ran.status.success().then(|| text(&ran.stdout))
 }
 
 fn ask(capability: &str, reason: Option<&str>) -> bool {

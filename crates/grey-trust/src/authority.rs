@@ -491,3 +491,10 @@ fn labelled(der: &[u8], label: &str) -> String {
     text.push_str(&format!("-----END {label}-----\n"));
     text
 }
+
+impl Authority {
+    /// The key that signs provenance for other tools. All servers have the same, until the issuing key is replaced.
+    pub fn export_key(&self) -> SigningKey {
+        SigningKey::from_seed(grey_proof::derive_seed(&self.issuing_seed, "export"))
+    }
+}

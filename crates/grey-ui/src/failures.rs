@@ -228,6 +228,7 @@ mod tests {
     fn failed(id: &str, exit_code: u8, text: &str) -> (EndedTask, String) {
         let content = ContentStatus { size_bytes: 0, digest: String::new() };
         let result = TaskResult {
+            cached_from: None,
             task: id.to_owned(),
             job: "j1".to_owned(),
             attempt: 1,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
-use grey_api::{JobStatus, TaskExplanation, TaskStatus, TaskUsage};
+use grey_api::{JobStatus, TaskExplanation, TaskProvenance, TaskStatus, TaskUsage, shell_line};
 use grey_proof::{Evidence, Proof, RootFile};
 
 use crate::chart::{self, Chart};
@@ -14,7 +14,7 @@ use crate::job::{Shown, may_rerun_part};
 use crate::resources::{self, ResourceRow};
 use crate::session::{Failure, Session, id, whole};
 use crate::tasks::{File, further, state_of, title_of};
-use crate::text::{command_line, duration, now_ms, size};
+use crate::text::{duration, now_ms, size};
 use crate::timeline::Timeline;
 
 /// The time to make and check a proof for a page. Other servers may have to sign it.
@@ -57,6 +57,9 @@ struct TaskPage {
     files: Vec<File>,
     more_files: Option<String>,
     proof: Option<Checked>,
+    provenance: Option<TaskProvenance>,
+    /// Why it was a hit or a miss.
+    cache: Vec<String>,
     has_result: bool,
     may_rerun: bool,
     key: String,
@@ -104,20 +107,31 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let path = format!("/v1/tasks/{}", id(&task, 't', "task")?);
     let (user, task) = tokio::try_join!(session.user(), session.get::<TaskStatus>(&path))?;
     let explained = async {
-        if task.ended() || task.state == "running" {
-            return Ok(Vec::new());
+        let found = session.get::<TaskExplanation>(&format!("{path}/explain")).await;
+        match task.ended() || task.state == "running" {
+            true => Ok((Vec::new(), found.map(|found| found.cache).unwrap_or_default())),
+            false => found.map(|found| (waits(&found), found.cache)),
         }
-        session.get(&format!("{path}/explain")).await.map(|found| waits(&found))
     };
     let checked = async { Ok(proof(&session, &task).await) };
     let job_path = format!("/v1/jobs/{}", task.job);
-    let (job, waits, proof) = tokio::try_join!(session.get::<JobStatus>(&job_path), explained, checked)?;
+    let (job, (waits, cache), proof) =
+        tokio::try_join!(session.get::<JobStatus>(&job_path), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
     // A leader of an earlier version has no samples.
     let samples =
         session.get::<TaskUsage>(&format!("{path}/usage")).await.map_or(Vec::new(), |usage| usage.samples);
     let may_rerun = job.ended
         || (task.ended() && may_rerun_part(&job, &session.get(&format!("{job_path}/stages")).await?));
+    // A task that ran no program has none, and neither has one whose content is deleted.
+    let provenance = match task.ended() && task.result.is_some() {
+        true => session.get::<TaskProvenance>(&format!("{path}/provenance")).await.ok(),
+        false => None,
+    };
+    let provenance = provenance.map(|mut found| {
+        found.more_inputs += found.inputs.drain(FILES_SHOWN.min(found.inputs.len())..).len() as u64;
+        found
+    });
     let (icon, state) = state_of(&task.state);
     let title = title_of(&task);
     let mut chrome = Chrome::new(format!("{title} {}", state.to_lowercase()), "jobs", user);
@@ -134,7 +148,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         title,
         icon,
         state,
-        command: command_line(&task.command),
+        command: shell_line(&task.command),
         waits,
         timeline,
         given_up_in: task.disconnected.map(|wait| duration(wait.given_up_at_ms.saturating_sub(now_ms()))),
@@ -150,6 +164,8 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         files,
         more_files: further(more_files),
         proof,
+        provenance,
+        cache,
         has_result: result.is_some(),
         may_rerun,
         key: format!("page-{}-{}", task.id, now_ms()),

@@ -1,9 +1,9 @@
 //! Rows of tasks, and the output files of a task.
 
-use grey_api::{FileStatus, TaskResult, TaskStatus};
+use grey_api::{FileStatus, TaskResult, TaskStatus, shell_line};
 use grey_proof::DIRECTORY_MARK;
 
-use crate::text::{command_line, count, cut, duration, encoded, size};
+use crate::text::{count, cut, duration, encoded, size};
 
 /// Letters of a command that a row shows.
 const COMMAND_LETTERS: usize = 80;
@@ -28,7 +28,7 @@ pub(crate) fn title_of(task: &TaskStatus) -> String {
     }
     match task.command.as_slice() {
         [] => task.id.clone(),
-        command => cut(&command_line(command), COMMAND_LETTERS),
+        command => cut(&shell_line(command), COMMAND_LETTERS),
     }
 }
 
@@ -58,7 +58,10 @@ impl TaskRow {
                 None => title_of(task),
             },
             reason: task.reason.as_deref().map(|reason| cut(reason, 200)).unwrap_or_default(),
-            took: result.map(|result| duration(result.duration_us / 1_000)).unwrap_or_default(),
+            took: match result {
+                Some(result) if result.cached_from.is_some() => "cached".to_owned(),
+                result => result.map(|result| duration(result.duration_us / 1_000)).unwrap_or_default(),
+            },
             memory: result.map(|result| size(result.peak_memory_bytes)).unwrap_or_default(),
             attempts: task.attempt,
         }

@@ -1,9 +1,9 @@
 //! Numbers, sizes and times as people read them.
 
-pub(crate) use grey_request::amount::size;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use grey_api::shell_word;
+use grey_api::shell_line;
+pub(crate) use grey_request::amount::size;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// The present time in milliseconds since 1970.
@@ -93,16 +93,11 @@ impl Moment {
     }
 }
 
-/// Words as a line for a shell.
-pub(crate) fn command_line(words: &[String]) -> String {
-    words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
-}
-
 /// A `grey` command with words that users wrote.
 pub(crate) fn grey(words: &[&str]) -> String {
     let words: Vec<String> =
         core::iter::once("grey").chain(words.iter().copied()).map(str::to_owned).collect();
-    command_line(&words)
+    shell_line(&words)
 }
 
 /// The beginning of a text, with a mark if it goes on.
@@ -139,7 +134,7 @@ mod tests {
     fn command_can_be_pasted_into_a_shell() {
         let line = grey(&["job", "list", "--search", "it's $HOME; rm <b>"]);
         assert_eq!(line, r"grey job list --search 'it'\''s $HOME; rm <b>'");
-        assert_eq!(command_line(&[String::new(), "a=b".to_owned()]), "'' a=b");
+        assert_eq!(shell_line(&[String::new(), "a=b".to_owned()]), "'' a=b");
     }
 
     #[test]

@@ -76,7 +76,7 @@ pub fn encode_from_worker(message: &FromWorker) -> WorkRequest {
     };
     let message = match message {
         FromWorker::Report(body) if body.version() == StatementVersion::V2 => {
-            work_request::Message::ReportV2(encode(body))
+            work_request::Message::ReportV2(encode(&body.as_version_2()))
         }
         _ => work_request::Message::FromWorker(encode(message)),
     };
@@ -89,8 +89,7 @@ pub fn encode_from_worker(message: &FromWorker) -> WorkRequest {
 /// [`WireError::Malformed`].
 pub fn decode_report_v2(bytes: &[u8]) -> Result<FromWorker, WireError> {
     const WHAT: &str = "report of version 2";
-    let report: Report = decode(bytes, WHAT)?;
-    report.of_version_2().map(FromWorker::Report).ok_or(WireError::Malformed(WHAT))
+    Report::of_version_2(decode(bytes, WHAT)?).map(FromWorker::Report).ok_or(WireError::Malformed(WHAT))
 }
 
 /// Reads a worker's message and the tags of task options beside it.

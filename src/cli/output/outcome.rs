@@ -28,6 +28,9 @@ pub fn summarise(result: &TaskResult, output: &Output) {
     let is_of_program = ["exited", "signaled"].contains(&result.outcome.as_str());
     let say = |text: &str| if is_of_program { output.note(text) } else { output.line_on_stderr(text) };
     let outcome = outcome(result);
+    if let Some(task) = &result.cached_from {
+        return say(&format!("cache hit: {task} {outcome} in {}", units::shown_time(result.duration_us)));
+    }
     say(&format!(
         "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
         units::shown_time(result.duration_us),

@@ -481,6 +481,19 @@ pub fn harmless(text: &str) -> String {
     text.chars().map(|character| if character.is_control() { '\u{fffd}' } else { character }).collect()
 }
 
+/// A cell of a CSV file. Spreadsheets take text that begins like a formula as text after an apostrophe.
+pub fn csv_cell(text: &str) -> String {
+    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    let is_number =
+        text.starts_with('-') && !text.contains(['i', 'I', 'n', 'N']) && text.parse::<f64>().is_ok();
+    let text = if is_formula && !is_number { format!("'{text}") } else { text.to_owned() };
+    if text.contains(['"', ',', '\n', '\r', ';']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

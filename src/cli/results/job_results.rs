@@ -5,6 +5,7 @@ use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{Client, ErrorCode, TaskList, TaskResult, TaskStatus};
+use serde::Serialize;
 
 use super::destination::Destination;
 use super::expired::Expired;
@@ -58,6 +59,18 @@ pub async fn save_proofs(
     output
         .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
     Ok(saved.with_result)
+}
+
+/// The content of `result.json`.
+#[derive(Serialize)]
+struct SavedResult<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    item: Option<&'a str>,
+    #[serde(flatten)]
+    result: &'a TaskResult,
 }
 
 #[derive(Default)]
@@ -126,7 +139,8 @@ async fn save(
     } else if !expired.is_deleted() {
         expired.tolerate(save_outputs(client, result, &place.below("out")).await)?;
     }
-    let text = serde_json::to_vec_pretty(result).unwrap_or_default();
+    let saved = SavedResult { name: &task.name, index: task.index, item: task.item.as_deref(), result };
+    let text = serde_json::to_vec_pretty(&saved).unwrap_or_default();
     place.write("result.json", text.into()).await?;
     place.write("proof.json", proof(client, &task.id, Some(result.attempt)).await?.into()).await?;
     Ok(true)

@@ -1,5 +1,7 @@
 //! The output and the results of tasks: following, printing and saving them.
 
+pub mod bundle;
+pub mod cache;
 pub mod destination;
 pub mod expired;
 pub mod job_results;
@@ -8,5 +10,7 @@ pub mod live_output;
 mod local_files;
 pub mod logs;
 mod output_directory;
+pub mod saved_files;
+pub mod table;
 pub mod task_results;
 mod transcript;

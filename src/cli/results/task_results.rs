@@ -72,7 +72,14 @@ const PROJECT_OUTPUT_BYTES: u64 = 4 << 30;
 /// Lets a task with a project keep all new and changed files, unless it names outputs.
 pub fn keep_changes_of_project(task: &mut TaskRequest) {
     let has_project = task.directories.iter().any(|directory| directory.path.is_empty());
-    if has_project && task.outputs.is_empty() && task.optional_outputs.is_empty() {
+    if has_project {
+        keep_changes(task);
+    }
+}
+
+/// Lets a task keep all new and changed files, unless it names outputs.
+pub fn keep_changes(task: &mut TaskRequest) {
+    if task.outputs.is_empty() && task.optional_outputs.is_empty() {
         task.optional_outputs.push("**".to_owned());
         task.output_limit_bytes.get_or_insert(PROJECT_OUTPUT_BYTES);
     }

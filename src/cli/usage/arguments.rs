@@ -8,7 +8,7 @@ use super::completions;
 use crate::cli::commands::access::{context, login, ui};
 use crate::cli::commands::evidence::{audit, verify};
 use crate::cli::commands::operate::{bench, cluster, node, simulation, tenant, token, top, trust};
-use crate::cli::commands::work::{events, job, run, schedule, secret, submit, task};
+use crate::cli::commands::work::{events, job, map, run, schedule, secret, submit, task};
 use crate::cli::connection::global::Global;
 use crate::cli::hosting;
 
@@ -48,6 +48,8 @@ pub enum Command {
     Run(Box<run::RunArguments>),
     /// Submit a job from a task file
     Submit(submit::SubmitArguments),
+    /// Run a command for each line of standard input, with the files that the lines name
+    Map(Box<map::MapArguments>),
     /// Run the local cluster in the foreground, and serve its API on the loopback interface
     #[command(hide = hosting::IS_ABSENT)]
     Dev(hosting::DevArguments),

@@ -122,7 +122,7 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
             format!("`grey job result JOB {option} PATH` writes them once the job has ended")
         }
         ("verify", word) if !word.starts_with('-') => {
-            "`grey verify` takes 1 file, which can have many proofs: cat proofs/* | grey verify /dev/stdin"
+            "`grey verify` takes 1 file; `grey job proof JOB --bundle FILE` writes one with all proofs of a job"
                 .to_owned()
         }
         ("token", "--expires" | "--ttl" | "--expiration" | "--lifetime") => {

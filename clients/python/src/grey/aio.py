@@ -68,6 +68,7 @@ if TYPE_CHECKING:
         ServiceHalfLife,
         TaskExplanation,
         TaskList,
+        TaskProvenance,
         TaskRequest,
         TaskResult,
         TaskStatus,
@@ -686,6 +687,10 @@ class AsyncClient:
     ) -> BlobParts:
         """Get the addresses of an output file in the cluster's bucket."""
         return await self._run(self.client.get_task_output_parts, task, output, offset=offset, attempt=attempt)
+
+    async def get_task_provenance(self, task: str) -> TaskProvenance:
+        """Get the inputs that a task's last attempt got, and their sources."""
+        return await self._run(self.client.get_task_provenance, task)
 
     async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the use of resources by a running or ended attempt over time."""

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
         SecretStatus,
         ServiceHalfLife,
         TaskList,
+        TaskProvenance,
         TaskUsage,
         TenantRequest,
         TenantStatus,
@@ -397,6 +398,10 @@ class Operations:
                 query={"offset": offset, "attempt": attempt},
             ),
         )
+
+    def get_task_provenance(self, task: str) -> TaskProvenance:
+        """Get the inputs that a task's last attempt got, and their sources."""
+        return cast("TaskProvenance", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/provenance"))
 
     def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the use of resources by a running or ended attempt over time."""

@@ -7,6 +7,9 @@ from typing import TYPE_CHECKING
 # The members of `types.TaskRequest`. Calls import this package, and `types` would delay their start.
 TASK_MEMBERS: dict[str, type] = {
     "after": list,
+    "after_any": list,
+    "cache": str,
+    "columns": list,
     "command": list,
     "constraints": dict,
     "count": int,
@@ -23,6 +26,8 @@ TASK_MEMBERS: dict[str, type] = {
     "inputs": list,
     "inputs_from": list,
     "items": dict,
+    "items_after": list,
+    "items_from": str,
     "memory_bytes": int,
     "mounts": list,
     "name": str,
@@ -31,6 +36,7 @@ TASK_MEMBERS: dict[str, type] = {
     "optional_outputs": list,
     "output_limit_bytes": int,
     "outputs": list,
+    "placeholders": bool,
     "priority": int,
     "processes": int,
     "retries": dict,

@@ -15,6 +15,10 @@ AttemptOutcome: TypeAlias = str
 AuditOutcomeName: TypeAlias = str
 
 
+# The use of the result cache.
+CachePolicy: TypeAlias = str
+
+
 # The reason why a worker asks for no tasks.
 ClosureName: TypeAlias = str
 
@@ -685,7 +689,7 @@ class JobCreated(TypedDict):
 
     # Whether an earlier submission under the same idempotency key made it.
     duplicate: bool
-    # Its first task; the others follow without a gap.
+    # Its first task. The others follow without a gap, except behind an array with `items_from`.
     first_task: str
     # The job.
     job: str
@@ -780,6 +784,8 @@ class _JobStatus(TypedDict):
 class JobStatus(_JobStatus, total=False):
     """A job."""
 
+    # Its completed tasks that were cache hits, if there are any.
+    cached: int | None
     # Whether a user has deleted its logs, output files and inputs.
     content_deleted: bool
     # When its last task ended, by the worker's clock.
@@ -1054,8 +1060,8 @@ class OutputsRequest(TypedDict):
 
     # The directory for the files: a relative path without `..`.
     path: str
-    # The name of tasks of the same job. Or completed tasks of earlier jobs, such as `t7` or `t9..t12`, if no task of
-    # the job has that name.
+    # The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
+    # `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
     task: str
 
 
@@ -1125,6 +1131,28 @@ class ProgressPoint(TypedDict):
     at_ms: int
     # Tasks that had completed, failed or been cancelled.
     ended: int
+
+
+class ProvenanceInput(TypedDict):
+    """Content that an attempt got."""
+
+    # SHA-256.
+    digest: str
+    # `file`, `executable`, `directory`, `archive` or `stdin`.
+    kind: str
+    # Its place. It is empty for a project and for standard input, and `/` for an image.
+    path: str
+
+
+class ProvenanceSource(TypedDict):
+    """Tasks from which an attempt got files."""
+
+    # The first of them.
+    first_task: str
+    # The directory with their files; empty if it got only the file of its item.
+    path: str
+    # How many tasks.
+    tasks: int
 
 
 class QuotaCaps(TypedDict):
@@ -1563,6 +1591,8 @@ class TaskExplanation(_TaskExplanation, total=False):
 
     # Number of tasks of the same tenant before it in the queue; absent when it is in no queue.
     ahead: int | None
+    # For a task with `cache`: the origin of its result, or its differences from its last run.
+    cache: list[str]
     estimated_from: EstimateSource | None
     # Estimated wait in milliseconds; absent without data.
     estimated_wait_ms: int | None
@@ -1585,11 +1615,31 @@ class TaskList(_TaskList, total=False):
     next: str | None
 
 
+class TaskProvenance(TypedDict):
+    """The inputs that an attempt got, as its signed statement covers them."""
+
+    # Its first 1,000 inputs: those of its submission, the file of its item, and the files of other tasks.
+    inputs: list[ProvenanceInput]
+    # Number of its other inputs.
+    more_inputs: int
+    # Its network.
+    network: NetworkName
+    # The tasks from which it got files.
+    sources: list[ProvenanceSource]
+
+
 class TaskRequest(TypedDict, total=False):
     """A task to run. Omitted fields get the tenant's defaults."""
 
     # Names of tasks of the same job that must succeed first.
     after: list[str]
+    # Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+    # succeeded.
+    after_any: list[str]
+    cache: CachePolicy | None
+    # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
+    # `{name}` in the command.
+    columns: list[str]
     # Program and arguments.
     command: list[str]
     constraints: ConstraintsRequest | None
@@ -1619,6 +1669,12 @@ class TaskRequest(TypedDict, total=False):
     # Output files of other tasks. The task waits for those of the same job.
     inputs_from: list[OutputsRequest]
     items: BlobRequest | None
+    # Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
+    # gets only their files from `inputs_from`.
+    items_after: list[str]
+    # The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
+    # ended, 1 task stands for the array.
+    items_from: str | None
     # Memory in bytes.
     memory_bytes: int | None
     # Directories of the worker that the task sees. They demand the sandbox level `full`.
@@ -1634,6 +1690,8 @@ class TaskRequest(TypedDict, total=False):
     output_limit_bytes: int | None
     # Patterns of files to keep, relative to `GREY_OUT`.
     outputs: list[str]
+    # Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
+    placeholders: bool
     # 0–255, higher first.
     priority: int | None
     # The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
@@ -1717,6 +1775,8 @@ class _TaskResult(TypedDict):
 class TaskResult(_TaskResult, total=False):
     """The result of an attempt."""
 
+    # For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
+    cached_from: str | None
     directory: OutputDirectory | None
     # A description of the outcome for users.
     message: str
@@ -1748,7 +1808,7 @@ class TaskStatus(_TaskStatus, total=False):
     disconnected: DisconnectedAttempt | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
-    # Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
+    # Its item in its array, as in `GREY_ITEM`,.
     item: str | None
     # The name of the node that holds the attempt.
     node: str | None

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use grey_core::{AttemptId, JobId, Stage, TaskId, TaskSpec};
 use grey_proof::Digest;
+use grey_proof::provenance::ManifestDigests;
 use serde::{Deserialize, Serialize};
 
 use super::contact::Age;
 use super::{Agent, Held, HeldPhase, Output, Start};
-use crate::contexts::GroupContext;
+use crate::contexts::{GroupContext, definition};
 use crate::executor::Adoptable;
 
 /// Version of a record's bytes. The next worker may be of a later version than the one that wrote it.
@@ -44,6 +45,8 @@ struct Recovered {
     devices: Vec<(String, Vec<u32>)>,
     spec: TaskSpec,
     stage: Option<Stage>,
+    #[serde(skip)]
+    manifest: Option<ManifestDigests>,
 }
 
 /// Encodes the record of an attempt for the next worker.
@@ -51,6 +54,7 @@ pub(crate) fn record(
     context: &GroupContext,
     assigned: (u64, u64),
     devices: &[(String, Vec<u32>)],
+    manifest: Option<&ManifestDigests>,
 ) -> Vec<u8> {
     let kept = Kept {
         version: RECORD_VERSION,
@@ -66,9 +70,10 @@ pub(crate) fn record(
     // Serialising to memory fails only for types without a known length, and this has none of those.
     let mut bytes = postcard::to_allocvec(&kept).unwrap_or_default();
     // A worker of an earlier version ignores bytes after the record.
-    if !context.spec.options.is_empty() {
+    if !context.spec.options.is_empty() || manifest.is_some() {
         bytes.extend(postcard::to_allocvec(&context.spec.options).unwrap_or_default());
     }
+    bytes.extend(manifest.and_then(|manifest| postcard::to_allocvec(manifest).ok()).unwrap_or_default());
     bytes
 }
 
@@ -78,7 +83,9 @@ fn recover(attempt: AttemptId, bytes: &[u8]) -> Option<Recovered> {
     let (mut recovered, options): (Recovered, &[u8]) =
         postcard::take_from_bytes(bytes).ok().filter(|_| bytes.first() == Some(&RECORD_VERSION))?;
     if !options.is_empty() {
-        recovered.spec.options = postcard::from_bytes(options).ok()?;
+        let manifest;
+        (recovered.spec.options, manifest) = postcard::take_from_bytes(options).ok()?;
+        recovered.manifest = postcard::from_bytes(manifest).ok();
     }
     let is_whole = recovered.version == RECORD_VERSION
         && recovered.group <= attempt.task
@@ -109,6 +116,9 @@ impl Agent {
                 job: recovered.job,
                 group: recovered.group,
                 tenant: recovered.tenant.into(),
+                definition: recovered
+                    .manifest
+                    .and_then(|_| definition(&recovered.spec, recovered.stage.as_ref())),
                 spec: Arc::new(recovered.spec),
                 exec_key: recovered.exec_key,
                 stage: recovered.stage.map(Arc::new),
@@ -133,6 +143,7 @@ impl Agent {
         }));
         let held = Held {
             is_parked: false,
+            manifest: recovered.manifest.map(Box::new),
             context,
             assigned: recovered.assigned,
             timeout_ms,
@@ -162,6 +173,7 @@ mod tests {
 
     fn context(exec_key: Digest) -> GroupContext {
         GroupContext {
+            definition: None,
             job: JobId(2),
             group: TaskId(3),
             tenant: "t".into(),
@@ -176,7 +188,7 @@ mod tests {
     #[test]
     fn adoption_record_round_trips_and_mismatched_one_is_rejected() {
         let devices = vec![("gpu".to_owned(), vec![1])];
-        let good = record(&context(spec().exec_key(None)), (4, 5), &devices);
+        let good = record(&context(spec().exec_key(None)), (4, 5), &devices, None);
         let recovered = recover(ATTEMPT, &good).unwrap();
         assert_eq!((recovered.job, recovered.group, recovered.assigned), (JobId(2), TaskId(3), (4, 5)));
         assert_eq!((recovered.spec, recovered.devices), (spec(), devices.clone()));
@@ -188,10 +200,10 @@ mod tests {
         // Options follow the record, whose bytes stay as they are.
         let mut with_options = context(spec().exec_key(None));
         Arc::make_mut(&mut with_options.spec).options.stop_grace_ms = Some(7_000);
-        let longer = record(&with_options, (4, 5), &devices);
+        let longer = record(&with_options, (4, 5), &devices, None);
         assert!(longer.starts_with(&good));
         assert_eq!(recover(ATTEMPT, &longer).unwrap().spec, *with_options.spec);
-        let of_another_task = record(&context(Digest::of(b"another")), (4, 5), &[]);
+        let of_another_task = record(&context(Digest::of(b"another")), (4, 5), &[], None);
         assert!(recover(ATTEMPT, &of_another_task).is_none());
         assert!(recover(AttemptId { task: TaskId(2), ..ATTEMPT }, &good).is_none(), "not of its group");
         let of_another_version = [&[RECORD_VERSION + 1], &good[1..]].concat();

@@ -1,6 +1,6 @@
 //! The signature over the results of a report.
 
-use grey_core::{ReportedRun, SignedRoot, report_root};
+use grey_core::{ReportedRun, SignedRoot, StatementVersion, report_root};
 use grey_proof::{ReportHeader, derive_seed};
 
 use super::Agent;
@@ -16,7 +16,9 @@ impl Agent {
         let signer = &self.options.signer;
         let salt =
             derive_seed(&self.options.salt_seed, &format!("salt/{}/{sequence}", self.options.incarnation));
-        let version = self.statements;
+        // A new session offers its versions only after the first reports may have left.
+        let has_manifests = runs.iter().any(|run| !run.finished.manifests.is_empty());
+        let version = if has_manifests { StatementVersion::V2 } else { self.statements };
         let root = report_root(signer, version, &salt, runs)?;
         let leaf_count = runs.iter().map(|run| run.finished.tasks.count).fold(0u32, u32::saturating_add);
         let header = ReportHeader {

@@ -1,8 +1,9 @@
 //! Selection of the held attempts that start now.
 
 use grey_core::{AttemptId, AttemptResult, Content, Outcome, Resources, SandboxLevel, Usage, UsageSource};
+use grey_proof::provenance::{Input, Item, inputs_digest};
 
-use super::{Agent, HeldPhase, Output, Start, adoption};
+use super::{Agent, Held, HeldPhase, Output, Start, adoption};
 
 /// The maximum of waiting attempts that may be overtaken. It limits the work of each pass.
 pub(super) const OVERTAKEN: usize = 256;
@@ -16,7 +17,36 @@ fn fits_beside(needs: &Resources, taken: &Resources, capacity: &Resources) -> bo
         && fits(needs.disk_bytes, taken.disk_bytes, capacity.disk_bytes)
 }
 
+impl Held {
+    fn note_inputs(&mut self, attempt: AttemptId, item: Option<&Item>, gathered: &[Input]) {
+        let Some(definition) = &self.context.definition else { return };
+        let index = self.context.spec.index_of(self.context.group, attempt.task);
+        self.manifest = Some(Box::new(definition.manifest(index, item, &inputs_digest(gathered))));
+    }
+
+    /// Its record for the next worker. Without a lease, no attempt outlives the worker.
+    fn record(&self, has_lease: bool) -> Vec<u8> {
+        match has_lease {
+            true => adoption::record(&self.context, self.assigned, &self.devices, self.manifest.as_deref()),
+            false => Vec::new(),
+        }
+    }
+}
+
 impl Agent {
+    /// Reports the item of an attempt of a stage, and the files that it got from other tasks. Returns the record that
+    /// replaces that of its [`Start`].
+    pub fn received(
+        &mut self,
+        attempt: AttemptId,
+        item: Option<&Item>,
+        gathered: &[Input],
+    ) -> Option<Vec<u8>> {
+        let held = self.held.get_mut(&attempt).filter(|held| held.context.stage.is_some())?;
+        held.note_inputs(attempt, item, gathered);
+        Some(held.record(self.lease.is_some()))
+    }
+
     /// Starts attempts in the order of their assignment. An attempt that waits for resources can only be overtaken by
     /// those that take none of them, or it might wait for ever. An attempt that waits for a device can be overtaken by
     /// any other.
@@ -65,14 +95,13 @@ impl Agent {
 
     fn start(&mut self, attempt: AttemptId) {
         let Some(held) = self.held.get_mut(&attempt) else { return };
-        let spec = &held.context.spec;
         held.phase = HeldPhase::Running;
-        held.devices = self.free_devices.take(&spec.devices);
-        // Without a lease, no attempt outlives the worker.
-        let record = match &self.lease {
-            Some(_) => adoption::record(&held.context, held.assigned, &held.devices),
-            None => Vec::new(),
-        };
+        held.devices = self.free_devices.take(&held.context.spec.devices);
+        if held.context.stage.is_none() {
+            held.note_inputs(attempt, None, &[]);
+        }
+        let record = held.record(self.lease.is_some());
+        let spec = &held.context.spec;
         self.outputs.push_back(Output::Execute(Start {
             attempt,
             tenant: held.context.tenant.clone(),

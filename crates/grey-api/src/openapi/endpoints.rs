@@ -30,7 +30,7 @@ use crate::types::jobs::{
 use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 use crate::types::prices::{PriceChange, PriceList, PriceLists};
-use crate::types::proof::ExecutionKey;
+use crate::types::proof::{ExecutionKey, TaskProvenance};
 use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
 use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
 use crate::types::samples::{
@@ -86,6 +86,7 @@ pub enum Subject {
 }
 
 const ATTEMPT: (&str, &str) = ("attempt", "number of the attempt; default: the latest");
+const COMMANDS: (&str, &str) = ("commands", "true: disclose commands and variables, too");
 const WAIT: (&str, &str) =
     ("wait_ms", "long poll: respond at the end, or after this time in milliseconds, at most 60000");
 
@@ -229,6 +230,14 @@ pub const ENDPOINTS: &[Endpoint] = &[
     .query(&[ATTEMPT])
     .gives("ExecutionKey")
     .named("get_task_exec_key"),
+    get("/v1/tasks/{id}/provenance", Right::ReadWork, "Get the inputs that a task's last attempt got, and their sources")
+        .gives("TaskProvenance").named("get_task_provenance"),
+    get("/v1/tasks/{id}/bundle", Right::ChangeWork, "Get a bundle for `grey verify`, from this task to the end of its job. The header `Link` names the request for the next part, if there is one")
+        .query(&[("last", "the last task; it may belong to a later job"), COMMANDS])
+        .gives("application/x-ndjson").named("get_bundle"),
+    get("/v1/tasks/{id}/slsa", Right::ChangeWork, "Get the SLSA provenance of a task's outputs, in a DSSE envelope")
+        .query(&[COMMANDS])
+        .gives("application/vnd.dsse.envelope.v1+json").named("get_task_slsa"),
     get(
         "/v1/tasks/{id}/explain",
         Right::ReadWork,
@@ -454,6 +463,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
         .query(&[("stale", "true: the status that the contacted server has, which may lag behind")])
         .gives("ClusterStatus").named("get_cluster"),
     get("/v1/cluster/root", Right::BeKnown, "Get the root file for verifiers").gives("RootFile").named("get_cluster_root"),
+    get("/v1/cluster/export-key", Right::BeKnown, "Get the public key that verifies SLSA provenance")
+        .gives("application/x-pem-file").named("get_export_key"),
     get(
         "/v1/cluster/snapshot",
         Right::ChangeNodes,
@@ -717,6 +728,7 @@ impl Endpoint {
     TenantWhatIf,
     Outlook,
     ExecutionKey,
+    TaskProvenance,
     CommitTimes,
     Identity,
     JobStages,

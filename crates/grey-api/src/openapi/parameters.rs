@@ -62,13 +62,13 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         "after" if path == "/v1/usage/proofs" => text("^[0-9]+\\.[0-9]+$"),
         "after" => number(0, Some(u32::MAX.into())),
         "lines_before" | "jobs_before" => number(0, Some(MAX_BEFORE)),
-        "follow" | "stale" => json!({ "type": "boolean", "default": false }),
+        "follow" | "stale" | "commands" => json!({ "type": "boolean", "default": false }),
         "stream" => one_of("StreamName"),
         "state" if of_jobs => one_of("JobState"),
         "state" => one_of("TaskState"),
         "which" => one_of("RerunChoice"),
         "before" => text("^j(0|[1-9][0-9]*)$"),
-        "from" => text("^t(0|[1-9][0-9]*)$"),
+        "from" | "last" => text("^t(0|[1-9][0-9]*)$"),
         "tasks" => text(r"^t[1-9][0-9]*(\.\.t[1-9][0-9]*)?(,t[1-9][0-9]*(\.\.t[1-9][0-9]*)?)*$"),
         "label" => {
             json!({ "type": "array", "maxItems": 32, "items": { "type": "string", "pattern": "^[^=]+(=.*)?$" } })

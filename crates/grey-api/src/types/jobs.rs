@@ -13,8 +13,8 @@ use super::surroundings::{MountRequest, TreeRequest};
 use super::verification::{TaskVerification, VerdictCounts};
 use super::webhooks::WebhookStatus;
 use super::words::{
-    AttemptOutcome, EstimateSource, EventName, ExecutorName, JobState, NetworkName, RequiredTier,
-    SandboxName, TaskState, VerdictName, VerifyPolicy,
+    AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName,
+    RequiredTier, SandboxName, TaskState, VerdictName, VerifyPolicy,
 };
 use crate::problem::Problem;
 
@@ -66,8 +66,8 @@ pub struct InputRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OutputsRequest {
-    /// The name of tasks of the same job. Or completed tasks of earlier jobs, such as `t7` or `t9..t12`, if no task of
-    /// the job has that name.
+    /// The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
+    /// `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
     pub task: String,
     /// The directory for the files: a relative path without `..`.
     #[schema(min_length = 1, max_length = 1024)]
@@ -222,6 +222,31 @@ pub struct TaskRequest {
     /// `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_item: Option<i64>,
+    /// The name of tasks whose output files are the items: each becomes a task that gets this file. Until they have
+    /// ended, 1 task stands for the array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub items_from: Option<String>,
+    /// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
+    /// gets only their files from `inputs_from`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub items_after: Vec<String>,
+    /// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
+    /// `{name}` in the command.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 512)]
+    pub columns: Vec<String>,
+    /// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub placeholders: bool,
+    /// Names of tasks of the same job that must end first, with any result. The task gets the files of those that
+    /// succeeded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after_any: Vec<String>,
+    /// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
+    /// granted network. `always` does so even then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<CachePolicy>)]
+    pub cache: Option<String>,
     /// Names of tasks of the same job that must succeed first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
@@ -300,7 +325,7 @@ pub struct JobCreated {
     /// The job.
     #[schema(pattern = "^j(0|[1-9][0-9]*)$")]
     pub job: String,
-    /// Its first task; the others follow without a gap.
+    /// Its first task. The others follow without a gap, except behind an array with `items_from`.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
     pub first_task: String,
     /// How many tasks.
@@ -398,6 +423,9 @@ pub struct JobStatus {
     /// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored_bytes: Option<u64>,
+    /// Its completed tasks that were cache hits, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached: Option<u64>,
     /// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerdictCounts>,
@@ -439,7 +467,7 @@ pub struct TaskStatus {
     /// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u32>,
-    /// Its item in its array, as in `GREY_ITEM`, while its inputs are kept. Lists have it for failed tasks.
+    /// Its item in its array, as in `GREY_ITEM`,.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
     /// The tenant that owns the task.
@@ -527,6 +555,9 @@ pub struct TaskExplanation {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<EstimateSource>)]
     pub estimated_from: Option<String>,
+    /// For a task with `cache`: the origin of its result, or its differences from its last run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cache: Vec<String>,
 }
 
 /// A page of tasks, lowest first.
@@ -623,6 +654,10 @@ pub struct TaskResult {
     /// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<OutputDirectory>,
+    /// For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
+    pub cached_from: Option<String>,
 }
 
 /// The result of a cancellation.

@@ -94,6 +94,8 @@ words! {
     WebhookStateName = "waiting" | "pending" | "delivered" | "failed" | "unknown";
     /// When to verify a task by re-execution.
     VerifyPolicy = "always";
+    /// The use of the result cache.
+    CachePolicy = "off" | "on" | "always";
     /// Whether a change took effect, or requests were refused.
     AuditOutcomeName = "applied" | "refused";
     /// `process` runs a command. `noop` runs nothing and measures the control plane.

@@ -94,6 +94,10 @@ impl State {
         }
     }
 
+    pub(crate) fn is_blocked(&self, node: &Digest) -> bool {
+        self.node(node).is_some_and(|row| row.standing == NodeStanding::Blocked)
+    }
+
     /// The identity of a lost worker whose node a recovery has removed.
     pub(crate) fn worker_without_node(&self) -> Option<Digest> {
         let lost =

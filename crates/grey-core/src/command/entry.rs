@@ -105,7 +105,7 @@ impl Entry {
                 with_body(header, KIND_REGISTER_WORKER_OPTIONS, &(body, &body.options))
             }
             Command::Report(body) if body.version() == StatementVersion::V2 => {
-                with_body(header, KIND_REPORT_V2, body)
+                with_body(header, KIND_REPORT_V2, &body.as_version_2())
             }
             Command::Requested(body) => {
                 let command = Entry { time_ms: 0, command: body.command.clone() }.encode()?;

@@ -85,5 +85,7 @@ declare_commands! {
         RecordUpload = 90, since INPUTS_LEVEL => record_upload;
         ParkAttempt = 91, since INPUTS_LEVEL => park_attempt;
         MeterStorage = 93, since BILLING_LEVEL => meter_storage;
+        ExpandStage = 95, since PIPELINE_LEVEL => expand_stage;
+        ResolveTasks = 96, since PIPELINE_LEVEL => resolve_tasks;
     }
 }

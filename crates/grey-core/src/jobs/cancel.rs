@@ -35,7 +35,10 @@ impl Transaction<'_> {
         let cancelled = self.cancel_tasks(job, &row, tasks)?;
         self.event_cancelled(job, cancelled);
         self.end_job_if_done(job, row.info.created_at_ms)?;
-        Ok(Answer::Cancelled { cancelled, already_ended: u64::from(tasks.count).saturating_sub(cancelled) })
+        Ok(Answer::Cancelled {
+            cancelled,
+            already_ended: row.counts.total().min(tasks.count.into()).saturating_sub(cancelled),
+        })
     }
 
     /// The job and the tasks that a tenant's command targets.
@@ -59,34 +62,52 @@ impl Transaction<'_> {
 
     /// Cancels the tasks of a range that have not ended, and returns their number.
     pub(crate) fn cancel_tasks(&mut self, job: JobId, row: &Job, tasks: TaskRange) -> Result<u64, Stop> {
-        Ok(self.cancel_waiting(job, row, tasks)? + self.cancel_live(job, row.info.tenant, tasks)?)
+        Ok(self.cancel_at_gate(job, tasks)?
+            + self.cancel_waiting(job, row, tasks)?
+            + self.cancel_live(job, row.info.tenant, tasks)?)
     }
 
-    /// Cancels tasks that were never assigned. A range of several tasks consists of whole groups.
+    /// Cancels tasks that wait in the queue for their first assignment.
     fn cancel_waiting(&mut self, job: JobId, row: &Job, tasks: TaskRange) -> Result<u64, Stop> {
         let mut cancelled = 0;
         let begin = self.rows.base.group_of(tasks.first).map_or(tasks.first, |(first, _)| first);
         let groups = self.rows.base.groups.range(begin..tasks.end()).map(|(first, _)| *first);
         for first in groups.collect::<Vec<_>>() {
             let group = self.rows.groups.get_mut(&first).ok_or(Stop::Bug("a job without its group"))?;
-            let of_group = if tasks.count == 1 {
-                u64::from(group.pending.remove(tasks))
-            } else {
-                let all = group.pending.count();
-                group.pending.clear();
-                all
-            };
-            if of_group > 0 {
-                self.note_ended(job, first, of_group, false)?;
+            for range in group.pending.take(tasks) {
+                self.note_ended(job, range, false)?;
+                cancelled += u64::from(range.count);
             }
-            cancelled += of_group;
         }
         self.move_count(job, PENDING, CANCELLED, cancelled)?;
         self.dequeue(row.info.tenant, cancelled)?;
         Ok(cancelled)
     }
 
-    fn dequeue(&mut self, tenant: TenantId, amount: u64) -> Result<(), Stop> {
+    /// Cancels the tasks of a range that wait at the gate of their job.
+    pub(crate) fn cancel_at_gate(&mut self, job: JobId, tasks: TaskRange) -> Result<u64, Stop> {
+        let mut cancelled = 0;
+        for range in self.take_from_gate(job, tasks) {
+            // Neighbouring stages share ranges.
+            let mut rest = Some(range);
+            while let Some(range) = rest {
+                let end = self
+                    .stage_of(job, range.first)
+                    .map_or(range.end(), |stage| stage.tasks.end().min(range.end()));
+                self.note_ended(job, TaskRange::between(range.first, end).unwrap_or(range), false)?;
+                rest = TaskRange::between(end, range.end());
+            }
+            cancelled += u64::from(range.count);
+        }
+        if cancelled > 0 {
+            self.move_count(job, PENDING, CANCELLED, cancelled)?;
+            let tenant = self.job_mut(job)?.info.tenant;
+            self.dequeue(tenant, cancelled)?;
+        }
+        Ok(cancelled)
+    }
+
+    pub(crate) fn dequeue(&mut self, tenant: TenantId, amount: u64) -> Result<(), Stop> {
         let row = self.tenant_mut(tenant)?;
         row.queued_tasks = row
             .queued_tasks
@@ -110,7 +131,7 @@ impl Transaction<'_> {
                 }
                 Phase::Assigned { worker } | Phase::Running { worker } => {
                     self.move_count(job, held_count(live.phase), CANCELLED, 1)?;
-                    self.note_ended(job, task, 1, false)?;
+                    self.note_ended(job, TaskRange::single(task), false)?;
                     self.job_mut(job)?.stopping += 1;
                     if let Some(live) = self.rows.live.get_mut(&task) {
                         live.phase = Phase::Stopping { worker };

@@ -13,6 +13,7 @@ pub(crate) struct Sums {
     pub(crate) devices: BTreeMap<(WorkerId, String), u64>,
     pub(crate) tenant_held: BTreeMap<TenantId, (u64, Resources)>,
     jobs: BTreeMap<JobId, (Counts, u64)>,
+    tasks: BTreeMap<JobId, u64>,
 }
 
 fn add(sum: &mut Resources, more: &Resources) -> Result<(), String> {
@@ -85,7 +86,9 @@ impl State {
             if !inside || !ascending || !self.specs.contains_key(first) {
                 return Err(format!("the group at {first} waits for foreign tasks or has no specification"));
             }
-            sums.jobs.entry(group.job).or_default().0.pending += group.pending.count();
+            sums.jobs.entry(group.job).or_default().0.pending +=
+                group.pending.count() + self.gated(group).map(|range| u64::from(range.count)).sum::<u64>();
+            *sums.tasks.entry(group.job).or_default() += u64::from(group.tasks.count);
         }
         if self.specs.len() != self.groups.len() {
             return Err("a specification without its group".to_owned());
@@ -108,7 +111,7 @@ impl State {
                     "the counts of {id} are {kept:?}, its tasks say {counts:?} and {stopping}"
                 ));
             }
-            if job.counts.total() != u64::from(job.info.tasks.count) {
+            if Some(&job.counts.total()) != sums.tasks.get(id) {
                 return Err(format!("the tasks of {id} are not conserved: {:?}", job.counts));
             }
             if job.counts.live() == 0 && job.stopping == 0 {

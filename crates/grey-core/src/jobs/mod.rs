@@ -2,8 +2,11 @@
 
 mod after_jobs;
 mod cancel;
+mod expansion;
+mod gate;
 mod invariants;
 mod kept_spec;
+mod result_cache;
 mod rows;
 mod stages;
 mod submission;
@@ -14,8 +17,11 @@ pub mod validate;
 
 pub use after_jobs::*;
 pub use cancel::*;
+pub use expansion::*;
+pub use gate::*;
 pub(crate) use invariants::*;
 pub(crate) use kept_spec::*;
+pub use result_cache::*;
 pub use rows::*;
 pub use stages::*;
 pub use submission::*;

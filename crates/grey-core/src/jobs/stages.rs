@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::Job;
 use super::submission::{FlowSubmission, GroupSubmission, Source};
-use crate::model::{Broken, Effect, Event, EventKind, Flow, JobId, OutputsOf, Stage, TaskId, TaskRange};
+use crate::model::{
+    Broken, Effect, Event, EventKind, Flow, JobId, OutputsOf, PIPELINE_LEVEL, Stage, StageLinks, TaskId,
+    TaskRange, tagged_fields, tail,
+};
 use crate::state::{State, Stop, Transaction};
 
 /// The progress of a stage of a live job.
@@ -22,6 +25,28 @@ pub struct StageProgress {
     pub waiting: bool,
     /// The reason why the stage cannot be completed, if it cannot.
     pub broken: Option<Broken>,
+    #[serde(with = "tail")]
+    pub added: ProgressFields,
+}
+
+tagged_fields! {
+    pub struct ProgressFields ends StageProgress.added {
+        /// Tasks that have failed or were cancelled.
+        unsuccessful: u64 = 1, since PIPELINE_LEVEL;
+    }
+}
+
+impl StageProgress {
+    /// The number of its tasks that a stage with these links still waits for as a whole. `number` is this stage's.
+    pub fn awaited(&self, number: u32, links: Option<&StageLinks>) -> u64 {
+        match links {
+            Some(links) if links.by_item.contains(&number) => 0,
+            Some(links) if links.after_any.contains(&number) => {
+                self.unfinished.saturating_sub(self.added.unsuccessful.unwrap_or(0))
+            }
+            _ => self.unfinished,
+        }
+    }
 }
 
 impl State {
@@ -51,29 +76,33 @@ fn followers_of(flow: &Flow) -> Vec<Vec<usize>> {
 }
 
 impl Transaction<'_> {
-    /// Stores the flow of a new job whose first task is `first`.
+    /// Stores the flow of a new job.
     pub(crate) fn insert_flow(
         &mut self,
         job: JobId,
-        first: TaskId,
         submission: FlowSubmission,
-        groups: &[GroupSubmission],
+        groups: &[(TaskRange, GroupSubmission)],
     ) {
         if submission.is_empty() {
             return;
         }
-        let (mut ranges, mut next, mut counts) = (Vec::new(), first, groups.iter().map(|group| group.count));
+        let (mut ranges, mut by_item, mut groups) = (Vec::new(), Vec::new(), groups.iter());
         for stage in &submission.stages {
-            let count = counts.by_ref().take(stage.groups as usize).sum();
-            let tasks = TaskRange { first: next, count };
-            next = tasks.end();
-            ranges.push(tasks);
+            let mut own = groups.by_ref().take(stage.groups as usize);
+            let Some((first, group)) = own.next() else { break };
+            let count = own.map(|(tasks, _)| tasks.count).sum::<u32>() + first.count;
+            ranges.push(TaskRange { count, ..*first });
+            by_item.push(group.spec.options.links.as_ref().map_or(0, |links| links.by_item.len()));
         }
         let stages = submission.stages.into_iter().zip(&ranges).map(|(stage, tasks)| {
             let inputs = stage.inputs.into_iter().map(|input| {
                 let sources = input.sources.iter().filter_map(|source| match source {
                     Source::Stage(number) => ranges.get(*number as usize).copied(),
                     Source::Tasks(range) => Some(*range),
+                    Source::Part { stage, offset, count } => {
+                        let first = ranges.get(*stage as usize)?.first;
+                        Some(TaskRange { first: TaskId(first.0 + u64::from(*offset)), count: *count })
+                    }
                 });
                 OutputsOf { tasks: sources.collect(), path: input.path }
             });
@@ -81,13 +110,14 @@ impl Transaction<'_> {
             Arc::new(Stage { tasks: *tasks, inputs, after: stage.after, items: stage.items })
         });
         let stages: Vec<Arc<Stage>> = stages.collect();
-        for stage in &stages {
+        for (stage, by_item) in stages.iter().zip(by_item) {
             let progress = StageProgress {
                 job,
                 tasks: stage.tasks,
                 unfinished: u64::from(stage.tasks.count),
-                waiting: !stage.after.is_empty(),
+                waiting: stage.after.len() > by_item,
                 broken: None,
+                added: ProgressFields::default(),
             };
             self.rows.progress.insert(stage.tasks.first, progress);
         }
@@ -106,15 +136,12 @@ impl Transaction<'_> {
         parallel.map_or(u64::MAX, |most| u64::from(most).saturating_sub(job.held()))
     }
 
-    /// Notes that `amount` tasks of the stage of `task` ended.
-    pub(crate) fn note_ended(
-        &mut self,
-        job: JobId,
-        task: TaskId,
-        amount: u64,
-        succeeded: bool,
-    ) -> Result<(), Stop> {
-        let Some(stage) = self.stage_of(job, task) else { return Ok(()) };
+    /// Notes that tasks of one stage ended.
+    pub(crate) fn note_ended(&mut self, job: JobId, tasks: TaskRange, succeeded: bool) -> Result<(), Stop> {
+        let Some(stage) = self.stage_of(job, tasks.first) else { return Ok(()) };
+        self.note_ended_items(job, tasks, succeeded);
+        let (amount, counts_failures) =
+            (u64::from(tasks.count), self.rows.meta.feature_level >= PIPELINE_LEVEL);
         let progress = self.progress_mut(&stage)?;
         if succeeded {
             progress.unfinished = progress
@@ -123,11 +150,14 @@ impl Transaction<'_> {
                 .ok_or(Stop::Bug("a stage's unfinished tasks fell below zero"))?;
         } else {
             progress.broken.get_or_insert(Broken::Own);
+            if counts_failures {
+                *progress.added.unsuccessful.get_or_insert(0) += amount;
+            }
         }
         Ok(())
     }
 
-    fn progress_mut(&mut self, stage: &Stage) -> Result<&mut StageProgress, Stop> {
+    pub(crate) fn progress_mut(&mut self, stage: &Stage) -> Result<&mut StageProgress, Stop> {
         self.rows.progress.get_mut(&stage.tasks.first).ok_or(Stop::Bug("a stage without its progress"))
     }
 
@@ -141,6 +171,18 @@ impl Transaction<'_> {
             let cancelled = self.cancel_tasks(job, &row, row.info.tasks)?;
             self.event_cancelled(job, cancelled);
         }
+        // A cancelled task can end a stage, and a cancelled stage the tasks that follow it item by item.
+        let mut candidates = Vec::new();
+        loop {
+            self.settle_items(job, &flow, &mut candidates)?;
+            self.settle_stages(job, &flow)?;
+            if !self.ended_items.contains_key(&job) {
+                return self.release_items(job, &flow, candidates);
+            }
+        }
+    }
+
+    fn settle_stages(&mut self, job: JobId, flow: &Flow) -> Result<(), Stop> {
         let mut due: BTreeSet<usize> = (0..flow.stages.len()).collect();
         let mut followers: Option<Vec<Vec<usize>>> = None;
         while let Some(number) = due.pop_first() {
@@ -148,8 +190,8 @@ impl Transaction<'_> {
                 continue;
             };
             // Only the followers of a settled stage are checked again, so each link is followed at most twice.
-            if self.settle_stage(job, &flow, stage)? {
-                let followers = followers.get_or_insert_with(|| followers_of(&flow));
+            if self.settle_stage(job, flow, stage)? {
+                let followers = followers.get_or_insert_with(|| followers_of(flow));
                 due.extend(followers.get(number).into_iter().flatten());
             }
         }
@@ -163,12 +205,16 @@ impl Transaction<'_> {
             return Ok(false);
         }
         let (mut waits, mut broken) = (false, None);
+        let links = self.rows.specs.get(&stage.tasks.first).and_then(|spec| spec.options.links.as_ref());
+        let needs_success = |number| {
+            links.is_none_or(|links| !links.by_item.contains(number) && !links.after_any.contains(number))
+        };
         for number in &stage.after {
             let other = flow.stages.get(*number as usize).ok_or(Stop::Bug("a stage waits for none"))?;
             let other = self.rows.progress.get(&other.tasks.first);
             let other = other.ok_or(Stop::Bug("a stage without its progress"))?;
-            waits |= other.unfinished > 0;
-            if other.broken.is_some() {
+            waits |= other.awaited(*number, links) > 0;
+            if other.broken.is_some() && needs_success(number) {
                 broken.get_or_insert(*number);
             }
         }
@@ -232,7 +278,10 @@ impl State {
             for stage in &flow.stages {
                 let progress = self.progress.get(&stage.tasks.first);
                 let progress = progress.ok_or_else(|| format!("a stage of {id} has no progress"))?;
-                let waits = stage.after.iter().filter_map(progress_of).any(|other| other.unfinished > 0);
+                let links = self.spec(stage.tasks.first).and_then(|spec| spec.options.links.as_ref());
+                let is_awaited =
+                    |number: &u32| progress_of(number).is_some_and(|other| other.awaited(*number, links) > 0);
+                let waits = stage.after.iter().any(is_awaited);
                 let started = self.live.range(stage.tasks.first..stage.tasks.end()).next().is_some();
                 if progress.waiting != waits || (waits && started) {
                     return Err(format!(

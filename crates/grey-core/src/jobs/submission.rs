@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::JobInputs;
 use crate::model::{
-    Items, ListedOptions, OLDEST_FEATURE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection, TaskRange, TaskSpec,
-    TenantId, limits, refuse,
+    InputRole, Items, ListedOptions, OLDEST_FEATURE_LEVEL, PIPELINE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection,
+    StageLinks, TaskId, TaskRange, TaskSpec, TenantId, limits, refuse,
 };
 
 /// A key that lets a client repeat a submission without creating a second job.
@@ -63,6 +63,12 @@ impl Submit {
     pub(crate) fn feature_level(&self) -> u16 {
         let levels = self.groups.iter().map(|group| group.spec.feature_level());
         let least = if self.within_quota { RESOURCE_QUOTA_LEVEL } else { OLDEST_FEATURE_LEVEL };
+        let is_new = |stage: &StageSubmission| {
+            let mut sources = stage.inputs.iter().flat_map(|input| &input.sources);
+            matches!(stage.items, Some(Items::Outputs(_)))
+                || sources.any(|source| matches!(source, Source::Part { .. }))
+        };
+        let least = if self.flow.stages.iter().any(is_new) { PIPELINE_LEVEL } else { least };
         levels.fold(least, u16::max)
     }
 
@@ -95,6 +101,33 @@ impl FlowSubmission {
     pub fn is_empty(&self) -> bool {
         *self == FlowSubmission::default()
     }
+
+    /// The ids that the job reserves beyond its tasks, for arrays that get their items later.
+    pub fn spare_ids(&self) -> u32 {
+        self.stages.iter().map(StageSubmission::spare_ids).fold(0, u32::saturating_add)
+    }
+
+    /// The groups with their tasks, of which the first is `first`.
+    pub(crate) fn numbered(
+        &self,
+        first: TaskId,
+        groups: Vec<GroupSubmission>,
+    ) -> Vec<(TaskRange, GroupSubmission)> {
+        let mut spare = self.stages.iter().flat_map(|stage| (0..stage.groups).map(|_| stage.spare_ids()));
+        let mut next = first;
+        let number = |group: GroupSubmission| {
+            let tasks = TaskRange { first: next, count: group.count };
+            next = TaskId(tasks.end().0.saturating_add(spare.next().unwrap_or(0).into()));
+            (tasks, group)
+        };
+        groups.into_iter().map(number).collect()
+    }
+}
+
+impl StageSubmission {
+    fn spare_ids(&self) -> u32 {
+        if self.items == Some(Items::Outputs(None)) { limits::ARRAY_TASKS - 1 } else { 0 }
+    }
 }
 
 /// A run of groups with common dependencies. Other stages can only depend on the whole run.
@@ -126,6 +159,8 @@ pub enum Source {
     Stage(u32),
     /// Tasks of an earlier job of the same tenant. They have succeeded.
     Tasks(TaskRange),
+    /// Some tasks of a stage, as a rerun has them for an input by item. `offset` counts from the stage's first task.
+    Part { stage: u32, offset: u32, count: u32 },
 }
 
 /// Checks the limits of a flow over these groups.
@@ -134,7 +169,7 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
         return refuse("parallel", "is zero", 1);
     }
     if flow.stages.is_empty() {
-        return Ok(());
+        return check_links(flow, groups);
     }
     if flow.stages.len() > limits::STAGES {
         return refuse("after", "makes too many stages", limits::STAGES as u64);
@@ -153,8 +188,10 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
     if links > limits::STAGE_LINKS {
         return refuse("after", "names too many tasks altogether", limits::STAGE_LINKS as u64);
     }
+    check_links(flow, groups)?;
     let mut groups = groups.iter();
     for stage in &flow.stages {
+        let spec = groups.clone().next().map(|group| &group.spec);
         let own = groups.by_ref().take(stage.groups as usize);
         let whole_arrays = own.filter(|group| group.spec.options.array_part.is_none()).count();
         if stage.items.is_some() && stage.groups != 1 && whole_arrays > 0 {
@@ -171,18 +208,96 @@ pub(crate) fn check_flow(flow: &FlowSubmission, groups: &[GroupSubmission]) -> R
             return refuse("after", "names a stage that is not there, or twice", flow.stages.len() as u64);
         }
         let mut places = BTreeSet::new();
-        for input in &stage.inputs {
-            crate::validate::relative_path("inputs_from", &input.path)?;
+        for (number, input) in stage.inputs.iter().enumerate() {
+            let is_whole = spec.is_none_or(|spec| spec.role_of(number) == InputRole::All);
+            if is_whole || !input.path.is_empty() {
+                crate::validate::relative_path("inputs_from", &input.path)?;
+            }
             let waited_for = input.sources.iter().all(|source| match source {
-                Source::Stage(number) => stage.after.contains(number),
+                Source::Stage(number) | Source::Part { stage: number, .. } => stage.after.contains(number),
                 Source::Tasks(range) => range.count > 0,
             });
-            if !waited_for || !places.insert(&input.path) {
+            if !waited_for || (is_whole && !places.insert(&input.path)) {
                 return refuse("inputs_from", "names a place twice, or a task that is not waited for", 0);
             }
         }
     }
     acyclic(flow)
+}
+
+/// Checks that the links of each stage fit its inputs and the stages that it waits for.
+fn check_links(flow: &FlowSubmission, groups: &[GroupSubmission]) -> Result<(), Rejection> {
+    let mut rest = groups;
+    let of_stages = flow.stages.iter().filter_map(|stage| rest.split_off(..stage.groups as usize));
+    let of_stages: Vec<&[GroupSubmission]> = of_stages.collect();
+    if rest.iter().any(|group| group.spec.options.links.is_some()) {
+        return refuse("after", "links tasks that are in no stage", 0);
+    }
+    let count = |groups: &[GroupSubmission]| groups.iter().map(|group| u64::from(group.count)).sum::<u64>();
+    let counts: Vec<u64> = of_stages.iter().map(|own| count(own)).collect();
+    let count_of = |number: u32| counts.get(number as usize).copied().unwrap_or(0);
+    let grows = |number: u32| flow.stages.get(number as usize).is_some_and(|stage| stage.spare_ids() > 0);
+    for ((number, stage), own) in (0..).zip(&flow.stages).zip(of_stages) {
+        let Some(spec) = own.first().map(|group| &group.spec) else { continue };
+        let links = spec.options.links.as_ref();
+        let is_among_after = |numbers: &Vec<u32>| {
+            numbers.is_sorted_by(|left, right| left < right)
+                && numbers.iter().all(|one| stage.after.contains(one))
+        };
+        let fits = |links: &StageLinks| {
+            links.roles.len() == stage.inputs.len()
+                && is_among_after(&links.by_item)
+                && is_among_after(&links.after_any)
+        };
+        if !links.is_none_or(fits) || own.iter().any(|group| group.spec.options.links.as_ref() != links) {
+            return refuse("after", "has links that do not fit their stage", 0);
+        }
+        let mut has_items = !matches!(stage.items, Some(Items::Outputs(_)));
+        for (position, input) in stage.inputs.iter().enumerate() {
+            let role = spec.role_of(position);
+            let is_by_item = |other| links.is_some_and(|links| links.by_item.contains(other));
+            let length = |source| match source {
+                &Source::Tasks(range) => Some(u64::from(range.count)),
+                Source::Stage(other) => {
+                    (role == InputRole::SameItem || !is_by_item(other)).then(|| count_of(*other))
+                }
+                &Source::Part { stage: other, offset, count } => {
+                    let is_inside = count > 0 && u64::from(offset) + u64::from(count) <= count_of(other);
+                    (role == InputRole::SameItem && is_inside && !grows(other)).then_some(count.into())
+                }
+            };
+            let length: Option<u64> = input.sources.iter().map(length).sum();
+            let follows_growth = matches!(input.sources[..], [Source::Stage(other)] if grows(other));
+            let is_valid = match role {
+                InputRole::All => length.is_some(),
+                InputRole::Items => length.is_some() && input.path.is_empty(),
+                InputRole::SameItem => length == Some(count_of(number)) && follows_growth == grows(number),
+            };
+            if !is_valid {
+                return refuse(
+                    "items_after",
+                    "names tasks with other items, or whose files the task needs as a whole",
+                    0,
+                );
+            }
+            has_items |= role != InputRole::All && grows(number);
+        }
+        if !has_items || (grows(number) && count_of(number) != 1) {
+            return refuse(
+                "items_from",
+                "needs the tasks whose output files are the items, and no `count`",
+                0,
+            );
+        }
+        if grows(number) && spec.options.reexecutions.is_some() {
+            return refuse(
+                "verify",
+                "needs a known number of tasks; use `grey task verify` on some of them",
+                0,
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Kahn's algorithm (Topological sorting of large networks, 1962). The stages that it cannot remove contain a cycle.

@@ -6,8 +6,7 @@ use super::rows::{Group, Job, KeyRecord};
 use super::submission::{GroupSubmission, IdempotencyKey, Submit};
 use crate::jobs::validate;
 use crate::model::{
-    Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, RangeSet, Rejection, TaskId, TaskRange,
-    TenantId, limits,
+    Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, TaskId, TaskRange, TenantId, limits,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
@@ -68,7 +67,7 @@ impl Transaction<'_> {
             return Err(too_many("idempotency keys", limits::TENANT_KEYS));
         }
         let inputs = body.inputs();
-        let (job, tasks) = self.number(total)?;
+        let (job, tasks) = self.number(total.saturating_add(body.flow.spare_ids()))?;
         self.rows.meta.wall_ms = body.wall_ms;
         self.return_to_service(body.tenant, body.groups.iter().any(|group| !group.spec.devices.is_empty()));
         if let Some(tenant) = self.rows.tenants.get_mut(&body.tenant) {
@@ -86,16 +85,16 @@ impl Transaction<'_> {
         let unshared = self.hold_inputs(body.tenant, Some(job), &inputs);
         self.charge_storage(job, body.tenant, unshared);
         self.reserve_verifications(job, body.tenant, tasks, &body.groups)?;
-        self.insert_flow(job, tasks.first, body.flow, &body.groups);
+        let mut groups = body.flow.numbered(tasks.first, body.groups);
+        self.insert_flow(job, body.flow, &groups);
         let least = self.least_isolation(body.tenant);
-        let mut groups = body.groups;
-        for group in &mut groups {
+        for (_, group) in &mut groups {
             match self.rows.base.capped_by_quota(body.tenant, &group.spec) {
                 Some(capped) => group.spec = capped,
                 None => group.spec.demand(least),
             }
         }
-        self.insert_groups(job, tasks.first, groups);
+        self.insert_groups(job, tasks, groups);
         let info = JobInfo {
             tenant: body.tenant,
             submitter: body.submitter,
@@ -137,20 +136,21 @@ impl Transaction<'_> {
         Ok((JobId(jobs), TaskRange { first, count: total }))
     }
 
-    fn insert_groups(&mut self, job: JobId, first: TaskId, groups: Vec<GroupSubmission>) {
-        let mut first = first;
-        for group in groups {
-            let tasks = TaskRange { first, count: group.count };
+    fn insert_groups(&mut self, job: JobId, all: TaskRange, groups: Vec<(TaskRange, GroupSubmission)>) {
+        let mut queued_at_ms = self.rows.meta.time_ms;
+        for (tasks, group) in groups {
+            // A chain of arrays finishes the items that it has begun, so few released tasks wait.
+            let follows = group.spec.follows_by_item();
+            queued_at_ms = queued_at_ms.saturating_sub(follows.into());
             let row = Group {
                 job,
                 tasks,
                 priority: group.spec.priority,
-                queued_at_ms: self.rows.meta.time_ms,
-                pending: RangeSet::of(tasks),
+                queued_at_ms: if follows { queued_at_ms } else { self.rows.meta.time_ms },
+                pending: self.pass_gate((job, all), tasks, &group),
             };
-            self.rows.groups.insert(first, row);
-            self.rows.specs.insert(first, group.spec.into());
-            first = tasks.end();
+            self.rows.groups.insert(tasks.first, row);
+            self.rows.specs.insert(tasks.first, group.spec.into());
         }
     }
 }

@@ -79,7 +79,8 @@ impl Transaction<'_> {
     /// The number of tasks of a job that were never assigned.
     fn waiting_in(&self, tasks: TaskRange) -> u64 {
         let groups = self.rows.base.groups.range(tasks.first..tasks.end());
-        groups.map(|(_, group)| group.pending.count()).sum()
+        let gated = |group| self.rows.base.gated(group).map(|range| u64::from(range.count)).sum::<u64>();
+        groups.map(|(_, group)| group.pending.count() + gated(group)).sum()
     }
 
     /// Changes the timeout of tasks that were assigned at least once, and notifies their workers. Returns their
@@ -111,7 +112,8 @@ impl Transaction<'_> {
     /// Changes the timeout of a task that was never assigned. Returns whether the task exists. A waiting task of an
     /// array has no row of its own, so only the timeout of the whole job can change.
     fn change_waiting(&mut self, task: TaskId, timeout_ms: u64) -> Result<bool, Stop> {
-        let found = self.rows.base.group_of(task).filter(|(_, group)| group.pending.contains(task));
+        let found =
+            self.rows.base.group_of(task).filter(|(_, group)| self.rows.base.is_unassigned(group, task));
         let Some((first, group)) = found else { return Ok(false) };
         if group.tasks.count > 1 {
             return Err(Rejection::NotStarted { task, job: group.job }.into());

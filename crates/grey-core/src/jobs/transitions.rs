@@ -171,7 +171,15 @@ impl Transaction<'_> {
             End::Cancelled => CANCELLED,
         };
         self.move_count(job, from, to, 1)?;
-        self.note_ended(job, task, 1, end == End::Completed)
+        self.note_ended(job, TaskRange::single(task), end == End::Completed)
+    }
+
+    /// Ends a task that was never assigned as a success.
+    pub(crate) fn complete_unassigned(&mut self, job: JobId, task: TaskId) -> Result<(), Stop> {
+        self.move_count(job, PENDING, COMPLETED, 1)?;
+        let tenant = self.job_mut(job)?.info.tenant;
+        self.dequeue(tenant, 1)?;
+        self.note_ended(job, TaskRange::single(task), true)
     }
 
     /// Removes the task of a cancelled attempt that has stopped.
@@ -232,6 +240,12 @@ impl Transaction<'_> {
             && self.rows.meta.feature_level >= INPUTS_LEVEL
         {
             first.options.output_bytes = Some(stored);
+        }
+        if let Some(cached) = self.rows.gates.get(&job).map(|gate| gate.cached) {
+            self.rows.gates.remove(&job);
+            if let Some((_, first)) = groups.first_mut().filter(|_| cached > 0) {
+                first.options.cached_tasks = Some(cached);
+            }
         }
         self.expire_storage(job, row.info.tenant, ended_at_ms);
         self.note_job_end(job, &row.counts, ended_at_ms);

@@ -34,8 +34,14 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
         return refuse("tasks", "are missing", 1);
     }
     at_most("tasks", body.groups.len(), limits::BATCH_TASKS)?;
-    let mut total = 0u32;
+    let (mut total, mut following) = (0u32, 0u32);
     for (number, submitted) in body.groups.iter().enumerate() {
+        // The items of an array count once, however many arrays follow it.
+        if submitted.spec.follows_by_item() {
+            group(submitted).map_err(|rejection| within(number, rejection))?;
+            following = following.saturating_add(submitted.count);
+            continue;
+        }
         total = group(submitted)
             .and_then(|()| match total.checked_add(submitted.count) {
                 Some(total) if total <= limits::ARRAY_TASKS => Ok(total),
@@ -59,7 +65,14 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
     webhook.map_or(Ok(()), JobWebhook::check)?;
     check_flow(&body.flow, &body.groups)?;
     check_after_jobs(&body.groups)?;
-    Ok(total)
+    match total.checked_add(following) {
+        Some(all) if u64::from(all) <= limits::TENANT_QUEUED_TASKS => Ok(all),
+        _ => refuse(
+            "tasks",
+            "are too many, together with those that follow others item by item",
+            limits::TENANT_QUEUED_TASKS,
+        ),
+    }
 }
 
 fn within(number: usize, rejection: Rejection) -> Rejection {
@@ -156,6 +169,12 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     }
     if spec.options.full_isolation.is_some() && spec.options.limits.is_none() {
         return refuse("full_isolation", "needs the option `limits`", 0);
+    }
+    let columns = spec.options.placeholders.iter().flat_map(|placeholders| &placeholders.columns);
+    at_most("columns", columns.clone().count(), limits::ITEM_COLUMNS)?;
+    columns.clone().try_for_each(|name| at_most("columns", name.len(), limits::NAME_BYTES))?;
+    if spec.options.cached_tasks.is_some() {
+        return refuse("cache", "has a result, which only the cluster notes", 0);
     }
     spec.check_secrets()?;
     surroundings(spec)?;

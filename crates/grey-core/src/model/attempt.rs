@@ -1,11 +1,12 @@
 //! Results of attempts.
 
+use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, ResultFile, ResultManifest};
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Epoch, TaskId, TaskRange};
-use super::task::DirectoryReference;
-use super::task::{BlobReference, SandboxLevel};
+use super::tagged::tail::{self, Tail};
+use super::task::{BlobReference, DirectoryReference, SandboxLevel};
 
 /// How an attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -255,6 +256,52 @@ pub struct Finished {
     pub result: AttemptResult,
     /// The usage of each task, in order.
     pub usage: Vec<Usage>,
+    /// The manifest of each attempt, in order; empty for statements before version 3. They are stored and sent as
+    /// [`WithManifests`], because the encoding of the fields above never changes.
+    #[serde(skip)]
+    pub manifests: Vec<ManifestDigests>,
+}
+
+/// The manifests of a list of runs. It is empty if no run has any.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ListedManifests(Vec<Vec<ManifestDigests>>);
+
+/// The encoding of a value with runs: their manifests follow it, if there are any.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WithManifests<T>(pub T, #[serde(with = "tail")] pub ListedManifests);
+
+impl ListedManifests {
+    pub fn of<'a>(runs: impl Iterator<Item = &'a Finished> + Clone) -> ListedManifests {
+        let has_any = runs.clone().any(|run| !run.manifests.is_empty());
+        ListedManifests(runs.filter(|_| has_any).map(|run| run.manifests.clone()).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Restores the manifests of each run. Returns `None` if they are not those of these runs.
+    pub fn put_into<'a>(self, runs: impl ExactSizeIterator<Item = &'a mut Finished>) -> Option<()> {
+        let is_whole =
+            self.is_empty() || (self.0.len() == runs.len() && self.0.iter().any(|run| !run.is_empty()));
+        for (run, manifests) in runs.zip(self.0) {
+            (manifests.is_empty() || manifests.len() == run.usage.len()).then_some(())?;
+            run.manifests = manifests;
+        }
+        is_whole.then_some(())
+    }
+}
+
+impl Tail for ListedManifests {
+    type Item = Vec<ManifestDigests>;
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn of_items(items: Vec<Vec<ManifestDigests>>) -> Option<ListedManifests> {
+        Some(ListedManifests(items))
+    }
 }
 
 /// One attempt, named by task and epoch.

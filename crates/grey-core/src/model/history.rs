@@ -6,9 +6,9 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{AttemptId, Finished};
+use super::attempt::{AttemptId, Finished, ListedManifests};
 use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
-use super::level::BILLING_LEVEL;
+use super::level::{BILLING_LEVEL, PIPELINE_LEVEL};
 use super::series::Series;
 use super::statement::StatementVersion;
 use super::tagged::tagged_fields;
@@ -26,6 +26,7 @@ pub struct JobInfo {
     pub labels: Vec<(String, String)>,
     /// Wall clock of the submission, milliseconds since 1970.
     pub created_at_ms: u64,
+    /// The ids of its tasks. An array whose items are output files reserves more ids than it uses.
     pub tasks: TaskRange,
     /// The idempotency key. It expires some time after the job's end.
     pub key: Option<String>,
@@ -125,6 +126,53 @@ tagged_fields! {
     pub struct ReportFields ends ReportRecord.added {
         /// The refused leaves whose tasks were cancelled, ascending. Their tenants pay for them.
         cancelled: Vec<u32> = 1, since BILLING_LEVEL;
+        /// The manifests of the runs. [`ReportRecord::with_manifests`] restores them after decoding.
+        manifests: ListedManifests = 2, since PIPELINE_LEVEL;
+        /// Makes the record one of cache hits: a copy of a report with only the attempts whose results they took.
+        reused: Reused = 3, since PIPELINE_LEVEL;
+    }
+}
+
+/// The parts of a report that the proofs of cache hits need. Their runs have 1 attempt each, with the task and the job of
+/// the hit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reused {
+    /// All leaves of the report.
+    pub leaves: Vec<Digest>,
+    /// The attempt behind each run.
+    pub origins: Vec<Origin>,
+}
+
+/// The attempt that has computed a cached result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub job: JobId,
+    pub attempt: AttemptId,
+    /// Its leaf in its report.
+    pub leaf: u32,
+    /// Wall clock of the latest charge for its stored content before this hit, milliseconds since 1970. Unset if this hit
+    /// is charged.
+    pub charged_at_ms: Option<u64>,
+}
+
+/// The keys of tasks in the result cache. Each server builds its index from these records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CacheKeys {
+    pub job: JobId,
+    pub keys: Vec<(TaskId, Digest)>,
+}
+
+impl ReportRecord {
+    /// Restores the manifests of a decoded record. `None` if they are not those of its runs.
+    pub fn with_manifests(mut self) -> Option<ReportRecord> {
+        let manifests = self.added.manifests.clone().unwrap_or_default();
+        manifests.put_into(self.runs.iter_mut().map(|run| &mut run.finished))?;
+        Some(self)
+    }
+
+    /// The attempt behind a leaf of a record of cache hits.
+    pub fn origin(&self, leaf: u32) -> Option<&Origin> {
+        self.added.reused.as_ref()?.origins.get(leaf as usize)
     }
 }
 
@@ -133,6 +181,11 @@ tagged_fields! {
 pub struct AttemptPointer {
     pub position: u64,
     pub leaf: u32,
+}
+
+impl AttemptPointer {
+    /// Records of cache hits are in no log. Their positions are this number plus their first task.
+    pub const FIRST_OF_HITS: u64 = 1 << 63;
 }
 
 /// A job that has ended.
@@ -184,6 +237,10 @@ pub enum HistoryRecord {
     Audit(Box<AuditLeaf>),
     Lost(TaskId, LostAttempt),
     Series(AttemptId, SeriesRecord),
+    /// Cache hits, with the first of their tasks.
+    Hits(TaskId, Box<ReportRecord>),
+    /// The keys that the entry with this index has.
+    CacheKeys(u64, CacheKeys),
 }
 
 /// The use of resources by an attempt that has ended.
@@ -219,6 +276,11 @@ impl RunContext {
 }
 
 impl JobRecord {
+    /// The number of its tasks that were cache hits.
+    pub fn cached_tasks(&self) -> u64 {
+        self.groups.first().and_then(|(_, spec)| spec.options.cached_tasks).unwrap_or(0)
+    }
+
     /// The size of the job's logs, and that of its output files.
     pub fn output_bytes(&self) -> (u64, u64) {
         self.groups.first().and_then(|(_, spec)| spec.options.output_bytes).unwrap_or_default()

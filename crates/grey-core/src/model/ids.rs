@@ -86,6 +86,17 @@ pub struct TaskRange {
 }
 
 impl TaskRange {
+    /// The tasks from `first` up to and without `end`, if there are any.
+    pub fn between(first: TaskId, end: TaskId) -> Option<TaskRange> {
+        let count = u32::try_from(end.0.checked_sub(first.0)?).ok()?;
+        (count > 0).then_some(TaskRange { first, count })
+    }
+
+    /// The tasks that both ranges have, if there are any.
+    pub fn overlap(self, other: TaskRange) -> Option<TaskRange> {
+        TaskRange::between(self.first.max(other.first), self.end().min(other.end()))
+    }
+
     pub fn single(task: TaskId) -> TaskRange {
         TaskRange { first: task, count: 1 }
     }

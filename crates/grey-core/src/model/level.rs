@@ -26,7 +26,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 /// its last draft.
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
-        35 => Some(3),
+        35 => Some(4),
         _ => None,
     }
 }
@@ -129,3 +129,7 @@ pub const BILLING_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces webhooks without a signature, for tenants that do not have the default secret.
 pub const UNSIGNED_WEBHOOK_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces placeholders, stages that follow others item by item, items from output files, the result cache, and
+/// statements of version 3.
+pub const PIPELINE_LEVEL: u16 = OPEN_LEVEL;

@@ -52,7 +52,13 @@ pub const STAGES: usize = 1_024;
 pub const STAGE_LINKS: usize = 8_192;
 
 /// Output files of other tasks that a task gets one by one. More become directories.
-pub const GATHERED_FILES: usize = 8_192;
+pub const GATHERED_FILES: usize = grey_proof::provenance::MAX_LISTED_INPUTS;
+
+/// Columns of the items of an array.
+pub const ITEM_COLUMNS: usize = 512;
+
+/// Tasks whose lookups in the result cache one entry has.
+pub const RESOLVED_TASKS: usize = 4_096;
 
 /// Output patterns of a task.
 pub const OUTPUT_PATTERNS: usize = 64;

@@ -1,5 +1,7 @@
 //! A set of tasks as sorted, disjoint, non-adjacent ranges: a million waiting tasks of an array are one range.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::ids::{TaskId, TaskRange};
@@ -30,14 +32,18 @@ impl Ranges {
         }
     }
 
-    /// Replaces the range at `position`.
-    fn replace(&mut self, position: usize, by: &[TaskRange]) {
+    /// Replaces the ranges at these positions.
+    fn replace(&mut self, positions: Range<usize>, by: &[TaskRange]) {
         match (&mut *self, by) {
+            (Ranges::One(range), _) if positions.is_empty() => {
+                *self = Ranges::Any(range.to_vec());
+                self.replace(positions, by);
+            }
             (Ranges::One(_), []) => *self = Ranges::default(),
             (Ranges::One(range), [only]) => *range = [*only],
             (Ranges::One(_), several) => *self = Ranges::Any(several.to_vec()),
             (Ranges::Any(ranges), _) => {
-                ranges.splice(position..position + 1, by.iter().copied());
+                ranges.splice(positions, by.iter().copied());
                 if let [only] = **ranges {
                     *self = Ranges::One([only]);
                 }
@@ -116,12 +122,44 @@ impl RangeSet {
         let left = TaskRange { first: whole.first, count: before as u32 };
         let right = TaskRange { first: part.end(), count: after as u32 };
         match (before, after) {
-            (0, 0) => self.ranges.replace(position, &[]),
-            (0, _) => self.ranges.replace(position, &[right]),
-            (_, 0) => self.ranges.replace(position, &[left]),
-            (_, _) => self.ranges.replace(position, &[left, right]),
+            (0, 0) => self.ranges.replace(position..position + 1, &[]),
+            (0, _) => self.ranges.replace(position..position + 1, &[right]),
+            (_, 0) => self.ranges.replace(position..position + 1, &[left]),
+            (_, _) => self.ranges.replace(position..position + 1, &[left, right]),
         }
         true
+    }
+
+    /// Adds tasks. The set may have some of them already.
+    pub fn insert(&mut self, tasks: TaskRange) {
+        let begin = self.ranges().partition_point(|range| range.end() < tasks.first);
+        let end = self.ranges().partition_point(|range| range.first <= tasks.end());
+        let touched = self.ranges().get(begin..end).unwrap_or_default();
+        let first = touched.first().map_or(tasks.first, |range| range.first.min(tasks.first));
+        let last = touched.last().map_or(tasks.end(), |range| range.end().max(tasks.end()));
+        if let Some(joined) = TaskRange::between(first, last) {
+            self.ranges.replace(begin..end, &[joined]);
+        }
+    }
+
+    /// The parts of `tasks` that the set has, ascending.
+    pub fn within(&self, tasks: TaskRange) -> impl Iterator<Item = TaskRange> {
+        let later =
+            self.ranges().iter().skip(self.ranges().partition_point(|range| range.end() <= tasks.first));
+        later.map_while(move |range| range.overlap(tasks))
+    }
+
+    /// Removes the parts of `tasks` that the set has, and returns them.
+    pub fn take(&mut self, tasks: TaskRange) -> Vec<TaskRange> {
+        let taken: Vec<TaskRange> = self.within(tasks).collect();
+        let begin = self.ranges().partition_point(|range| range.end() <= tasks.first);
+        let touched = self.ranges().get(begin..begin + taken.len()).unwrap_or_default();
+        if let Some((first, last)) = touched.first().zip(touched.last()) {
+            let rest =
+                [TaskRange::between(first.first, tasks.first), TaskRange::between(tasks.end(), last.end())];
+            self.ranges.replace(begin..begin + taken.len(), &rest.into_iter().flatten().collect::<Vec<_>>());
+        }
+        taken
     }
 
     /// Empties the set.
@@ -132,9 +170,11 @@ impl RangeSet {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use proptest::prelude::*;
     use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn one_range_needs_no_memory_beside_its_row() {

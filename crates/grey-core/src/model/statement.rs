@@ -1,6 +1,7 @@
 //! The statements behind a report. The worker that signs, the leader that checks and the server that proves share
 //! these functions, so their results cannot differ.
 
+use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     AttemptLeaves, AttemptStatement, Certificate, Digest, DigestBuilder, ExecutionContext,
     ExecutionStatement, ExecutionStatementV2, LeafSalts, ProofError, ReportHeader, StatementEncoder,
@@ -17,7 +18,8 @@ use super::task::Tier;
 pub enum StatementVersion {
     #[default]
     V1,
-    /// Since [`crate::STATEMENT_V2_LEVEL`].
+    /// Since [`crate::STATEMENT_V2_LEVEL`]. The statement of an attempt with a manifest has version 3, whose leaves are
+    /// of the same form.
     V2,
 }
 
@@ -216,7 +218,18 @@ impl Signer {
             let digest = contexts.digest(context, finished)?;
             for offset in 0..finished.tasks.count {
                 match attempt(context, finished, offset, result_hash) {
-                    Some(attempt) => leaves.push(&attempt, &context.exec_key_of(offset), &digest)?,
+                    Some(attempt) => match finished.manifests.get(offset as usize) {
+                        Some(manifest) => {
+                            let of_leaf = |index| ManifestSalts::of(salt, index).seal(manifest).leaf_salt();
+                            leaves.push_with_salt(
+                                &attempt,
+                                &context.exec_key_of(offset),
+                                &digest,
+                                of_leaf,
+                            )?;
+                        }
+                        None => leaves.push(&attempt, &context.exec_key_of(offset), &digest)?,
+                    },
                     None => leaves.push_unknown(),
                 }
             }
@@ -347,21 +360,14 @@ pub fn certified_tier(envelope: Option<&[u8]>) -> &'static str {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use grey_proof::{leaf_salt, statement_leaf};
     use proptest::prelude::*;
 
-    use grey_proof::{leaf_salt, statement_leaf};
-
     use super::*;
-    use crate::model::AttemptResult;
-    use crate::model::Content;
-    use crate::model::Epoch;
-    use crate::model::ExecutorKind;
-    use crate::model::JobId;
-    use crate::model::Outcome;
-    use crate::model::SandboxLevel;
-    use crate::model::TaskRange;
-    use crate::model::Usage;
-    use crate::model::UsageSource;
+    use crate::model::{
+        AttemptResult, Content, Epoch, ExecutorKind, JobId, Outcome, SandboxLevel, TaskRange, Usage,
+        UsageSource,
+    };
 
     /// The ranges are small, so that neighbours are often equal.
     fn run() -> impl Strategy<Value = ReportedRun> {
@@ -391,6 +397,7 @@ mod tests {
                 epoch: Epoch(epoch),
                 result,
                 usage: (0..u64::from(count)).map(usage).collect(),
+                manifests: Vec::new(),
             };
             ReportedRun { context: known.then_some(context), finished }
         })

@@ -406,6 +406,7 @@ fn finished(run: &[Attempt]) -> Option<Finished> {
             message: String::new(),
         },
         usage: run.iter().map(usage).collect(),
+        manifests: Vec::new(),
     })
 }
 

@@ -15,6 +15,7 @@ impl State {
         self.check_workers(&sums)?;
         self.check_disconnections()?;
         self.check_flows()?;
+        self.check_gates()?;
         self.check_cluster_rows()?;
         self.check_services()?;
         self.check_pool_services()?;

@@ -26,7 +26,9 @@ use crate::billing::{MeteredDay, PriceLists, TenantDay};
 use crate::cluster::{Drafts, Meta};
 use crate::content::{DeletedContent, InputIndex, InputKey, InputRow, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
-use crate::jobs::{Dependents, EndedJob, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress};
+use crate::jobs::{
+    Dependents, EndedJob, Gate, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress,
+};
 use crate::model::{Flow, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole};
 use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
 use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
@@ -94,6 +96,7 @@ declare::declare_state! {
         parked: KeyedTable<TaskId, JobId, ParkedJobs> = 61;
         prices: PriceLists = 62;
         metered_days: Table<TenantDay, MeteredDay> = 63;
+        gates: Table<JobId, Gate> = 64;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -1,11 +1,15 @@
 //! Applies committed entries. Any input bytes lead to an answer and to a state that holds its invariants.
 
+use std::collections::BTreeMap;
+
 use grey_proof::utc;
 
 use super::{Overlay, State};
 use crate::command::{Command, Entry, EntryError};
 use crate::fair_share::{Charges, PlacedPools, Released};
-use crate::model::{Answer, Applied, Effect, LOSS_TIME_LEVEL, OLDEST_FEATURE_LEVEL, Rejection};
+use crate::model::{
+    Answer, Applied, Effect, JobId, LOSS_TIME_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, TaskRange,
+};
 use crate::quotas::HeldAmounts;
 
 /// The reason why applying a command stopped.
@@ -30,6 +34,8 @@ pub(crate) struct Transaction<'a> {
     pub(crate) assigned: HeldAmounts,
     pub(crate) charges: Charges,
     pub(crate) released: Released,
+    /// Tasks that have ended in this entry while others of their job wait at its gate, and whether they succeeded.
+    pub(crate) ended_items: BTreeMap<JobId, Vec<(TaskRange, bool)>>,
     pub(crate) placed_pools: PlacedPools<'a>,
     /// The number of times that this entry has halved all service.
     pub(crate) halvings: u32,
@@ -97,6 +103,7 @@ impl<'a> Transaction<'a> {
             assigned,
             charges,
             released: Default::default(),
+            ended_items: BTreeMap::new(),
             placed_pools: Default::default(),
             halvings: 0,
             entry_time_ms: 0,

@@ -116,7 +116,7 @@ impl Transaction<'_> {
             let info = &row.info;
             let is_waiting = || {
                 let group = self.rows.base.group_of(task).and_then(|(first, _)| self.rows.groups.get(&first));
-                group.is_none_or(|group| group.pending.contains(task))
+                group.is_none_or(|group| self.rows.base.is_unassigned(group, task))
             };
             let has_ended = !self.rows.live.contains(&task) && !is_waiting();
             let is_of_job = info.tenant == body.tenant && info.tasks == body.tasks;

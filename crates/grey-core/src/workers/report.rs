@@ -9,10 +9,10 @@ use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
 use crate::model::{
     Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, DIRECTORY_LEVEL, Effect, Event,
-    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, OLDEST_FEATURE_LEVEL,
-    Outcome, Rejection, ReportFields, ReportRecord, ReportedRun, RunContext, STATEMENT_V2_LEVEL,
-    SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId, TaskRange, WorkerId, limits,
-    report_digest,
+    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, ListedManifests,
+    OLDEST_FEATURE_LEVEL, Outcome, PIPELINE_LEVEL, Rejection, ReportFields, ReportRecord, ReportedRun,
+    RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId,
+    TaskRange, WithManifests, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -51,7 +51,8 @@ impl Report {
         });
         let directories =
             self.finished.iter().filter_map(|run| run.result.directory().map(|_| DIRECTORY_LEVEL));
-        isolation.chain(directories).fold(statements, u16::max)
+        let manifests = self.finished.iter().filter(|run| !run.manifests.is_empty()).map(|_| PIPELINE_LEVEL);
+        isolation.chain(directories).chain(manifests).fold(statements, u16::max)
     }
 
     /// The version of its statements. A report without results has none, and counts as version 1.
@@ -61,9 +62,15 @@ impl Report {
 
     /// Restores the version of a decoded report with statements of version 2. `None` if it has no results, because
     /// such reports are encoded as version 1.
-    pub fn of_version_2(mut self) -> Option<Report> {
-        self.signed.as_mut()?.version = StatementVersion::V2;
-        Some(self)
+    pub fn of_version_2(WithManifests(mut report, manifests): WithManifests<Report>) -> Option<Report> {
+        report.signed.as_mut()?.version = StatementVersion::V2;
+        manifests.put_into(report.finished.iter_mut())?;
+        Some(report)
+    }
+
+    /// The encoding of a report with statements of version 2.
+    pub fn as_version_2(&self) -> WithManifests<&Report> {
+        WithManifests(self, ListedManifests::of(self.finished.iter()))
     }
 }
 
@@ -356,6 +363,7 @@ impl Transaction<'_> {
         let (node, certificate, incarnation) = (row.node, row.certificate, row.incarnation);
         let cluster = self.rows.meta.cluster.ok_or(Stop::Bug("a report before the founding"))?;
         let position = self.rows.meta.log.size();
+        let manifests = ListedManifests::of(tally.runs.iter().map(|run| &run.finished));
         let record = ReportRecord {
             position,
             node,
@@ -369,6 +377,8 @@ impl Transaction<'_> {
             runs: core::mem::take(&mut tally.runs),
             added: ReportFields {
                 cancelled: Some(core::mem::take(&mut tally.cancelled)).filter(|leaves| !leaves.is_empty()),
+                manifests: Some(manifests).filter(|manifests| !manifests.is_empty()),
+                reused: None,
             },
         };
         let entry = LogEntry {

@@ -21,6 +21,7 @@ mod logins;
 mod mounts;
 mod network;
 mod options;
+mod pipelines;
 mod planner;
 mod presence;
 mod properties;

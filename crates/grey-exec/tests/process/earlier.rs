@@ -106,7 +106,14 @@ fn idle_shim_of_earlier_version_is_replaced() {
         tags
     };
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG, grey_core::SAMPLES_TAG]);
+    assert_eq!(
+        supported(),
+        [
+            TaskOptions::ARRAY_PART_TAG,
+            grey_core::SAMPLES_TAG,
+            grey_core::architecture_tag(std::env::consts::ARCH)
+        ]
+    );
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -114,7 +121,14 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(supported(), [TaskOptions::ARRAY_PART_TAG, grey_core::SAMPLES_TAG]);
+    assert_eq!(
+        supported(),
+        [
+            TaskOptions::ARRAY_PART_TAG,
+            grey_core::SAMPLES_TAG,
+            grey_core::architecture_tag(std::env::consts::ARCH)
+        ]
+    );
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{GroupUsage, JobUsage, Problem, UsedAmount};
-use grey_core::{AttemptId, JobId, Outcome, Resources, TaskRange, TaskSpec};
+use grey_core::{AttemptId, AttemptPointer, JobId, Outcome, Resources, TaskRange, TaskSpec};
 
 use super::damaged;
 use crate::history::records::Records;
@@ -98,7 +98,9 @@ pub(crate) fn job_usage(
     let (mut rows, places) = Some(rows(groups, true))
         .filter(|(rows, _)| rows.len() <= MAX_GROUPS)
         .unwrap_or_else(|| rows(groups, false));
-    let positions = records.report_positions(tasks).map_err(damaged)?;
+    let mut positions = records.report_positions(tasks).map_err(damaged)?;
+    // Cache hits have used nothing.
+    positions.retain(|position| *position < AttemptPointer::FIRST_OF_HITS);
     let is_partial = positions.len() > MAX_REPORTS || rows.len() > MAX_GROUPS;
     rows.truncate(MAX_GROUPS);
     let mut series_left = MAX_SERIES;

@@ -9,6 +9,7 @@ use grey_blob::{BlobError, Pieces};
 use grey_core::DirectoryReference;
 use grey_directory::{Blob, DirectoryError, Index, Kind, MAX_INDEX_BYTES, MAX_PACK_BYTES, Order, entries_of};
 use grey_proof::Digest;
+use grey_proof::provenance::ListedEntry;
 use tar::{Builder, EntryType, Header};
 use tokio::runtime::Handle;
 
@@ -40,7 +41,11 @@ impl From<ReadError> for GatherError {
 }
 
 /// A whole blob. A copy of another server replaces a missing or damaged one.
-async fn read(blobs: &Blobs, digest: &Digest, limit_bytes: u64) -> Result<bytes::Bytes, ReadError> {
+pub(crate) async fn read(
+    blobs: &Blobs,
+    digest: &Digest,
+    limit_bytes: u64,
+) -> Result<bytes::Bytes, ReadError> {
     if let Ok(bytes) = blobs.local.get(digest, limit_bytes).await {
         return Ok(bytes);
     }
@@ -53,6 +58,22 @@ async fn read(blobs: &Blobs, digest: &Digest, limit_bytes: u64) -> Result<bytes:
 
 pub(crate) async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Index, ReadError> {
     Ok(Index::decode(&read(blobs, &directory.index.digest, MAX_INDEX_BYTES).await?)?)
+}
+
+/// The entries of a directory.
+pub(crate) async fn listing(
+    blobs: &Blobs,
+    directory: &DirectoryReference,
+) -> Result<Vec<ListedEntry>, ReadError> {
+    let (mut entries, mut order) = (Vec::new(), Order::default());
+    for pack in index(blobs, directory).await?.packs {
+        for entry in entries_of(&read(blobs, &pack.digest, MAX_PACK_BYTES).await?) {
+            let entry = entry?;
+            order.add(&entry)?;
+            entries.push(entry.listed());
+        }
+    }
+    Ok(entries)
 }
 
 /// Writes a directory as a tar archive. Blocks the thread. The archive has an end also after an error.

@@ -5,49 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::ops::Range;
 use std::path::Path;
 
-use grey_api::InputRequest;
 use grey_blob::BlobStore;
-use grey_core::{BlobReference, GroupSubmission, InputFile, limits, validate};
-use serde::Deserialize;
-
-/// One line of a list.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Line {
-    Text(String),
-    File(InputRequest),
-}
-
-/// The item of one task.
-pub(crate) struct Item {
-    /// The value of `GREY_ITEM`: the text, or the file's path.
-    pub(crate) text: String,
-    /// The file, where the item is one.
-    pub(crate) file: Option<InputFile>,
-}
-
-/// The item of one line. The error reads as the end of a sentence about the line.
-pub(crate) fn parse(line: &[u8]) -> Result<Item, String> {
-    let line: Line = serde_json::from_slice(line)
-        .map_err(|_| "is neither a JSON string nor a file with path, digest and size_bytes".to_owned())?;
-    let item = match line {
-        Line::Text(text) => Item { text, file: None },
-        Line::File(request) => {
-            validate::input_path(&request.path).map_err(|error| error.to_string())?;
-            let digest = request.digest.parse().map_err(|_| "has an invalid digest".to_owned())?;
-            let blob = BlobReference { digest, size_bytes: request.size_bytes };
-            let file = InputFile { path: request.path.clone(), blob, executable: request.executable };
-            Item { text: request.path, file: Some(file) }
-        }
-    };
-    match &item {
-        item if item.text.contains('\0') => Err("contains a NUL byte".to_owned()),
-        item if item.text.len() > limits::COMMAND_BYTES => {
-            Err(format!("is longer than {} bytes", limits::COMMAND_BYTES))
-        }
-        _ => Ok(item),
-    }
-}
+use grey_core::{BlobReference, GroupSubmission};
+use grey_request::parse_item;
 
 /// Reads a list line by line, until `each` returns an error. Returns the number of lines.
 pub(crate) fn walk<E>(
@@ -74,7 +34,7 @@ pub(crate) enum WalkError<E> {
 
 /// The file that a line of a list names.
 pub(crate) fn file_of(line: &[u8]) -> Option<BlobReference> {
-    Some(parse(line).ok()?.file?.blob)
+    Some(parse_item(line).ok()?.file?.blob)
 }
 
 /// Calls `each` with every file that a list names. Invalid lines are skipped.
@@ -141,7 +101,7 @@ pub(crate) async fn check(
         let mut files = Vec::new();
         let lines = walk(&file, |number, line| {
             let counted = number.saturating_add(1);
-            let item = parse(line).map_err(|what| (counted, what))?;
+            let item = parse_item(line).map_err(|what| (counted, what))?;
             files.extend(item.file.filter(|_| used.contains(number)).map(|file| (counted, file.blob)));
             Ok(())
         });

@@ -41,6 +41,7 @@ use crate::format::check_node_directory;
 use crate::http::{self, metrics_listener};
 use crate::leader::billing::keep_books;
 use crate::leader::disk_handover::{hand_over_when_full, watch_other_disks};
+use crate::leader::gates::open_gates;
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::transfer::hand_over;
@@ -365,6 +366,7 @@ async fn serve(
         gatherer: Gatherer {
             records: threads.records.clone(),
             kept: threads.kept.clone(),
+            gap: threads.gap.subscribe(),
             blobs: local.clone(),
         },
         admission,
@@ -493,6 +495,7 @@ async fn serve(
     spawn_task("verify", start_requested(Arc::downgrade(&node)));
     spawn_task("disk", hand_over_when_full(Arc::downgrade(&node)));
     spawn_task("disks", watch_other_disks(Arc::downgrade(&node)));
+    spawn_task("gates", open_gates(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
     spawn_task("billing", keep_books(Arc::downgrade(&node)));

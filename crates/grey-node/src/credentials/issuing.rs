@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use grey_api::IssuingKeyStatus;
 use grey_core::AuthorityRow;
-use grey_proof::Certificate;
-use grey_proof::{Digest, Envelope, SigningKey, VerifyingKey};
+use grey_proof::{Certificate, Digest, Envelope, SigningKey, VerifyingKey};
 use grey_trust::{Authority, CertifiedIssuer, needs_rekey, p256_request};
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
@@ -151,7 +150,7 @@ impl Issuing {
     }
 
     /// The digest of the current key, if the applied state names one.
-    fn named(&self) -> Option<Digest> {
+    pub(crate) fn named(&self) -> Option<Digest> {
         self.row().current.map(|current| current.issuer)
     }
 

@@ -110,7 +110,7 @@ mod tests {
         let (tasks, usage) = (TaskRange::single(TaskId(job)), vec![Default::default()]);
         ReportedRun {
             context: Some(context),
-            finished: Finished { tasks, epoch: grey_core::Epoch(1), result, usage },
+            finished: Finished { tasks, epoch: grey_core::Epoch(1), result, usage, manifests: Vec::new() },
         }
     }
 

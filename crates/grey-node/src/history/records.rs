@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptId, AttemptPointer, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo, JobRecord,
-    ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord, StatementVersion,
-    TaskId, TaskRange,
+    AttemptId, AttemptPointer, CacheKeys, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo,
+    JobRecord, ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord,
+    StatementVersion, TaskId, TaskRange,
 };
 use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
 use serde::de::DeserializeOwned;
@@ -29,6 +29,10 @@ const STOPPED_ATTEMPTS: RecordKind = RecordKind(7);
 const LOST_ATTEMPT: RecordKind = RecordKind(8);
 /// The series of an attempt, by task and epoch.
 const SERIES: RecordKind = RecordKind(9);
+/// Cache hits, by their first task. They are reports for all readers except those of usage.
+const HITS: RecordKind = RecordKind(10);
+/// The keys of the result cache, by the index of their entry.
+const CACHE_KEYS: RecordKind = RecordKind(11);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -48,6 +52,16 @@ struct AttemptsRecord {
     tasks: TaskRange,
     epoch: u32,
     pointer: AttemptPointer,
+}
+
+impl AttemptsRecord {
+    fn attempt_of(&self, task: TaskId) -> Option<FoundAttempt> {
+        let offset = u32::try_from(task.0.checked_sub(self.tasks.first.0)?)
+            .ok()
+            .filter(|offset| *offset < self.tasks.count)?;
+        let pointer = AttemptPointer { leaf: self.pointer.leaf.saturating_add(offset), ..self.pointer };
+        Some(FoundAttempt { epoch: self.epoch, pointer })
+    }
 }
 
 /// One attempt of a task and where its report lies.
@@ -76,7 +90,7 @@ pub(crate) fn encoded_report(report: &ReportRecord) -> Vec<u8> {
 }
 
 fn decode_report(key: RecordKey, bytes: &[u8]) -> Result<ReportRecord, StoreError> {
-    let mut report: ReportRecord = decode(bytes)?;
+    let mut report = decode::<ReportRecord>(bytes)?.with_manifests().ok_or_else(undecodable)?;
     let versions = [StatementVersion::V1, StatementVersion::V2];
     let version = versions.into_iter().find(|version| subkey_of(*version) == key.subkey);
     report.signed.version = version.ok_or_else(undecodable)?;
@@ -141,6 +155,15 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
         HistoryRecord::Flow(job, record) => {
             out.push((RecordKey { kind: FLOW, key: job.0, subkey: 0 }, encode(record)));
         }
+        HistoryRecord::Hits(first, report) => {
+            out.push((
+                RecordKey { kind: HITS, key: first.0, subkey: subkey_of(report.signed.version) },
+                encode(report),
+            ));
+        }
+        HistoryRecord::CacheKeys(index, keys) => {
+            out.push((RecordKey { kind: CACHE_KEYS, key: *index, subkey: 0 }, encode(keys)));
+        }
         HistoryRecord::Audit(leaf) => out.push(encode_leaf(leaf)),
         HistoryRecord::Lost(task, lost) => {
             out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
@@ -186,7 +209,7 @@ pub(crate) enum Record {
     Report(Box<ReportRecord>),
     Job(JobId, Box<JobRecord>),
     Flow(JobId, Box<FlowRecord>),
-    /// A lost attempt or a series of this job.
+    /// A lost attempt, a series or cache keys of this job.
     OfAttempt(JobId),
     /// Only refers to another record.
     Pointer,
@@ -195,7 +218,8 @@ pub(crate) enum Record {
 /// Decodes a record of history.
 pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError> {
     Ok(match key.kind {
-        REPORT => Record::Report(Box::new(decode_report(key, bytes)?)),
+        CACHE_KEYS => Record::OfAttempt(decode::<CacheKeys>(bytes)?.job),
+        REPORT | HITS => Record::Report(Box::new(decode_report(key, bytes)?)),
         JOB => Record::Job(JobId(key.key), Box::new(decode_job(bytes)?)),
         FLOW => Record::Flow(JobId(key.key), Box::new(decode(bytes)?)),
         LOST_ATTEMPT => Record::OfAttempt(decode::<LostAttempt>(bytes)?.job),
@@ -290,11 +314,28 @@ impl Records {
         if epoch.0 <= 1 {
             return Ok(true);
         }
+        Ok(!self.of_task(task, last)?.any(|attempt| attempt.epoch < epoch.0))
+    }
+
+    /// The latest reported attempt of a task, as of the time at which its block was read.
+    pub(crate) fn last_attempt(
+        &self,
+        task: TaskId,
+        last: &mut LastBlock,
+    ) -> Result<Option<FoundAttempt>, StoreError> {
+        Ok(self.of_task(task, last)?.max_by_key(|attempt| attempt.epoch))
+    }
+
+    fn of_task<'a>(
+        &self,
+        task: TaskId,
+        last: &'a mut LastBlock,
+    ) -> Result<impl Iterator<Item = FoundAttempt> + use<'a>, StoreError> {
         let block = task.0 >> BLOCK_BITS;
         if last.block != Some(block) {
             *last = LastBlock { block: Some(block), records: self.block(ATTEMPTS, block)? };
         }
-        Ok(!last.records.iter().any(|record| record.epoch < epoch.0 && record.tasks.contains(task)))
+        Ok(last.records.iter().filter_map(move |record| record.attempt_of(task)))
     }
 
     /// Attempts of a task whose results were refused, because it was cancelled or lost before; lowest epoch first.
@@ -367,15 +408,9 @@ impl Records {
     }
 
     fn attempts_in(&self, kind: RecordKind, task: TaskId) -> Result<Vec<FoundAttempt>, StoreError> {
-        let mut found = Vec::new();
-        for record in self.block(kind, task.0 >> BLOCK_BITS)? {
-            if record.tasks.contains(task) {
-                let offset = u32::try_from(task.0 - record.tasks.first.0).unwrap_or(u32::MAX);
-                let AttemptPointer { position, leaf } = record.pointer;
-                let pointer = AttemptPointer { position, leaf: leaf.saturating_add(offset) };
-                found.push(FoundAttempt { epoch: record.epoch, pointer });
-            }
-        }
+        let block = self.block(kind, task.0 >> BLOCK_BITS)?;
+        let mut found: Vec<FoundAttempt> =
+            block.iter().filter_map(|record| record.attempt_of(task)).collect();
         found.sort_by_key(|attempt| attempt.epoch);
         Ok(found)
     }
@@ -409,9 +444,27 @@ impl Records {
         Ok(found)
     }
 
-    /// A report by its position.
+    /// The keys of the result cache in the entries after an index, each with its entry's index; at most `limit` entries.
+    pub(crate) fn cache_keys_after(
+        &self,
+        index: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, CacheKeys)>, StoreError> {
+        let [from, to] =
+            [index.saturating_add(1), u64::MAX].map(|key| RecordKey { kind: CACHE_KEYS, key, subkey: 0 });
+        self.reader
+            .scan(from, to, limit, false)?
+            .iter()
+            .map(|(key, bytes)| Ok((key.key, decode(bytes)?)))
+            .collect()
+    }
+
+    /// A report, or a record of cache hits, by its position.
     pub(crate) fn report(&self, position: u64) -> Result<Option<ReportRecord>, StoreError> {
-        let found = self.reader.last(REPORT, position)?;
+        let found = match position.checked_sub(AttemptPointer::FIRST_OF_HITS) {
+            Some(task) => self.reader.last(HITS, task)?,
+            None => self.reader.last(REPORT, position)?,
+        };
         found.map(|(key, bytes)| self.decoded_report(key, &bytes)).transpose()
     }
 

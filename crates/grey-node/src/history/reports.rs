@@ -1,11 +1,13 @@
 //! Attempts in the reports of workers, read from history.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Outcome, ReportRecord, ReportedRun};
+use grey_core::{AttemptResult, Origin, Outcome, ReportRecord, ReportedRun, TaskId};
+use grey_proof::provenance::ManifestDigests;
 
-use super::records::{FoundAttempt, Records};
+use super::records::{FoundAttempt, LastBlock, Records};
 use crate::problems::unreadable;
 
 /// One attempt with its report.
@@ -14,14 +16,40 @@ pub(crate) struct Attempt {
     pub(crate) report: Arc<ReportRecord>,
 }
 
-/// The report that was read last. Neighbouring tasks of a list are mostly in the same report.
+/// The reports that a reader keeps. Those of several workers alternate within an array.
+const REPORTS_KEPT: usize = 16;
+
+/// The reports that were read last, by their positions. Neighbouring tasks of a list are mostly in the same ones.
 #[derive(Default)]
-pub(crate) struct LastReport(Option<Arc<ReportRecord>>);
+pub(crate) struct LastReport(VecDeque<(u64, Arc<ReportRecord>)>);
+
+/// Reads the last attempts of many tasks that have ended.
+pub(crate) struct Results {
+    pub(crate) records: Records,
+    block: LastBlock,
+    reports: LastReport,
+}
+
+impl Results {
+    pub(crate) fn new(records: Records) -> Results {
+        Results { records, block: LastBlock::default(), reports: LastReport::default() }
+    }
+
+    pub(crate) fn last(&mut self, task: TaskId) -> Result<Option<Attempt>, Problem> {
+        let found = self.records.last_attempt(task, &mut self.block).map_err(|error| unreadable(&error))?;
+        found.map(|found| self.reports.attempt(&self.records, found)).transpose()
+    }
+
+    /// The attempt with which a task has succeeded.
+    pub(crate) fn success(&mut self, task: TaskId) -> Result<Option<Attempt>, Problem> {
+        Ok(self.last(task)?.filter(|attempt| attempt.outcome().is_some_and(Outcome::is_success)))
+    }
+}
 
 impl LastReport {
     pub(crate) fn attempt(&mut self, records: &Records, found: FoundAttempt) -> Result<Attempt, Problem> {
         let position = found.pointer.position;
-        if let Some(report) = self.0.as_ref().filter(|report| report.position == position) {
+        if let Some((_, report)) = self.0.iter().find(|(known, _)| *known == position) {
             return Ok(Attempt { found, report: report.clone() });
         }
         let report = records.report(position).map_err(|error| unreadable(&error))?;
@@ -32,7 +60,8 @@ impl LastReport {
             Problem::new(code, format!("report {position} is no longer in history"))
         };
         let report = Arc::new(report.ok_or_else(missing)?);
-        self.0 = Some(report.clone());
+        self.0.truncate(REPORTS_KEPT - 1);
+        self.0.push_front((position, report.clone()));
         Ok(Attempt { found, report })
     }
 }
@@ -49,6 +78,26 @@ pub(crate) fn run_of(report: &ReportRecord, mut leaf: u32) -> Option<(&ReportedR
 }
 
 impl Attempt {
+    /// The attempt that has computed the result, if this is a cache hit.
+    pub(crate) fn origin(&self) -> Option<&Origin> {
+        self.report.origin(self.found.pointer.leaf)
+    }
+
+    /// The attempt's leaf in the report that its worker has signed.
+    pub(crate) fn signed_leaf(&self) -> u32 {
+        self.origin().map_or(self.found.pointer.leaf, |origin| origin.leaf)
+    }
+
+    pub(crate) fn result(&self) -> Option<&AttemptResult> {
+        self.run().map(|(run, _)| &run.finished.result)
+    }
+
+    /// The manifest that its statement covers, if that has version 3.
+    pub(crate) fn manifest(&self) -> Option<ManifestDigests> {
+        let (run, offset) = self.run()?;
+        run.finished.manifests.get(offset as usize).copied()
+    }
+
     /// The attempt's run and its offset within the run.
     pub(crate) fn run(&self) -> Option<(&ReportedRun, u32)> {
         run_of(&self.report, self.found.pointer.leaf)

@@ -3,6 +3,8 @@
 
 pub(crate) mod billing;
 pub(crate) mod disk_handover;
+mod expansion;
+pub(crate) mod gates;
 pub(crate) mod over_time;
 pub(crate) mod schedules;
 pub(crate) mod transfer;

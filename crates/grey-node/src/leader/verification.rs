@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::{
-    AbandonVerification, Command, GroupSubmission, StartVerification, Submit, TaskId, TenantId, limits,
+    AbandonVerification, Command, Flow, GroupSubmission, StartVerification, Submit, TaskId, TaskRange,
+    TenantId, limits,
 };
 
 use crate::accounting::VERIFIES_LABEL;
@@ -134,8 +135,13 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
 /// A job with a single task that computes the same as another one.
 async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) -> Result<Submit, Problem> {
     let flow = views::flow(node, facts.job).await?;
-    let spec = rerun_spec::alone(node, facts, flow.as_ref()).await?;
-    let task = facts.task;
+    let mut spec = rerun_spec::alone(node, facts, flow.as_ref()).await?;
+    spec.options.cache = None;
+    let (task, mut groups) = (facts.task, vec![GroupSubmission { spec, count: 1 }]);
+    let again = |flow: Flow| {
+        flow::again(&flow, &[TaskRange::single(task)], (&[task], &mut groups), flow::Form::Alone)
+    };
+    let flow = flow.map(again).unwrap_or_default();
     // Bills by label include the re-executions.
     let mut labels: BTreeMap<String, String> =
         facts.info.labels.iter().take(limits::LABELS - 1).cloned().collect();
@@ -146,10 +152,8 @@ async fn submission(node: &Node, facts: &views::TaskFacts, submitter: String) ->
         name: reexecution_name(task),
         labels: labels.into_iter().collect(),
         key: None,
-        groups: vec![GroupSubmission { spec, count: 1 }],
-        flow: flow
-            .map(|flow| flow::again(&flow, &[grey_core::TaskRange::single(task)], &[task], flow::Form::Alone))
-            .unwrap_or_default(),
+        groups,
+        flow,
         wall_ms: wall_ms(),
         within_quota: false,
     })

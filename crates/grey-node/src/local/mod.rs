@@ -35,6 +35,7 @@ use crate::format::{check_format, check_local_directory};
 use crate::http;
 use crate::http::metrics_listener::{self, MetricsListener};
 use crate::leader::billing::keep_books;
+use crate::leader::gates::open_gates;
 use crate::leader::over_time::record_over_time;
 use crate::leader::schedules::run_schedules;
 use crate::leader::webhooks::deliver_webhooks;
@@ -269,6 +270,7 @@ async fn serve(
         successors: None,
     };
     let node = Node::new(threads, parts);
+    spawn_task("gates", open_gates(Arc::downgrade(&node)));
     spawn_task("schedules", run_schedules(Arc::downgrade(&node)));
     spawn_task("webhooks", deliver_webhooks(Arc::downgrade(&node)));
     spawn_task("billing", keep_books(Arc::downgrade(&node)));
@@ -420,6 +422,7 @@ async fn start_worker(
             gatherer: Some(Gatherer {
                 records: threads.records.clone(),
                 kept: threads.kept.clone(),
+                gap: threads.gap.subscribe(),
                 blobs: blobs.clone(),
             }),
             vault: Some((vault, node)),

@@ -416,7 +416,7 @@ impl Servers {
     /// The output files that a stage's tasks get as inputs, as a server finds them.
     pub(crate) async fn gather(
         &self,
-        stage: &Stage,
+        (stage, skips_failures): (&Stage, bool),
         index: u64,
         taken: &[String],
     ) -> Result<Gathered, GatherError> {
@@ -430,7 +430,8 @@ impl Servers {
                     continue;
                 }
             };
-            let request = GatherRequest { stage: encode_stage(stage), index, taken: taken.to_vec() };
+            let request =
+                GatherRequest { stage: encode_stage(stage), index, taken: taken.to_vec(), skips_failures };
             let answer = match tokio::time::timeout(ANSWER_TIMEOUT, client.gather(request)).await {
                 Ok(Ok(answer)) => answer.into_inner(),
                 Ok(Err(status)) => {

@@ -691,9 +691,14 @@ impl NodePlane for Served {
 
     async fn gather(&self, request: Request<GatherRequest>) -> Answer<GatherReply> {
         self.0.worker(&request)?;
-        let GatherRequest { stage, index, taken } = request.into_inner();
+        let GatherRequest { stage, index, taken, skips_failures } = request.into_inner();
         let stage = decode_stage(&stage).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        match self.0.gatherer.gather(&Arc::new(stage), index, taken.into_iter().collect()).await {
+        match self
+            .0
+            .gatherer
+            .gather((&Arc::new(stage), skips_failures), index, taken.into_iter().collect())
+            .await
+        {
             Ok(gathered) => {
                 let directories = gathered.directories.into_iter().map(|directory| GatheredFile {
                     directory: grey_wire::encode_directory(&directory.content),

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::{ReportRecord, Signer, StatementVersion, certified_tier, leaves, report_header, statement};
+use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, BundledLog, Certificate, Digest, Envelope, LeafSalts, LogEntry,
-    MerkleTree, Proof, ProofBundle, ReportHeader, ResultManifest, leaf_hash, leaf_salt, log_inclusion_path,
-    report_digest, verify_inclusion,
+    MerkleTree, Proof, ProofBundle, ReportHeader, ResultManifest, SigningKey, leaf_hash, leaf_salt,
+    log_inclusion_path, report_digest, verify_inclusion,
 };
 use grey_store::TreeFile;
 use tokio::sync::watch;
@@ -32,6 +33,15 @@ pub(crate) struct Prover {
 }
 
 impl Prover {
+    /// The key that signs provenance for other tools.
+    pub(crate) fn export_key(&self) -> Result<SigningKey, Problem> {
+        let Some(issuing) = &self.issuing else {
+            return Ok(SigningKey::from_seed(self.signing.server_key.derive_seed("export")));
+        };
+        let key = issuing.with(issuing.named(), grey_trust::Authority::export_key);
+        key.map_err(|reason| Problem::new(ErrorCode::Unavailable, reason).retry_after_ms(1_000))
+    }
+
     /// A signed checkpoint that covers a position of the log.
     pub(crate) async fn checkpoint(&self, position: u64) -> Result<Arc<Checkpoint>, Problem> {
         match &self.cosigners {
@@ -46,7 +56,11 @@ fn broken(what: &str) -> Problem {
 }
 
 /// The signer of a report, and the certificate that the report names.
-async fn certified(prover: &Prover, by: Digest, id: Digest) -> Result<(Signer, Envelope), Problem> {
+pub(crate) async fn certified(
+    prover: &Prover,
+    by: Digest,
+    id: Digest,
+) -> Result<(Signer, Envelope), Problem> {
     if let Some((signer, certificate)) = &prover.signing.worker {
         return if (by, id) == (signer.node, signer.certificate) {
             Ok((*signer, certificate.clone()))
@@ -95,6 +109,15 @@ pub(crate) fn needed(mut issuers: Vec<Envelope>, certificates: &[&Envelope]) -> 
     issuers
 }
 
+/// The leaves of the report that a worker has signed.
+pub(crate) fn leaves_of(signer: &Signer, report: &ReportRecord) -> Result<Vec<Digest>, Problem> {
+    match &report.added.reused {
+        Some(reused) => Ok(reused.leaves.clone()),
+        None => leaves(signer, report.signed.version, &report.signed.salt, &report.runs)
+            .map_err(|error| broken(&error.to_string())),
+    }
+}
+
 /// The part of a proof that all attempts of a report share, under a recent checkpoint of the log.
 pub(crate) struct ReportProof {
     report: Arc<ReportRecord>,
@@ -110,8 +133,7 @@ pub(crate) struct ReportProof {
 impl ReportProof {
     pub(crate) async fn of(prover: &Prover, report: Arc<ReportRecord>) -> Result<ReportProof, Problem> {
         let (signer, certificate) = certified(prover, report.node, report.certificate).await?;
-        let leaves = leaves(&signer, report.signed.version, &report.signed.salt, &report.runs)
-            .map_err(|error| broken(&error.to_string()))?;
+        let leaves = leaves_of(&signer, &report)?;
         let leaf_count = u32::try_from(leaves.len()).map_err(|_| broken("the report has too many leaves"))?;
         let header = report_header(prover.signing.cluster, &report, leaf_count);
         let digest =
@@ -148,6 +170,14 @@ impl ReportProof {
     pub(crate) fn attempt(&self, leaf: u32) -> Result<Proof, Problem> {
         let (run, offset) =
             run_of(&self.report, leaf).ok_or_else(|| broken("the report does not contain the attempt"))?;
+        let origin = self.report.origin(leaf);
+        let as_signed = origin.map(|origin| {
+            let mut run = run.clone();
+            (run.finished.tasks.first, run.finished.epoch) = (origin.attempt.task, origin.attempt.epoch);
+            run.context.iter_mut().for_each(|context| context.job = origin.job);
+            run
+        });
+        let (run, leaf) = (as_signed.as_ref().unwrap_or(run), origin.map_or(leaf, |origin| origin.leaf));
         let context =
             run.context.as_ref().ok_or_else(|| broken("the report does not know the attempt's task"))?;
         let unwritten = || broken("the statement cannot be written");
@@ -162,8 +192,12 @@ impl ReportProof {
             }
             StatementVersion::V2 => {
                 let statement = self.signer.statement_v2((salt, leaf), context, &run.finished, offset);
-                let (statement, salts) = (statement.ok_or_else(unwritten)?, LeafSalts::of(salt, leaf));
-                self.bundle(BUNDLE_TYPE_V2, statement, result, (leaf, salts.statement)).map(Proof::V2)
+                let salt = match run.finished.manifests.get(offset as usize) {
+                    Some(manifest) => ManifestSalts::of(salt, leaf).seal(manifest).leaf_salt(),
+                    None => LeafSalts::of(salt, leaf).statement,
+                };
+                self.bundle(BUNDLE_TYPE_V2, statement.ok_or_else(unwritten)?, result, (leaf, salt))
+                    .map(Proof::V2)
             }
         }
     }
@@ -192,10 +226,11 @@ impl ReportProof {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::NodeRole;
     use grey_proof::SigningKey;
     use grey_trust::Authority;
+
+    use super::*;
 
     #[test]
     fn proof_includes_issuers_of_its_own_certificates_only() {

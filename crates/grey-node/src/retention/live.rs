@@ -82,7 +82,7 @@ impl Needed {
     }
 
     fn add_items(&mut self, items: Option<Items>) {
-        if let Some(Items::Listed(list)) = items {
+        if let Some(list) = items.and_then(Items::list) {
             self.blobs.insert(list.digest);
             self.lists.insert(list.digest);
         }

@@ -15,7 +15,7 @@ use crate::history::applied_retention::RetentionView;
 use crate::history::records::{Record, decoded};
 
 /// Version of the encoding. A note of another version is computed again.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 
 /// The role of a blob in the job that refers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ pub(crate) enum Role {
     List,
     /// The index of an output directory, which refers to further results.
     ResultList,
+    /// A list of items without its files. It is part of the job's provenance, so it stays as long as its record.
+    Items,
 }
 
 impl Role {
@@ -52,6 +54,7 @@ impl Named {
             Role::Log => cutoffs.horizons.logs_ms,
             Role::Result | Role::ResultList => cutoffs.horizons.results_ms,
             Role::Input | Role::List => cutoffs.inputs_ms,
+            Role::Items => cutoffs.horizons.history_ms,
         };
         self.ended_at_ms.is_none_or(|ended_at_ms| ended_at_ms > cutoff_ms)
     }
@@ -162,8 +165,8 @@ impl Gathered {
     fn flow(&mut self, job: u64, record: &FlowRecord) {
         self.jobs.entry(job).or_insert(None);
         for stage in &record.flow.stages {
-            if let Some(Items::Listed(list)) = stage.items {
-                self.named.push((list, Role::List, job));
+            if let Some(list) = stage.items.and_then(Items::list) {
+                self.named.extend([(list, Role::List, job), (list, Role::Items, job)]);
             }
         }
     }
@@ -217,9 +220,10 @@ impl Gathered {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_proof::Digest;
     use grey_store::Horizons;
+
+    use super::*;
 
     fn gathered(jobs: &[(u64, Option<u64>)]) -> Gathered {
         let blob = |job: u64| BlobReference { digest: Digest::of(&job.to_le_bytes()), size_bytes: job };

@@ -6,8 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use grey_core::{
-    Applied, Command, Effect, Event, EventKind, FromWorker, HistoryRecord, JobId, Rejection, State, TaskId,
-    TenantId,
+    Applied, Command, Effect, Event, EventKind, FromWorker, HistoryRecord, JobId, Rejection, TaskId, TenantId,
 };
 use grey_health::Level;
 use grey_proof::{Digest, VerifyingKey};
@@ -83,15 +82,6 @@ pub(crate) struct Control {
     stopping: bool,
     checkpoint_requested: bool,
     ended: bool,
-}
-
-/// Whether a task of a live job has ended.
-fn task_ended(state: &State, task: TaskId) -> bool {
-    let pending = state.group_of(task).is_some_and(|(_, group)| group.pending.contains(task));
-    // A cancelled attempt that has yet to stop has ended for its user.
-    let live = state.live().get(&task);
-    let held = live.is_some_and(|live| !matches!(live.phase, grey_core::Phase::Stopping { .. }));
-    !pending && !held
 }
 
 impl Control {
@@ -282,7 +272,7 @@ impl Control {
             (None, _) => submitted,
             // A job stays in the state until its cancelled attempts have stopped.
             (Some(_), None) => false,
-            (Some(_), Some(task)) => task_ended(state, task),
+            (Some(_), Some(task)) => !state.is_unfinished(task),
         };
         if ended {
             // A requester that has disconnected needs no answer.
@@ -302,7 +292,7 @@ impl Control {
         let has_ended = !state.jobs().contains_key(&event.job);
         let mut still = Vec::new();
         for (task, reply) in waiting {
-            let ended = has_ended || task.is_some_and(|task| task_ended(state, task));
+            let ended = has_ended || task.is_some_and(|task| !state.is_unfinished(task));
             if ended {
                 let _ = reply.send(());
             } else if !reply.is_closed() {
@@ -523,7 +513,7 @@ impl Control {
             // Schedules submit jobs without a request.
             EventKind::Submitted => {
                 if let Some(job) = self.server.state().jobs().get(&event.job) {
-                    self.tally.submitted(job.info.tenant, job.info.tasks.count.into());
+                    self.tally.submitted(job.info.tenant, job.counts.total());
                 }
             }
             EventKind::AttemptStarted(_) | EventKind::Cancelled(_) | EventKind::Verified { .. } => {}

@@ -44,7 +44,7 @@ pub(crate) async fn add_results(
                 let record = node.records.job(after.job).map_err(|error| unreadable(&error))?;
                 let horizon_ms = node.records.horizons().history_ms;
                 record.filter(|record| record.ended_at_ms > horizon_ms).map(|record| {
-                    let succeeded = record.counts.completed == u64::from(record.info.tasks.count);
+                    let succeeded = record.counts.completed == record.counts.total();
                     (record.info.tenant, Some(succeeded))
                 })
             }

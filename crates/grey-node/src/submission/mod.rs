@@ -17,7 +17,7 @@ use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limit
 use grey_health::Level;
 use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup, TenantSettings, placed, rejected, submission};
-use source_tasks::{check_outputs_retained, check_source_tasks, earlier};
+use source_tasks::{check_outputs_retained, check_source_tasks, earlier, name_tasks_of_earlier_jobs};
 
 use crate::auth::{Scope, Submitter};
 use crate::clock::wall_ms;
@@ -61,7 +61,7 @@ pub(crate) async fn prepared(
     submitter: &Submitter,
     key: Option<IdempotencyKey>,
     fields: JobFields,
-    groups: Vec<TaskGroup>,
+    mut groups: Vec<TaskGroup>,
 ) -> Result<(Submit, Vec<usize>), Problem> {
     if fields.listed > limits::BATCH_TASKS {
         let detail = format!("more than {} tasks are listed", limits::BATCH_TASKS);
@@ -70,6 +70,7 @@ pub(crate) async fn prepared(
             .limit(limits::BATCH_TASKS as u64)
             .hint("send several submissions, or one task with a `count`"));
     }
+    let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
     let positions: Vec<usize> = groups.iter().map(|group| group.position).collect();
     let settings = TenantSettings {
         tenant: &submitter.tenant,
@@ -86,7 +87,7 @@ pub(crate) async fn prepared(
             }
         }
     }
-    check_source_tasks(node, submitter.scope, &submission).await?;
+    check_source_tasks(node, submitter.scope, &submission, &of_jobs).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {
             let field = format!("tasks[{}].verify", positions.get(number).copied().unwrap_or(number));
@@ -131,15 +132,27 @@ pub(crate) async fn propose_as(
     check_outputs_retained(node, earlier).await?;
     node.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
+    let spare_ids = submission.flow.spare_ids();
+    let has_gate = spare_ids > 0 || submission.groups.iter().any(|group| group.spec.options.cache.is_some());
     let (answer, level) = node.control.propose_at_level(command(submission)).await?;
+    if has_gate {
+        node.new_gates.notify_one();
+    }
     match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
-        Answer::Submitted { job, tasks, duplicate } => Ok((job_created(job, tasks, duplicate), level)),
+        Answer::Submitted { job, tasks, duplicate } => {
+            Ok((job_created(job, (tasks, spare_ids), duplicate), level))
+        }
         other => Err(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}"))),
     }
 }
 
-fn job_created(job: JobId, tasks: TaskRange, duplicate: bool) -> JobCreated {
-    JobCreated { job: job.to_string(), first_task: tasks.first.to_string(), tasks: tasks.count, duplicate }
+fn job_created(job: JobId, (ids, spare_ids): (TaskRange, u32), duplicate: bool) -> JobCreated {
+    JobCreated {
+        job: job.to_string(),
+        first_task: ids.first.to_string(),
+        tasks: ids.count.saturating_sub(spare_ids),
+        duplicate,
+    }
 }
 
 /// The job that the same submission has created with its idempotency key.
@@ -147,5 +160,5 @@ async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>
     let (tenant, Some(key)) = (submission.tenant, submission.key.clone()) else { return Ok(None) };
     let found =
         node.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));
-    Ok(found.await?.map(|(job, tasks)| job_created(job, tasks, true)))
+    Ok(found.await?.map(|(job, tasks)| job_created(job, (tasks, submission.flow.spare_ids()), true)))
 }

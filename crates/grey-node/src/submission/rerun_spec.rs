@@ -13,6 +13,7 @@ pub(crate) fn anywhere(mut spec: TaskSpec) -> TaskSpec {
     // The new job starts at once.
     (spec.options.after_jobs, spec.options.unmet_job) = (None, None);
     (spec.options.listed_bytes, spec.options.listed_blobs, spec.options.output_bytes) = (None, None, None);
+    spec.options.cached_tasks = None;
     spec
 }
 
@@ -39,15 +40,15 @@ pub(crate) async fn alone(
     let stage = flow.and_then(|flow| flow.stage_of(facts.task));
     let index = facts.index.unwrap_or(0);
     match stage.and_then(|(_, stage)| stage.items) {
-        None => {}
+        None | Some(Items::Outputs(None)) => {}
         Some(Items::Numbers(first)) => {
             set("GREY_ITEM", first.saturating_add(index.into()).to_string());
         }
-        Some(Items::Listed(list)) => {
+        Some(Items::Listed(list) | Items::Outputs(Some(list))) => {
             drop(node.blobs.ensure(&list.digest).await);
             let item = node.items.item(&node.blobs.local, list, index).await;
             let item = match item {
-                Ok(item) => item,
+                Ok(item) => item.for_task(&facts.spec),
                 Err(_)
                     if node.blobs.local.size_bytes(&list.digest).await.is_ok_and(|size| size.is_none()) =>
                 {

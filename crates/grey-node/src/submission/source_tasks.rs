@@ -1,11 +1,15 @@
 //! Checks of the tasks of earlier jobs whose output files a submission uses.
 
-use grey_api::{ErrorCode, Problem};
-use grey_core::{Content, Source, Submit, TaskId, TaskRange};
+use std::collections::{BTreeMap, BTreeSet};
 
+use grey_api::{ErrorCode, Problem};
+use grey_core::{Content, JobId, Source, Submit, TaskId, TaskRange, TenantId};
+use grey_request::{TaskGroup, earlier_job};
+
+use super::flow::without;
 use super::task_ranges;
 use crate::auth::Scope;
-use crate::history::reports::LastReport;
+use crate::history::reports::{LastReport, Results};
 use crate::node::Node;
 use crate::problems::unreadable;
 use crate::retention::Class;
@@ -14,16 +18,20 @@ use crate::views;
 /// The most tasks of earlier jobs whose output files a submission can use.
 const EARLIER_TASKS: usize = 1_000;
 
-/// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones.
+/// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones. The
+/// ascending ranges in `checked` are known to be none of these.
 pub(super) async fn check_source_tasks(
     node: &Node,
     scope: Scope,
     submission: &Submit,
+    checked: &[TaskRange],
 ) -> Result<(), Problem> {
-    let Some(tasks) = task_ranges::at_most(earlier(submission), EARLIER_TASKS) else {
+    let unchecked: Vec<TaskRange> =
+        earlier(submission).into_iter().flat_map(|range| without(range, checked)).collect();
+    let Some(tasks) = task_ranges::at_most(unchecked, EARLIER_TASKS) else {
         let detail = format!("`inputs_from` names more than {EARLIER_TASKS} tasks of earlier jobs");
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("inputs_from");
-        return Err(problem.limit(EARLIER_TASKS as u64));
+        return Err(problem.limit(EARLIER_TASKS as u64).hint("name their job instead, as in `j7/split`"));
     };
     if tasks.is_empty() {
         return Ok(());
@@ -50,7 +58,7 @@ pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
     let inputs = submission.flow.stages.iter().flat_map(|stage| &stage.inputs);
     task_ranges::disjoint(inputs.flat_map(|input| &input.sources).filter_map(|source| match source {
         Source::Tasks(range) => Some(*range),
-        Source::Stage(_) => None,
+        Source::Stage(_) | Source::Part { .. } => None,
     }))
 }
 
@@ -107,4 +115,74 @@ async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem
         }
     }
     Ok(true)
+}
+
+/// Replaces the names of earlier jobs, such as `j7/split`, by their tasks. Returns these, ascending: they are the
+/// tenant's own, and have succeeded.
+pub(super) async fn name_tasks_of_earlier_jobs(
+    node: &Node,
+    tenant: TenantId,
+    groups: &mut [TaskGroup],
+) -> Result<Vec<TaskRange>, Problem> {
+    let own: BTreeSet<String> = groups.iter().filter_map(|group| group.request.name.clone()).collect();
+    let (mut known, mut all) = (BTreeMap::<String, String>::new(), Vec::new());
+    for request in groups.iter_mut().map(|group| &mut group.request) {
+        for name in request.inputs_from.iter_mut().map(|input| &mut input.task).chain(&mut request.items_from)
+        {
+            let Some((job, stage)) = earlier_job(name).filter(|_| !own.contains(name.as_str())) else {
+                continue;
+            };
+            if !known.contains_key(name.as_str()) {
+                let found = succeeded_tasks(node, tenant, job, stage)
+                    .await
+                    .map_err(|problem| problem.field("inputs_from"))?;
+                let text = |range: &TaskRange| format!("{}..t{}", range.first, range.end().0 - 1);
+                known.insert(name.clone(), found.iter().map(text).collect::<Vec<_>>().join(","));
+                all.extend(found);
+            }
+            *name = known.get(name.as_str()).cloned().unwrap_or_default();
+        }
+    }
+    Ok(task_ranges::disjoint(all))
+}
+
+/// The tasks of an ended job that have this name, or all of them. Each must have succeeded.
+async fn succeeded_tasks(
+    node: &Node,
+    tenant: TenantId,
+    job: JobId,
+    name: Option<&str>,
+) -> Result<Vec<TaskRange>, Problem> {
+    if views::tenant_of_job(node, job).await? != Some(tenant) {
+        return Err(views::no_such("job", job));
+    }
+    let status = views::job(node, job).await?;
+    if !status.ended {
+        let problem = Problem::new(ErrorCode::NotEnded, format!("job {job} has not ended"));
+        return Err(problem.hint(format!("`grey job wait {job}` waits for it")));
+    }
+    let (_, groups) = views::groups(node, job).await?;
+    let named = groups.iter().filter(|(_, spec)| name.is_none_or(|name| spec.name == name));
+    let ranges = task_ranges::disjoint(named.map(|(tasks, _)| *tasks));
+    if ranges.is_empty() {
+        let names: BTreeSet<&str> = groups.iter().map(|(_, spec)| spec.name.as_str()).take(20).collect();
+        let detail = format!("job {job} has no task with the name `{}`", name.unwrap_or_default());
+        let problem = Problem::new(ErrorCode::InvalidRequest, detail);
+        return Err(problem.hint(format!("its names are {}", Vec::from_iter(names).join(", "))));
+    }
+    if status.counts.completed == u64::from(status.tasks) {
+        return Ok(ranges);
+    }
+    let mut results = Results::new(node.records.clone());
+    let check = tokio::task::spawn_blocking(move || {
+        for task in ranges.iter().flat_map(|range| range.tasks()) {
+            if results.success(task)?.is_none() {
+                let detail =
+                    format!("task {task} of job {job} has not succeeded, so its output files are incomplete");
+                return Err(Problem::new(ErrorCode::Conflict, detail));
+            }
+        }
+        Ok(ranges)
+    });
+    check.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?
 }

@@ -53,6 +53,7 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
         ahead_is_lower_bound: ahead.is_some_and(|(_, more)| more),
         estimated_wait_ms: estimated.map(|estimated| estimated.wait_ms),
         estimated_from: estimated.map(|estimated| estimated.from.to_owned()),
+        cache: Vec::new(),
     })
 }
 

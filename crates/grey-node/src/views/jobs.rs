@@ -21,13 +21,34 @@ fn counts(counts: &Counts) -> JobCounts {
     }
 }
 
+/// The figures of a job beside its counts.
+#[derive(Clone, Copy)]
+pub(crate) struct Produced {
+    /// The size of its logs, and that of its output files.
+    output_bytes: (u64, u64),
+    cached: u64,
+}
+
+impl Produced {
+    pub(crate) fn by_live(state: &State, job: JobId) -> Produced {
+        Produced {
+            output_bytes: state.output_bytes(job),
+            cached: state.gates().get(&job).map_or(0, |gate| gate.cached),
+        }
+    }
+
+    pub(crate) fn by_ended(record: &JobRecord) -> Produced {
+        Produced { output_bytes: record.output_bytes(), cached: record.cached_tasks() }
+    }
+}
+
 pub(crate) fn job_status(
     node: &Node,
     id: JobId,
     info: &JobInfo,
     total: &Counts,
     ended_at_ms: Option<u64>,
-    (log_bytes, file_bytes): (u64, u64),
+    Produced { output_bytes: (log_bytes, file_bytes), cached }: Produced,
 ) -> JobStatus {
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
@@ -46,11 +67,12 @@ pub(crate) fn job_status(
         ended: ended_at_ms.is_some(),
         counts: counts(total),
         first_task: info.tasks.first.to_string(),
-        tasks: info.tasks.count,
+        tasks: u32::try_from(total.total()).unwrap_or(u32::MAX),
         created_at_ms: info.created_at_ms,
         ended_at_ms,
         content_deleted,
         stored_bytes: Some(stored_bytes).filter(|bytes| *bytes > 0),
+        cached: Some(cached).filter(|cached| *cached > 0),
         verification: None,
         webhook: None,
     }
@@ -128,7 +150,7 @@ pub(crate) async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
     let live = node
         .control
         .find_live(move |state| {
-            state.jobs().get(&id).map(|job| (job.info.clone(), job.counts, state.output_bytes(id)))
+            state.jobs().get(&id).map(|job| (job.info.clone(), job.counts, Produced::by_live(state, id)))
         })
         .await?;
     match live {
@@ -141,7 +163,7 @@ pub(crate) async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
                 &record.info,
                 &record.counts,
                 Some(record.ended_at_ms),
-                record.output_bytes(),
+                Produced::by_ended(&record),
             ))
         }
     }
@@ -211,4 +233,23 @@ pub(crate) async fn tasks_of_job(node: &Node, job: JobId) -> Result<(TaskRange, 
     }
     let record = ended_job(node, job).await?;
     Ok((record.info.tasks, record.counts))
+}
+
+/// The ids that the tasks of a job have. An array whose items are output files leaves a gap behind it.
+pub(crate) struct TaskIds(Vec<TaskRange>);
+
+impl TaskIds {
+    pub(crate) async fn of(node: &Node, job: JobId) -> Result<(TaskIds, Counts), Problem> {
+        let (tasks, counts) = tasks_of_job(node, job).await?;
+        if counts.total() == u64::from(tasks.count) {
+            return Ok((TaskIds(vec![tasks]), counts));
+        }
+        let stages = flow(node, job).await?.map(|flow| flow.stages).unwrap_or_default();
+        Ok((TaskIds(stages.iter().map(|stage| stage.tasks).collect()), counts))
+    }
+
+    /// The ranges of the tasks from one on.
+    pub(crate) fn starting_at(&self, from: TaskId) -> impl Iterator<Item = TaskRange> {
+        self.0.iter().filter_map(move |range| TaskRange::between(range.first.max(from), range.end()))
+    }
 }

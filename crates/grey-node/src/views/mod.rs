@@ -20,8 +20,8 @@ pub(crate) mod webhook;
 
 pub(crate) use explanation::explanation;
 pub(crate) use jobs::{
-    ended_job, flow, groups, job, job_state, job_status, jobs_of, no_such, tasks_of_job, tenant_of_ended_job,
-    tenant_of_job, tenant_of_task,
+    Produced, TaskIds, ended_job, flow, groups, job, job_state, job_status, jobs_of, no_such, tasks_of_job,
+    tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub(crate) use results::{ended_attempt, status_and_attempt, stopped_attempt, task_result, task_status};
 pub(crate) use task_facts::{

@@ -184,5 +184,6 @@ pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attem
             files: directory.files,
             size_bytes: directory.size_bytes,
         }),
+        cached_from: attempt.origin().map(|origin| origin.attempt.task.to_string()),
     })
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use grey_api::{DisconnectedAttempt, Problem, Subject};
 use grey_core::{
-    Broken, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, LiveTask, Phase, State, TaskId, TaskRange,
-    TaskSpec,
+    Broken, Counts, Flow, FlowRecord, JobId, JobInfo, JobRecord, LiveTask, NoItems, Phase, State, TaskId,
+    TaskRange, TaskSpec, limits,
 };
 
-use super::jobs::{ended_job, no_such, tasks_of_job, without_record};
+use super::jobs::{TaskIds, ended_job, no_such, without_record};
 use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, secrets_reason, unmet_job_reason, waiting_reason};
 use crate::auth::{self, Scope};
@@ -73,9 +73,29 @@ fn cancelled_because(
         return Some(format!("more than {most} task(s) of its job failed"));
     }
     let (number, _) = flow.stage_of(task)?;
-    let Some(Broken::After(other)) = broken(number) else { return None };
-    let other = flow.stages.get(other as usize)?.tasks.first;
-    Some(format!("it waited for `{}`: not every task succeeded", name_of(other)))
+    let name = |other: u32| flow.stages.get(other as usize).map(|stage| name_of(stage.tasks.first));
+    Some(match broken(number)? {
+        Broken::Own => return None,
+        Broken::After(other) => format!("it waited for `{}`: not every task succeeded", name(other)?),
+        Broken::AfterItem(other) => format!("the task with its item in `{}` did not succeed", name(other)?),
+        Broken::NoItems(NoItems::Empty) => {
+            "it has no items: the tasks before it left no output files".to_owned()
+        }
+        Broken::NoItems(NoItems::TooMany) => {
+            format!(
+                "the tasks before it left more than {} output files; write fewer, larger ones",
+                limits::ARRAY_TASKS
+            )
+        }
+        Broken::NoItems(NoItems::Quota) => {
+            "the tasks before it left more output files than its tenant's quota allows tasks at once"
+                .to_owned()
+        }
+        Broken::NoItems(NoItems::Unusable) => {
+            "an output file of the tasks before it is gone, or its path is not UTF-8 of at most 1,024 bytes"
+                .to_owned()
+        }
+    })
 }
 
 /// Says that the cluster waits for a worker, and until when. The text stays the same during the wait, because clients
@@ -107,7 +127,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         since_ms: attempt.since_wall_ms,
         given_up_at_ms,
     });
-    let live = if group.pending.contains(task) {
+    let live = if state.is_unassigned(group, task) {
         Some(LiveFacts {
             state: "pending",
             reason: Some(waiting_reason(state, task, &spec, job, group.job)),
@@ -253,7 +273,7 @@ pub(crate) async fn facts_of_ended(
                 }
                 let live = state.live().get(&task);
                 let is_held = live.is_some_and(|live| !matches!(live.phase, Phase::Stopping { .. }));
-                if !is_held && !group.pending.contains(task) && ended.len() < limit {
+                if !is_held && !state.is_unassigned(group, task) && ended.len() < limit {
                     ended.extend(live_facts(state, task));
                 }
             }
@@ -295,9 +315,8 @@ pub(crate) async fn facts_of_job(
     from: TaskId,
     limit: usize,
 ) -> Result<Vec<TaskFacts>, Problem> {
-    let (tasks, _) = tasks_of_job(node, job).await?;
-    let first = from.max(tasks.first);
-    facts_of_tasks(node, job, (first.0..tasks.end().0).take(limit).map(TaskId).collect()).await
+    let (ids, _) = TaskIds::of(node, job).await?;
+    facts_of_tasks(node, job, ids.starting_at(from).flat_map(TaskRange::tasks).take(limit).collect()).await
 }
 
 /// Tasks of a job from `from` on that are in a state of unfinished tasks, at most `limit`, and where the next page

@@ -24,7 +24,7 @@ pub(crate) async fn page(
     limit: usize,
     state: &'static str,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
-    let (tasks, counts) = jobs::tasks_of_job(node, job).await?;
+    let (ids, counts) = jobs::TaskIds::of(node, job).await?;
     if ["pending", "assigned", "running"].contains(&state) {
         return task_facts::unfinished_of_job(node, job, from, limit, state).await;
     }
@@ -45,10 +45,9 @@ pub(crate) async fn page(
         _ => counts.failed + counts.cancelled,
     };
     let (is_sure, mut reports) = (counts.live() == 0 && others == 0, LastReport::default());
-    let mut next = from.max(tasks.first);
-    while next < tasks.end() {
-        let left = u32::try_from(tasks.end().0 - next.0).unwrap_or(u32::MAX);
-        let part = TaskRange { first: next, count: left.min(MAX_TASKS_READ) };
+    let mut next = from;
+    while let Some(left) = ids.starting_at(next).next() {
+        let part = TaskRange { count: left.count.min(MAX_TASKS_READ), ..left };
         let wanted = candidates(node, part, state).await?;
         for facts in task_facts::facts_of_tasks(node, job, wanted).await? {
             let is_wanted = match facts.live_state() {
@@ -64,7 +63,7 @@ pub(crate) async fn page(
             found.push(facts);
         }
         next = part.end();
-        if begun.elapsed() >= SEARCH_TIME && next < tasks.end() {
+        if begun.elapsed() >= SEARCH_TIME && ids.starting_at(next).next().is_some() {
             return Ok((found, Some(next)));
         }
     }

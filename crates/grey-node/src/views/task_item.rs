@@ -4,7 +4,6 @@ use grey_core::{Flow, Items, JobId};
 
 use super::jobs;
 use super::task_facts::TaskFacts;
-use crate::clock::wall_ms;
 use crate::node::Node;
 
 /// Finds the items of tasks. It keeps the stages of the last job, because a page has many tasks of each.
@@ -15,10 +14,6 @@ impl TaskItems {
     /// A status must not wait for other servers, so a list that this one lacks gives no item.
     pub(crate) async fn of(&mut self, node: &Node, facts: &TaskFacts) -> Option<String> {
         node.retention.must_not_be_deleted(facts.job, "the item").ok()?;
-        let kept_ms = node.retention.policy().inputs_ms;
-        if facts.ended_at_ms.is_some_and(|at_ms| wall_ms().saturating_sub(at_ms) > kept_ms) {
-            return None;
-        }
         if self.0.as_ref().is_none_or(|(job, _)| *job != facts.job) {
             self.0 = Some((facts.job, jobs::flow(node, facts.job).await.ok()?));
         }
@@ -31,8 +26,9 @@ impl TaskItems {
         let position = facts.index.unwrap_or(0);
         match items {
             Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
-            Items::Listed(list) => {
-                if node.blobs.bucket().is_some() {
+            listed => {
+                let list = listed.list()?;
+                if node.blobs.bucket().is_some() && !node.items.has(&list.digest) {
                     node.blobs.ensure(&list.digest).await.ok()?;
                 }
                 Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text)

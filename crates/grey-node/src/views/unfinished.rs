@@ -1,6 +1,6 @@
 //! Finds the unfinished tasks of a live job. The cost depends on them, and not on the tasks that have ended.
 
-use grey_core::{Job, Phase, State, TaskId};
+use grey_core::{Job, Phase, State, TaskId, TaskRange};
 
 /// Tasks with at least 1 attempt that are checked for one page. The scan blocks the control thread.
 const MAX_CHECKED: usize = 20_000;
@@ -48,6 +48,12 @@ pub(crate) fn unfinished(
         let ranges = state.groups().range(group..end).flat_map(|(_, group)| group.pending.ranges());
         let never_assigned = ranges.flat_map(|range| first.max(range.first).0..range.end().min(end).0);
         found.extend(never_assigned.take(most).map(TaskId));
+        let gate = state.group_of(job.info.tasks.first).and_then(|(_, group)| state.gates().get(&group.job));
+        if let Some((gate, page)) = gate.zip(TaskRange::between(first, end)) {
+            for set in [&gate.waiting, &gate.unresolved] {
+                found.extend(set.within(page).flat_map(TaskRange::tasks).take(most));
+            }
+        }
         found.sort_unstable();
     }
     let next = found.get(limit).copied().or(cut);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    FullObstacle, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence, Resources, SandboxLevel,
-    State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker, WorkerHealth, WorkerId, amount,
-    has_mount,
+    FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence, Resources,
+    SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker, WorkerHealth,
+    WorkerId, amount, has_mount,
 };
 
 use super::isolation::full_obstacle;
@@ -25,6 +25,22 @@ pub(crate) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
     })
 }
 
+/// Why a task waits at the gate of its job, if it does.
+fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Option<String> {
+    let gate = state.gates().get(&job)?;
+    if gate.unresolved.contains(task) {
+        return Some("it waits for its lookup in the cache, or for an equal task that runs".to_owned());
+    }
+    let (_, stage) = state.flow(job).filter(|_| gate.waiting.contains(task))?.stage_of(task)?;
+    let mut sources = stage
+        .inputs_as(spec, InputRole::SameItem)
+        .filter_map(|input| input.task_at(task.0 - stage.tasks.first.0));
+    Some(match sources.find(|source| state.is_unfinished(*source)) {
+        Some(source) => format!("it waits for {source}, which has the same item"),
+        None => "the leader lists its items, or waits for room in its tenant's quota of tasks".to_owned(),
+    })
+}
+
 /// The reason why a task waits.
 pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: &Job, id: JobId) -> String {
     if let Some(wait) = state.job_wait(id) {
@@ -34,19 +50,29 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
         let stage = flow.stage_of(task).map(|(_, stage)| stage);
         let waits_for = stage.into_iter().flat_map(|stage| &stage.after).find_map(|number| {
             let other = flow.stages.get(*number as usize)?.tasks;
-            let unfinished = state.stage_progress(other.first)?.unfinished;
+            let (progress, links) = (state.stage_progress(other.first)?, spec.options.links.as_ref());
+            let unfinished = progress.awaited(*number, links);
             (unfinished > 0).then(|| {
                 let name = state.spec(other.first).map_or("", |spec| spec.name.as_str());
                 let done = u64::from(other.count).saturating_sub(unfinished);
-                format!("it waits for `{name}`: {done} of {} task(s) have succeeded", other.count)
+                let how = if links.is_some_and(|links| links.after_any.contains(number)) {
+                    "ended"
+                } else {
+                    "succeeded"
+                };
+                format!("it waits for `{name}`: {done} of {} task(s) have {how}", other.count)
             })
         });
         if let Some(reason) = waits_for {
             return reason;
         }
-        if let Some(most) = flow.parallel.filter(|most| job.held() >= u64::from(*most)) {
-            return format!("{most} task(s) of its job run, which is the limit of the job");
-        }
+    }
+    if let Some(reason) = gate_reason(state, task, spec, id) {
+        return reason;
+    }
+    let limit = state.flow(id).and_then(|flow| flow.parallel);
+    if let Some(most) = limit.filter(|most| job.held() >= u64::from(*most)) {
+        return format!("{most} task(s) of its job run, which is the limit of the job");
     }
     if state.group_of(task).is_some_and(|(_, group)| state.has_parked(group.job)) {
         return "the output of another task of its job waits for room on the servers, or for the bucket"

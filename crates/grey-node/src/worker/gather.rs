@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_blob::{BlobError, BlobStore};
 use grey_core::{
-    BlobReference, Content, DirectoryReference, InputDirectory, InputFile, OutputFile, Stage, TaskId, limits,
+    BlobReference, Content, DirectoryReference, InputDirectory, InputFile, OutputFile, Stage, limits,
 };
 use grey_directory::{Blob, Builder, Kind, MAX_FILES, Summary, walk_order};
 use grey_proof::{DIRECTORY_MARK, Digest};
@@ -15,7 +15,8 @@ use tokio::sync::watch;
 
 use crate::error::GatherError;
 use crate::history::records::Records;
-use crate::history::reports::LastReport;
+use crate::history::reports::{Attempt, Results};
+use crate::messages::HistoryGap;
 use crate::node_client::Gathered;
 
 /// How long a small file of another task stays as a blob: far longer than an attempt takes to begin.
@@ -30,23 +31,31 @@ const MAX_SMALL_BYTES: u64 = 256 << 20;
 pub(crate) struct Gatherer {
     pub(crate) records: Records,
     pub(crate) kept: watch::Receiver<u64>,
+    pub(crate) gap: watch::Receiver<HistoryGap>,
     pub(crate) blobs: Arc<BlobStore>,
 }
 
 impl Gatherer {
     /// The output files that a stage's tasks get, as inputs for the working directory. It first waits until history has
-    /// every entry up to `index`, which assigned the attempt. The paths in `taken` are already in use.
+    /// every entry up to `index`, which assigned the attempt. The paths in `taken` are already in use. With
+    /// `skips_failures`, a task that did not succeed has no files.
     pub(crate) async fn gather(
         &self,
-        stage: &Arc<Stage>,
+        (stage, skips_failures): (&Arc<Stage>, bool),
         index: u64,
         taken: BTreeSet<String>,
     ) -> Result<Gathered, GatherError> {
         let mut kept = self.kept.clone();
         let caught_up = kept.wait_for(|kept| *kept >= index).await;
         caught_up.map_err(|_| GatherError::Failed("the node is stopping".to_owned()))?;
+        if skips_failures && self.gap.borrow().delays_reads {
+            return Err(GatherError::Failed(
+                "this server still receives the results of ended tasks".to_owned(),
+            ));
+        }
         let (records, wanted) = (self.records.clone(), stage.clone());
-        let gather = move || find(&records, &wanted, taken).and_then(inputs_of);
+        let gather =
+            move || find(Results::new(records), (&wanted, skips_failures), taken).and_then(inputs_of);
         let found = tokio::task::spawn_blocking(gather).await;
         let (inputs, small) = found.map_err(|error| GatherError::Failed(error.to_string()))??;
         // No record will name these blobs, which are needed only until the attempt has started.
@@ -137,11 +146,21 @@ fn packed(
     Ok(builders.into_iter().map(directory).collect())
 }
 
-fn find(records: &Records, stage: &Stage, mut places: BTreeSet<String>) -> Result<Vec<Found>, GatherError> {
-    let (mut found, mut reports, mut small_bytes) = (Vec::new(), LastReport::default(), 0);
+fn find(
+    mut results: Results,
+    (stage, skips_failures): (&Stage, bool),
+    mut places: BTreeSet<String>,
+) -> Result<Vec<Found>, GatherError> {
+    let (mut found, mut small_bytes) = (Vec::new(), 0);
     for outputs in &stage.inputs {
         for task in outputs.tasks.iter().flat_map(|range| range.tasks()) {
-            for file in files_of(records, task, &mut reports)? {
+            let success = results.success(task).map_err(|problem| GatherError::Failed(problem.detail))?;
+            if success.is_none() && !skips_failures {
+                return Err(GatherError::Refused(format!("{task} has no successful result")));
+            }
+            for file in
+                success.iter().filter_map(Attempt::result).flat_map(|result| result.files.iter().cloned())
+            {
                 small_bytes +=
                     if let Content::Inline(bytes) = &file.content { bytes.len() as u64 } else { 0 };
                 if found.len() as u64 >= MAX_FILES || small_bytes > MAX_SMALL_BYTES {
@@ -188,23 +207,4 @@ fn file_in_the_way<'a>(places: &BTreeSet<String>, path: &'a str) -> Option<&'a s
         places.range(directory.clone()..).next().is_some_and(|next| next.starts_with(&directory));
     let mut above = path.match_indices('/').filter_map(|(end, _)| path.get(..end));
     is_directory.then_some(path).or_else(|| above.find(|above| places.contains(*above)))
-}
-
-/// The output files of the attempt with which a task succeeded. Neighbouring tasks are mostly in the same report, which
-/// `reports` reads once.
-fn files_of(
-    records: &Records,
-    task: TaskId,
-    reports: &mut LastReport,
-) -> Result<Vec<OutputFile>, GatherError> {
-    let attempts = records.attempts(task).map_err(|error| GatherError::Failed(error.to_string()))?;
-    for found in attempts.into_iter().rev() {
-        let attempt =
-            reports.attempt(records, found).map_err(|problem| GatherError::Failed(problem.detail))?;
-        let result = attempt.run().map(|(run, _)| &run.finished.result);
-        if let Some(result) = result.filter(|result| result.outcome.is_success()) {
-            return Ok(result.files.clone());
-        }
-    }
-    Err(GatherError::Refused(format!("{task} has no successful result")))
 }

@@ -8,16 +8,16 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_agent::SecretValues;
 use grey_blob::{BlobError, Hold};
-use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage};
+use grey_core::{AttemptId, BlobReference, DirectoryReference, InputFile, Stage, TaskId, TaskSpec};
 use grey_directory::Blob;
 use grey_proof::Digest;
+use grey_request::ListedItem;
 
 use super::gather::Gatherer;
 use super::items::ItemLists;
 use super::mounts::Mounts;
 use super::room_wait::{RoomWait, could_hold, waits_after};
 use super::trees::Trees;
-use crate::blobs::item_lists::Item;
 use crate::blobs::{Blobs, directories};
 use crate::error::GatherError;
 use crate::node_client::Gathered;
@@ -46,20 +46,25 @@ pub(crate) struct Inputs {
 }
 
 impl Inputs {
-    /// Like [`Gatherer::gather`]. The paths of `given` are already in use.
+    /// The output files of other tasks for a task of a stage, as [`Gatherer::gather`] finds them.
     pub(crate) async fn gather(
         &self,
-        stage: &Arc<Stage>,
+        stage: &Stage,
+        (task, spec): (TaskId, &TaskSpec),
         index: u64,
-        given: &[InputFile],
     ) -> Result<Gathered, GatherError> {
-        if stage.inputs.is_empty() {
+        let inputs = stage.sources_of(spec, task);
+        if inputs.is_empty() {
             return Ok(Gathered::default());
         }
-        let taken = given.iter().map(|input| input.path.clone());
+        let stage = Arc::new(Stage { tasks: stage.tasks, after: Vec::new(), inputs, items: None });
+        let (taken, skips_failures) =
+            (spec.inputs.iter().map(|input| input.path.clone()), spec.skips_failures());
         match (&self.gatherer, self.blobs.servers()) {
-            (Some(gatherer), _) => gatherer.gather(stage, index, taken.collect()).await,
-            (None, Some(servers)) => servers.gather(stage, index, &taken.collect::<Vec<_>>()).await,
+            (Some(gatherer), _) => gatherer.gather((&stage, skips_failures), index, taken.collect()).await,
+            (None, Some(servers)) => {
+                servers.gather((&stage, skips_failures), index, &taken.collect::<Vec<_>>()).await
+            }
             (None, None) => Err(GatherError::Failed("no server is known".to_owned())),
         }
     }
@@ -160,7 +165,7 @@ impl Inputs {
         list: BlobReference,
         index: u32,
         hold: &mut Hold,
-    ) -> Result<Item, GatherError> {
+    ) -> Result<ListedItem, GatherError> {
         hold.add(list.digest);
         self.fetch(&list).await?;
         self.items.item(&self.blobs.local, list, index).await

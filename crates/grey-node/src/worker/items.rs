@@ -8,15 +8,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use grey_blob::BlobStore;
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
+use grey_request::{ListedItem, parse_item};
 
-use crate::blobs::item_lists::{Item, WalkError, parse, walk};
+use crate::blobs::item_lists::{WalkError, walk};
 use crate::error::GatherError;
 
 /// How many lists stay in memory. The index of 1,000,000 lines takes 8 MB.
 const LISTS_KEPT: usize = 4;
 
 /// A verified list. `lines` has the offset and the checksum of each line, so that a later read detects changes.
-struct List {
+pub(crate) struct List {
     file: File,
     lines: Vec<(u32, u32)>,
     size_bytes: u64,
@@ -37,18 +38,28 @@ impl ItemLists {
         blobs: &Arc<BlobStore>,
         list: BlobReference,
         index: u32,
-    ) -> Result<Item, GatherError> {
-        let found = self.kept(&list.digest);
-        let list = match found {
-            Some(found) => found,
-            None => {
-                let read = Arc::new(read(blobs, list).await?);
-                self.keep(list.digest, read.clone());
-                read
-            }
-        };
-        let read = tokio::task::spawn_blocking(move || list.line(index)).await.map_err(failed)?;
-        parse(&read?).map_err(|what| GatherError::Refused(format!("item {index} {what}")))
+    ) -> Result<ListedItem, GatherError> {
+        let list = self.list(blobs, list).await?;
+        tokio::task::spawn_blocking(move || list.item(index)).await.map_err(failed)?
+    }
+
+    /// A list that this node has as a blob.
+    pub(crate) async fn list(
+        &self,
+        blobs: &Arc<BlobStore>,
+        list: BlobReference,
+    ) -> Result<Arc<List>, GatherError> {
+        if let Some(found) = self.kept(&list.digest) {
+            return Ok(found);
+        }
+        let read = Arc::new(read(blobs, list).await?);
+        self.keep(list.digest, read.clone());
+        Ok(read)
+    }
+
+    /// Whether a list is open.
+    pub(crate) fn has(&self, list: &Digest) -> bool {
+        self.kept(list).is_some()
     }
 
     fn kept(&self, digest: &Digest) -> Option<Arc<List>> {
@@ -92,6 +103,11 @@ async fn read(blobs: &Arc<BlobStore>, list: BlobReference) -> Result<List, Gathe
 }
 
 impl List {
+    /// Blocks the thread.
+    pub(crate) fn item(&self, index: u32) -> Result<ListedItem, GatherError> {
+        parse_item(&self.line(index)?).map_err(|what| GatherError::Refused(format!("item {index} {what}")))
+    }
+
     fn line(&self, index: u32) -> Result<Vec<u8>, GatherError> {
         let place = index as usize;
         let missing = || GatherError::Refused(format!("its list of items has no item {index}"));

@@ -25,7 +25,7 @@ pub(crate) use cdi::directories as cdi_directories;
 pub(crate) use disk_pause::DiskPause;
 pub(crate) use gather::Gatherer;
 pub(crate) use inputs::Inputs;
-pub(crate) use items::ItemLists;
+pub(crate) use items::{ItemLists, List};
 pub(crate) use leader_link::{Here, follow_renewal_calls, link_to_leader};
 pub(crate) use local_logs::LocalLogs;
 pub(crate) use mounts::{Mounts, follow as follow_mounts};

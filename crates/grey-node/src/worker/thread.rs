@@ -12,10 +12,11 @@ use grey_agent::{
     Surroundings,
 };
 use grey_core::{
-    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, Items, Outcome, SandboxLevel, Stage,
-    TaskSpec, Usage, UsageSource, limits,
+    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, InputDirectory, InputFile, Items, Outcome,
+    SandboxLevel, Stage, TaskSpec, Usage, UsageSource, limits,
 };
 use grey_proof::Digest;
+use grey_request::{ListedItem, fill_in};
 use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
@@ -31,7 +32,7 @@ use super::outputs::{inline, keep};
 use crate::blobs::item_lists;
 use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
-use crate::messages::{Message, WorkerMessage};
+use crate::messages::{Message, Received, WorkerMessage};
 use crate::metrics::WorkerSample;
 use crate::traces::Traces;
 
@@ -456,7 +457,7 @@ impl Worker {
                         .await
                     {
                         Err(GatherError::Failed(_)) if contact.was_interrupted(session).await => {}
-                        outcome => return outcome.map(|()| execution = prepared),
+                        outcome => return outcome.inspect(|_| execution = prepared),
                     }
                 }
             };
@@ -479,13 +480,18 @@ impl Worker {
         }
     }
 
-    fn prepared(&mut self, mut execution: Execution, outcome: Result<(), GatherError>) {
+    fn prepared(&mut self, mut execution: Execution, outcome: Result<Received, GatherError>) {
         let pending = self.preparing.remove(&execution.attempt).unwrap_or_default();
         if let Some(timeout_ms) = pending.timeout_ms {
             Arc::make_mut(&mut execution.spec).timeout_ms = timeout_ms;
         }
         let (reason, message) = match (pending.stop, outcome) {
-            (None, Ok(())) => return self.wiring.process.start(execution),
+            (None, Ok(Received { item, gathered })) => {
+                if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
+                    execution.record = record;
+                }
+                return self.wiring.process.start(execution);
+            }
             (Some(StopReason::Cancelled), _) => {
                 (Outcome::Cancelled, "cancelled before it started".to_owned())
             }
@@ -563,7 +569,7 @@ fn execution(start: Start) -> Execution {
 fn needs_preparation(spec: &TaskSpec) -> bool {
     let has_surroundings = spec.options.mounts.is_some() || spec.options.trees.is_some();
     let has_files = spec.blobs().next().is_some();
-    has_files || has_surroundings || spec.options.secrets.is_some()
+    has_files || has_surroundings || spec.options.secrets.is_some() || spec.options.placeholders.is_some()
 }
 
 /// Fetches an attempt's inputs and checks their content, including the files of other tasks.
@@ -573,25 +579,32 @@ async fn prepare(
     stage: Option<Arc<Stage>>,
     assigned_index: u64,
     devices: Vec<(String, Vec<u32>)>,
-) -> Result<(), GatherError> {
-    let mut hold = inputs.blobs.local.hold();
+) -> Result<Received, GatherError> {
+    let (mut hold, mut received) = (inputs.blobs.local.hold(), Received::default());
     if let Some(stage) = stage {
-        let gathered = inputs.gather(&stage, assigned_index, &execution.spec.inputs).await?;
+        let gathered =
+            inputs.gather(&stage, (execution.attempt.task, &execution.spec), assigned_index).await?;
+        let directories = gathered.directories.iter().map(InputDirectory::as_input);
+        received.gathered = gathered.files.iter().map(InputFile::stated).chain(directories).collect();
         let spec = Arc::make_mut(&mut execution.spec);
         spec.inputs.extend(gathered.files);
         if !gathered.directories.is_empty() {
             spec.options.directories.get_or_insert_default().extend(gathered.directories);
         }
-        let item = match stage.items {
-            None => None,
-            Some(Items::Numbers(first)) => Some(first.saturating_add(i64::from(execution.index)).to_string()),
-            Some(Items::Listed(list)) => {
-                let item = inputs.item(list, execution.index, &mut hold).await?;
-                spec.add_file_of_item(item.file);
-                Some(item.text)
-            }
+        let item = match (stage.items, stage.items.and_then(Items::list)) {
+            (Some(Items::Numbers(first)), _) => Some(ListedItem::number(first, execution.index)),
+            (_, Some(list)) => Some(inputs.item(list, execution.index, &mut hold).await?.for_task(spec)),
+            _ => None,
         };
-        spec.environment.extend(item.map(|item| ("GREY_ITEM".to_owned(), item)));
+        if let Some(item) = item {
+            received.item = Some(item.stated());
+            spec.add_file_of_item(item.file);
+            spec.environment.push(("GREY_ITEM".to_owned(), item.text));
+        }
+    }
+    if execution.spec.options.placeholders.is_some() {
+        fill_in(Arc::make_mut(&mut execution.spec))
+            .map_err(|error| GatherError::Refused(error.to_string()))?;
     }
     if let Some(stdin) = &execution.spec.stdin {
         execution.stdin = Some(inputs.path(stdin, &mut hold).await?);
@@ -609,7 +622,7 @@ async fn prepare(
     if execution.spec.options.secrets.is_some() {
         execution.secrets = inputs.secrets(execution.attempt).await?;
     }
-    Ok(())
+    Ok(received)
 }
 
 /// The result of an attempt that never ran.

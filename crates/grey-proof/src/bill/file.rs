@@ -2,30 +2,24 @@
 //!
 //! A line relies only on earlier ones, so a bill of any length is written and checked as a stream.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
 
 use super::prices::PriceList;
 use super::usage::{Reservation, StorageDay};
-use crate::bundle::{BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, BundledLog, ProofBundle};
+use crate::bundle::{BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, ProofBundle};
 use crate::digest::Digest;
-use crate::envelope::{Envelope, base64_bytes};
+use crate::envelope::Envelope;
 use crate::error::ProofError;
 use crate::json::from_json;
 use crate::proof::Proof;
-use crate::report::{LogEntry, ReportHeader};
 use crate::result::ResultManifest;
 use crate::salts::Salt;
+use crate::shared_parts::{Checkpoint, OwnPart, Report, SharedReader, SharedWriter, write_line};
 use crate::statement::ExecutionStatement;
 use crate::statement_v2::ExecutionStatementV2;
 
 /// The type in the first line of a bill.
 pub const BILL_TYPE: &str = "urn:grey:bill:v1";
-/// The most bytes of certificates in a bill: those of more than 100,000 workers.
-const MAX_CERTIFICATE_BYTES: usize = 256 << 20;
-/// The most certificates that a line names.
-const MAX_NAMED_CERTIFICATES: usize = 64;
 
 /// The first line of a bill.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,28 +34,6 @@ pub struct BillHeader {
     pub until_ms: u64,
     /// The price lists of the period, ascending by their start.
     pub prices: Vec<PriceList>,
-}
-
-/// A signed root of the log. The reports that follow lie under it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Checkpoint {
-    note: String,
-    servers: Vec<Digest>,
-}
-
-/// A signed report. The attempts that follow are in it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Report {
-    header: ReportHeader,
-    #[serde(with = "base64_bytes")]
-    signature: Vec<u8>,
-    certificate: Digest,
-    issuers: Vec<Digest>,
-    entry: LogEntry,
-    position: u64,
-    path: Vec<Digest>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -95,19 +67,9 @@ pub enum BillEntry {
     Storage(StorageDay),
 }
 
-fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
-    // These types have only texts as keys, and a vector takes all bytes.
-    let _ = serde_json::to_writer(&mut *out, line);
-    out.push(b'\n');
-}
-
 /// Writes the lines of a bill. The output of several writers, one after the other, is a bill, too.
 #[derive(Debug, Default)]
-pub struct BillWriter {
-    certificates: BTreeSet<Digest>,
-    checkpoint: Option<Checkpoint>,
-    report: Option<Report>,
-}
+pub struct BillWriter(SharedWriter);
 
 impl BillHeader {
     /// The header of a period.
@@ -158,31 +120,7 @@ impl BillWriter {
         reserved: Reservation,
         out: &mut Vec<u8>,
     ) -> Box<Attempt<S, T>> {
-        let ProofBundle { statement, result, leaf, report, signature, certificate, issuers, log, .. } = proof;
-        let mut id = |certificate: Envelope| {
-            let id = Digest::of(&certificate.payload);
-            if self.certificates.insert(id) {
-                write_line(&Line::Certificate(certificate), out);
-            }
-            id
-        };
-        let checkpoint =
-            Checkpoint { note: log.checkpoint, servers: log.servers.into_iter().map(&mut id).collect() };
-        let report = Report {
-            header: report,
-            signature,
-            certificate: id(certificate),
-            issuers: issuers.into_iter().map(id).collect(),
-            entry: log.entry,
-            position: log.position,
-            path: log.path,
-        };
-        if self.checkpoint.as_ref() != Some(&checkpoint) {
-            write_line(&Line::Checkpoint(self.checkpoint.insert(checkpoint).clone()), out);
-        }
-        if self.report.as_ref() != Some(&report) {
-            write_line(&Line::Report(Box::new(self.report.insert(report).clone())), out);
-        }
+        let OwnPart { statement, result, leaf } = self.0.write(proof, out);
         Box::new(Attempt { statement, result, leaf, reserved })
     }
 }
@@ -193,12 +131,7 @@ fn unreadable(reason: impl ToString) -> ProofError {
 
 /// Reads the lines of a bill after the first one, without verifying them.
 #[derive(Debug, Default)]
-pub struct BillReader {
-    certificates: BTreeMap<Digest, Envelope>,
-    certificate_bytes: usize,
-    checkpoint: Option<Checkpoint>,
-    report: Option<Box<Report>>,
-}
+pub struct BillReader(SharedReader);
 
 impl BillReader {
     /// The entry in a line. `None` for a part that later entries share.
@@ -208,32 +141,15 @@ impl BillReader {
     pub fn read(&mut self, line: &[u8]) -> Result<Option<BillEntry>, ProofError> {
         match from_json(line).map_err(unreadable)? {
             Line::Certificate(certificate) => {
-                let is_new =
-                    self.certificates.insert(Digest::of(&certificate.payload), certificate).is_none();
-                self.certificate_bytes += if is_new { line.len() } else { 0 };
-                if self.certificate_bytes > MAX_CERTIFICATE_BYTES {
-                    return Err(unreadable("the bill has more than 256 MiB of certificates"));
-                }
+                self.0.add_certificate(certificate, line.len()).map_err(unreadable)?
             }
-            Line::Checkpoint(checkpoint) => self.checkpoint = Some(checkpoint),
-            Line::Report(report) => self.report = Some(report),
+            Line::Checkpoint(checkpoint) => self.0.checkpoint = Some(checkpoint),
+            Line::Report(report) => self.0.report = Some(report),
             Line::Storage(day) => return Ok(Some(BillEntry::Storage(day))),
             Line::Attempt(attempt) => return self.entry(BUNDLE_TYPE_V2, *attempt, Proof::V2).map(Some),
             Line::AttemptV1(attempt) => return self.entry(BUNDLE_TYPE, *attempt, Proof::V1).map(Some),
         }
         Ok(None)
-    }
-
-    fn certificate(&self, id: &Digest) -> Result<Envelope, ProofError> {
-        let found = self.certificates.get(id).cloned();
-        found.ok_or_else(|| unreadable(format!("no earlier line has the certificate {id}")))
-    }
-
-    fn certificates(&self, ids: &[Digest]) -> Result<Vec<Envelope>, ProofError> {
-        if ids.len() > MAX_NAMED_CERTIFICATES {
-            return Err(unreadable(format!("it needs more than {MAX_NAMED_CERTIFICATES} certificates")));
-        }
-        ids.iter().map(|id| self.certificate(id)).collect()
     }
 
     fn entry<S, T>(
@@ -242,27 +158,8 @@ impl BillReader {
         attempt: Attempt<S, T>,
         version: fn(ProofBundle<S, T>) -> Proof,
     ) -> Result<BillEntry, ProofError> {
-        let (Some(checkpoint), Some(report)) = (&self.checkpoint, &self.report) else {
-            return Err(unreadable("no earlier lines have the attempt's checkpoint and report"));
-        };
         let Attempt { statement, result, leaf, reserved } = attempt;
-        let proof = version(ProofBundle {
-            kind: kind.to_owned(),
-            statement,
-            result,
-            leaf,
-            report: report.header.clone(),
-            signature: report.signature.clone(),
-            certificate: self.certificate(&report.certificate)?,
-            issuers: self.certificates(&report.issuers)?,
-            log: BundledLog {
-                entry: report.entry.clone(),
-                position: report.position,
-                path: report.path.clone(),
-                checkpoint: checkpoint.note.clone(),
-                servers: self.certificates(&checkpoint.servers)?,
-            },
-        });
+        let proof = version(self.0.proof(kind, OwnPart { statement, result, leaf }).map_err(unreadable)?);
         Ok(BillEntry::Attempt(Box::new(proof), reserved))
     }
 }

@@ -10,7 +10,12 @@ use crate::inputs::Inputs;
 use crate::keys::schema::schema;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 50] = [
+const GOOD: [&str; 55] = [
+    r#"{"command":["x"],"cache":true}"#,
+    r#"{"command":["x"],"cache":"always"}"#,
+    r#"{"command":["x","{a}"],"each":{"grid":{"a":[1,"b"],"seed":"1..3","c":0.5}}}"#,
+    r#"{"command":["x","{}"],"each":{"from":"j7/split"}}"#,
+    r#"{"command":["x","{}"],"each":{"range":"1..3","placeholders":true},"inputs":{"from":"j7"}}"#,
     r#"{"command":["true"]}"#,
     r#"{"command":["sleep",10,1.5,true,""]}"#,
     r#"{"command":["x"],"name":"a","count":1000000}"#,
@@ -64,7 +69,12 @@ const GOOD: [&str; 50] = [
 ];
 
 /// Tasks that are refused, and a part of the message.
-const BAD: [(&str, &str); 75] = [
+const BAD: [(&str, &str); 80] = [
+    (r#"{"command":["x"],"cache":"yes"}"#, "always"),
+    (r#"{"command":["x"],"each":"p.csv"}"#, "csv"),
+    (r#"{"command":["x"],"each":{"seeds":[1,2]}}"#, "grid"),
+    (r#"{"command":["x"],"each":{"grid":[1]}}"#, "a table of names"),
+    (r#"{"command":["x"],"each":{"grid":{"a":{"b":1}}}}"#, "a list is expected"),
     (r#"{}"#, "names no program"),
     (r#"{"command":["x"],"verify":"sometimes"}"#, "always"),
     (r#"{"command":["x"],"secrets":["tls.key"]}"#, "secret_files"),

@@ -8,7 +8,7 @@ use grey_api::{
     closest_match,
 };
 use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job};
+use grey_request::{Calendar, amount, check_job, earlier_job};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -45,6 +45,7 @@ pub struct Job {
     #[serde(default)]
     after_any: Vec<String>,
     schedule: Option<ScheduleSettings>,
+    cache: Option<Value>,
     #[serde(default)]
     defaults: Options,
     task: Vec<Entry>,
@@ -70,6 +71,8 @@ struct Entry {
     each: Option<Each>,
     #[serde(default)]
     after: Vec<String>,
+    #[serde(default)]
+    after_any: Vec<String>,
     #[serde(default)]
     inputs: Vec<Input>,
     stdin: Option<String>,
@@ -162,7 +165,10 @@ impl<'a> Builder<'a> {
         Builder { format, directory, problems, prepared, positions, archives, empty, tasks_bytes: 0 }
     }
 
-    fn add(&mut self, job: Job) {
+    fn add(&mut self, mut job: Job) {
+        if let Some(cache) = job.cache {
+            job.defaults.entry("cache").or_insert(cache);
+        }
         if let Some(schedule) = &job.schedule {
             self.check_schedule(schedule);
         }
@@ -212,8 +218,16 @@ impl<'a> Builder<'a> {
         let after = entry.after.iter().enumerate().map(|(number, name)| ("after", number, name));
         let inputs = entry.inputs.iter().enumerate();
         let from = inputs.filter_map(|(number, input)| Some(("inputs", number, input.from.as_ref()?)));
-        for (field, number, name) in after.chain(from) {
-            if !name.is_empty() && names.contains(name) {
+        let after_any = entry.after_any.iter().enumerate().map(|(number, name)| ("after_any", number, name));
+        let of_items = entry
+            .each
+            .iter()
+            .flat_map(|each| each.from.iter().chain(&each.after))
+            .map(|name| ("each", 0, name));
+        for (field, number, name) in after.chain(after_any).chain(from).chain(of_items) {
+            let takes_files = field == "inputs"
+                || entry.each.as_ref().is_some_and(|each| field == "each" && each.from.is_some());
+            if (!name.is_empty() && names.contains(name)) || (takes_files && earlier_job(name).is_some()) {
                 continue;
             }
             // A search takes as long as there are names, and thousands of tasks may have the same mistake.
@@ -227,7 +241,8 @@ impl<'a> Builder<'a> {
                 None => String::new(),
             };
             let message = format!("it names `{}`, and no task has that name{hint}", shown(name));
-            self.problems.note(&at(position, &[field.into(), number.into()]), message);
+            let path = if field == "each" { vec![field.into()] } else { vec![field.into(), number.into()] };
+            self.problems.note(&at(position, &path), message);
         }
     }
 
@@ -237,7 +252,8 @@ impl<'a> Builder<'a> {
         for (number, input) in entry.inputs.iter().enumerate() {
             let added = match (&input.path, &input.from) {
                 (_, Some(task)) => {
-                    let path = input.to.as_deref().map_or_else(|| task.clone(), plain);
+                    let name = earlier_job(task).and_then(|(_, name)| name).unwrap_or(task);
+                    let path = input.to.as_deref().map_or_else(|| name.to_owned(), plain);
                     if path.is_empty() {
                         let task = shown(task);
                         Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
@@ -301,6 +317,7 @@ impl<'a> Builder<'a> {
             command: entry.command,
             count: entry.count,
             after: entry.after,
+            after_any: entry.after_any,
             outputs: entry.outputs,
             optional_outputs: entry.optional_outputs,
             directories: inputs.directories.clone(),
@@ -316,19 +333,21 @@ impl<'a> Builder<'a> {
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = entry.each {
             let (key, allow_empty) = (each.key(), each.allow_empty);
+            (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
+            task.placeholders = each.placeholders.unwrap_or(each.from.is_some() || !each.after.is_empty());
+            let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
             let Prepared { inputs, notes, .. } = &mut self.prepared;
             let earlier_notes = notes.len();
             match each.read(self.directory, &task.inputs, inputs, notes) {
                 Ok(Items::Numbers { first, count }) => {
                     (task.first_item, task.count) = (Some(first), Some(count));
                 }
-                Ok(Items::List { count: 0, .. }) if allow_empty => {
-                    self.empty.add(&task);
-                    let name = task.name.map(|name| format!(" `{}`", shown(&name))).unwrap_or_default();
-                    notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
-                    return;
+                Ok(Items::OfOtherTasks) if !follows_empty => {
+                    let note =
+                        "`allow_empty` has no effect with `from`: without files, the task is cancelled";
+                    notes.extend((allow_empty && task.items_from.is_some()).then(|| note.to_owned()));
                 }
-                Ok(Items::List { count: 0, .. }) => {
+                Ok(Items::List { count: 0, .. }) if !allow_empty => {
                     let allow = written(self.format, "allow_empty", &true.into());
                     // A refusal shows no notes, and these may have the cause.
                     let causes: String = notes.drain(earlier_notes..).map(|note| note + "; ").collect();
@@ -337,7 +356,15 @@ impl<'a> Builder<'a> {
                     );
                     self.problems.note(&at(position, &["each".into(), key.into()]), message);
                 }
-                Ok(Items::List { lines, count }) => {
+                Ok(Items::List { count: 0, .. } | Items::OfOtherTasks) => {
+                    self.empty.add(&task);
+                    let name = task.name.map(|name| format!(" `{}`", shown(&name))).unwrap_or_default();
+                    notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
+                    return;
+                }
+                Ok(Items::List { lines, count, columns }) => {
+                    notes.extend(items::misspelt_column(&task.command, &columns));
+                    task.columns = columns;
                     (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
                 }
                 Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
@@ -427,7 +454,15 @@ impl<'a> Builder<'a> {
             found.push((at(place(number), &["inputs".into()]), message));
         }
         for (number, task) in request.tasks.iter().enumerate() {
-            let alone = TaskRequest { after: Vec::new(), inputs_from: Vec::new(), ..task.clone() };
+            let mut alone = TaskRequest {
+                after: Vec::new(),
+                after_any: Vec::new(),
+                inputs_from: Vec::new(),
+                ..task.clone()
+            };
+            if alone.items_from.take().is_some() || !core::mem::take(&mut alone.items_after).is_empty() {
+                alone.first_item = Some(0);
+            }
             let job = JobRequest { tasks: vec![alone], ..JobRequest::default() };
             found.extend(check_job(job).err().map(|problem| refused(&problem, |_| place(number))));
         }

@@ -15,13 +15,20 @@ const MAX_FOLLOWED: usize = 1_000_000;
 pub(super) struct EmptyTasks(BTreeMap<String, BTreeSet<String>>);
 
 fn waits_for(task: &TaskRequest) -> impl Iterator<Item = &String> {
-    task.after.iter().chain(task.inputs_from.iter().map(|input| &input.task))
+    task.after.iter().chain(&task.after_any).chain(task.inputs_from.iter().map(|input| &input.task))
 }
 
 impl EmptyTasks {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     pub(super) fn add(&mut self, task: &TaskRequest) {
         if let Some(name) = &task.name {
-            self.0.entry(name.clone()).or_default().extend(waits_for(task).cloned());
+            self.0
+                .entry(name.clone())
+                .or_default()
+                .extend(waits_for(task).chain(&task.items_from).chain(&task.items_after).cloned());
         }
     }
 
@@ -38,6 +45,7 @@ impl EmptyTasks {
             })?;
             task.after.extend(inherited);
             task.after.retain(|name| !is_absent(name));
+            task.after_any.retain(|name| !is_absent(name));
             let absent = task.inputs_from.extract_if(.., |input| is_absent(&input.task));
             let marks: BTreeSet<String> =
                 absent.map(|input| format!("{}/{DIRECTORY_MARK}", input.path)).collect();

@@ -167,7 +167,7 @@ mod tests {
             ("executor", _) => "process".to_owned(),
             (_, Shape::Amount(amount)) => amount.example.to_owned(),
             (_, Shape::Whole(from, _)) => (from + 7).to_string(),
-            (_, Shape::Word(words)) => words[words.len() - 1].to_owned(),
+            (_, Shape::Word(words) | Shape::Switch(words)) => words[words.len() - 1].to_owned(),
             (_, Shape::Map(..)) => "gpu=2".to_owned(),
             _ => "data".to_owned(),
         }

@@ -32,7 +32,12 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
     let mut sources: BTreeMap<&str, Sources> = BTreeMap::new();
     for task in tasks {
         let Some(name) = task.name.as_deref().filter(|name| gathered.contains(name)) else { continue };
-        let (source, count) = (sources.entry(name).or_default(), u64::from(task.count.unwrap_or(1)));
+        let followed = task
+            .items_after
+            .first()
+            .and_then(|name| tasks.iter().find(|other| other.name.as_ref() == Some(name)));
+        let (source, count) =
+            (sources.entry(name).or_default(), u64::from(followed.unwrap_or(task).count.unwrap_or(1)));
         let names: BTreeSet<&str> =
             task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern)).collect();
         source.files += count * (names.len() as u64).max(u64::from(!task.outputs.is_empty()));
@@ -43,7 +48,8 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for (position, task) in tasks.iter().enumerate().filter(|(_, task)| !task.inputs_from.is_empty()) {
         let (mut total, places) = (0, Places::of(&task.inputs));
-        for input in &task.inputs_from {
+        // By item, a task gets the files of only one other task.
+        for input in task.inputs_from.iter().filter(|input| !task.items_after.contains(&input.task)) {
             let Some(source) = sources.get(input.task.as_str()) else { continue };
             let from = shown(&input.task);
             if let Some((file, count)) = source.named.iter().find(|(_, count)| **count > 1) {
@@ -73,8 +79,12 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
 
 /// A remark for each name whose tasks keep no output files, although others take them.
 pub fn remarks(format: Format, tasks: &[TaskRequest]) -> Vec<String> {
-    let mut without: BTreeSet<&str> =
-        tasks.iter().flat_map(|task| &task.inputs_from).map(|input| input.task.as_str()).collect();
+    let mut without: BTreeSet<&str> = tasks
+        .iter()
+        .flat_map(|task| task.inputs_from.iter().map(|input| &input.task).chain(&task.items_from))
+        .map(String::as_str)
+        .collect();
+    without.retain(|name| grey_request::earlier_job(name).is_none());
     for task in tasks.iter().filter(|task| !task.outputs.is_empty() || !task.optional_outputs.is_empty()) {
         without.remove(task.name.as_deref().unwrap_or_default());
     }

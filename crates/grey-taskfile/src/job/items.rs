@@ -3,28 +3,36 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use grey_api::InputRequest;
+use grey_api::{InputRequest, closest_match};
 use grey_request::{limits, text};
 use serde::Deserialize;
 
 use super::file_search::files;
 use super::places::Places;
+use super::sweep::{self, Axis, Rows};
 use crate::document::problems::shown;
 use crate::inputs::objects::is_object;
 use crate::inputs::{Inputs, read_bounded};
+use crate::keys::advice::is_table;
 use crate::keys::rules::ends;
 use crate::keys::tables::MAX_ITEMS;
 
 /// The most bytes of a file of lines.
 const MAX_LIST_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Exactly one of the first four fields is set.
+/// Exactly one source of items is set.
 #[derive(Debug, Deserialize)]
 pub struct Each {
     pub files: Option<String>,
     pub range: Option<String>,
     pub lines: Option<String>,
     pub items: Option<Vec<String>>,
+    pub csv: Option<String>,
+    pub grid: Option<Vec<(String, Axis)>>,
+    pub from: Option<String>,
+    #[serde(default)]
+    pub after: Vec<String>,
+    pub placeholders: Option<bool>,
     #[serde(default)]
     pub allow_empty: bool,
 }
@@ -39,7 +47,10 @@ pub enum Items {
     List {
         lines: Vec<u8>,
         count: u32,
+        columns: Vec<String>,
     },
+    /// The server finds the items.
+    OfOtherTasks,
 }
 
 fn counted(count: u64) -> Result<u32, String> {
@@ -56,6 +67,10 @@ impl Each {
             Each { files: Some(_), .. } => "files",
             Each { range: Some(_), .. } => "range",
             Each { lines: Some(_), .. } => "lines",
+            Each { csv: Some(_), .. } => "csv",
+            Each { grid: Some(_), .. } => "grid",
+            Each { from: Some(_), .. } => "from",
+            Each { items: None, .. } => "after",
             _ => "items",
         }
     }
@@ -83,10 +98,21 @@ impl Each {
             count += 1;
             Ok::<(), String>(())
         };
-        if [&self.files, &self.lines].into_iter().flatten().any(|path| is_object(path)) {
+        if [&self.files, &self.lines, &self.csv].into_iter().flatten().any(|path| is_object(path)) {
             return Err("it has the items of local files only; name objects in `inputs`".to_owned());
         }
-        if let Some(numbers) = self.numbers() {
+        let of_rows = |Rows { columns, lines, count }| Items::List { lines, count, columns };
+        if self.from.is_some() || !self.after.is_empty() {
+            return Ok(Items::OfOtherTasks);
+        } else if let Some(axes) = self.grid {
+            return sweep::grid(axes).map(of_rows);
+        } else if let Some(path) = &self.csv {
+            let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
+            let mut own = Vec::new();
+            let rows = sweep::table(bytes, &mut own).map_err(|problem| format!("{path}: {problem}"))?;
+            notes.extend(own.into_iter().map(|note| format!("{path}: {note}")));
+            return Ok(of_rows(rows));
+        } else if let Some(numbers) = self.numbers() {
             notes.extend(self.range.as_deref().and_then(dropped_zeros));
             return numbers;
         } else if let Some(pattern) = &self.files {
@@ -103,6 +129,9 @@ impl Each {
             let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;
             // Spreadsheets for macOS end the lines of a CSV file with a carriage return alone.
             let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
+            if is_table(path) {
+                notes.push(format!("{path}: `lines` makes a task of each line, also of a header; `csv` reads its rows and columns"));
+            }
             let is_blank = |line: &&str| line.trim().is_empty();
             let blank = text.lines().filter(is_blank).count();
             if blank > 0 {
@@ -120,7 +149,7 @@ impl Each {
             check(self.items.iter().flatten().map(String::as_str), |number| format!("item {number}"))?;
             self.items.iter().flatten().map(serde_json::to_vec).try_for_each(add)?;
         }
-        Ok(Items::List { lines, count: counted(count)? })
+        Ok(Items::List { lines, count: counted(count)?, columns: Vec::new() })
     }
 }
 
@@ -196,4 +225,22 @@ pub fn variable_in_output(pattern: &str) -> Option<String> {
     }
     let repaired = (repaired != pattern).then(|| shown(&repaired))?;
     Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
+}
+
+/// The note for braces around a name that is almost that of a column.
+pub fn misspelt_column(command: &[String], columns: &[String]) -> Option<String> {
+    let names = command
+        .iter()
+        .flat_map(|word| word.split('{').skip(1))
+        .filter_map(|rest| Some(rest.split_once('}')?.0));
+    let mut unknown = names.filter(|name| !name.is_empty() && columns.iter().all(|column| column != name));
+    unknown.find_map(|name| {
+        let same_letters =
+            columns.iter().map(String::as_str).find(|column| column.eq_ignore_ascii_case(name.trim()));
+        let column = shown(same_letters.or_else(|| closest_match(name, columns.iter().map(String::as_str)))?);
+        Some(format!(
+            "`{{{}}}` is no column, so it stays as it is; did you mean `{{{column}}}`?",
+            shown(name)
+        ))
+    })
 }

@@ -12,7 +12,9 @@ mod flagged;
 mod gather;
 mod items;
 mod line;
+mod mapped;
 mod places;
+mod sweep;
 #[cfg(test)]
 mod tests;
 
@@ -20,3 +22,4 @@ pub use builder::{Prepared, ScheduleSettings};
 pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_piped};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};
+pub use mapped::map_lines;

@@ -7,7 +7,7 @@ use super::shape::{Field, Table};
 use super::tables::{JOB, TASK};
 use crate::document::problems::shown;
 use crate::document::spelling::{meant_key, scalar, written};
-use crate::document::syntax::{Format, Node};
+use crate::document::syntax::{Format, Node, Value};
 use crate::document::typography;
 
 /// The most characters of a user's text that a replacement repeats.
@@ -33,10 +33,18 @@ pub fn each(text: &str) -> Json {
         "range"
     } else if text.contains(['*', '?', '[']) {
         "files"
+    } else if is_table(text) {
+        "csv"
     } else {
         "lines"
     };
     json!({ kind: shown(text) })
+}
+
+/// Whether a file's name is that of a table.
+pub fn is_table(path: &str) -> bool {
+    path.rsplit_once('.')
+        .is_some_and(|(_, extension)| ["csv", "tsv"].contains(&extension.to_lowercase().as_str()))
 }
 
 /// The problem with an unknown key: the key that does its job, the place where it belongs, or the most similar one.
@@ -49,6 +57,13 @@ pub fn unknown(format: Format, table: &'static Table, key: &str, value: &Node) -
     let count = text.and_then(|text| text.parse::<u32>().ok());
     if let Some(advice) = habit(format, is_job, key, text, count) {
         return format!("the key is unknown; {advice}");
+    }
+    if table.field("grid").is_some() && matches!(value.value, Value::List(_)) {
+        let [items, grid] = [json!(["…"]), json!({ "grid": { shown(key): ["…"] } })]
+            .map(|each| written(format, "each", &each));
+        return format!(
+            "the key is unknown; write {items} for items, or {grid} for all combinations of values"
+        );
     }
     if is_job && TASK.field(key).is_some() {
         return "the key belongs to a task, inside `task`, or to `defaults`".to_owned();

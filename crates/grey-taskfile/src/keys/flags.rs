@@ -48,6 +48,11 @@ impl TaskFlag {
         self.flag.subject
     }
 
+    /// Its value if it stands without one. Such a flag takes a value only after `=`.
+    pub fn value_alone(&self) -> Option<&'static str> {
+        matches!(self.field.shape, Shape::Switch(_)).then_some("on")
+    }
+
     pub fn is_repeated(&self) -> bool {
         matches!(self.field.shape, Shape::List(..) | Shape::Map(..))
     }
@@ -100,7 +105,6 @@ impl TaskFlag {
 #[cfg(test)]
 mod tests {
     use super::*;
-
     use crate::keys::options::OPTIONS;
 
     #[test]

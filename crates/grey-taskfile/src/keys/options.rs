@@ -138,6 +138,13 @@ pub static OPTIONS: &[Field] = &[
     )
     .flag(flag("verify", "POLICY", RESULTS)),
     field(
+        "cache",
+        "Take an earlier result with the same command and inputs instead of running. A task with secrets, mounts or a \
+         network needs `always`.",
+        CACHE,
+    )
+    .flag(flag("cache", "always", RESULTS)),
+    field(
         "mounts",
         "Directories of the worker that the task sees. They demand the sandbox level `full`.",
         Shape::List(&MOUNT_SHAPE, 0, limits::MOUNTS),
@@ -180,6 +187,8 @@ pub static OPTIONS: &[Field] = &[
             ),
     ),
 ];
+
+pub const CACHE: Shape = Shape::Switch(&["on", "off", "always"]);
 
 /// A word of a command.
 pub static WORD: Shape = Shape::Text(&ANY);

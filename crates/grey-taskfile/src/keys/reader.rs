@@ -87,6 +87,13 @@ impl<'a> Reader<'a> {
                 Some("false") => Some(Json::Bool(false)),
                 _ => self.wrong(format!("true or false is expected; write {}", self.instead(&json!(true)))),
             },
+            Shape::Switch(words) => match scalar(node).map(str::to_lowercase).as_deref() {
+                Some("true") => Some(json!("on")),
+                Some("false") => Some(json!("off")),
+                Some(text) if words.contains(&text) => Some(json!(text)),
+                _ => self.wrong(format!("true, false or one of {} is expected", words.join(", "))),
+            },
+            Shape::Grid => self.grid(node),
             Shape::Amount(amount) => self.amount(node, amount),
             Shape::Command => self.command(node),
             Shape::List(of, from, to) => self.list(node, of, *from, *to),
@@ -393,6 +400,27 @@ impl<'a> Reader<'a> {
             return false;
         }
         missing.is_empty()
+    }
+
+    /// Each name has a list of texts, or one text that may be a range.
+    fn grid(&mut self, node: &Node) -> Option<Json> {
+        let Value::Table(entries) = &node.value else {
+            let instead = self.instead(&json!({ "lr": [0.1, 0.01], "seed": "1..5" }));
+            return self.wrong(format!(
+                "a table of names and their values is expected, not {}; write {instead}",
+                kind(node)
+            ));
+        };
+        let are_distinct = self.distinct(entries);
+        let axis = |(key, value): &(Key, Node)| {
+            let values = self.inside(&*key.name, |reader| match scalar(value) {
+                Some(text) => Some(json!(text)),
+                None => reader.items(value),
+            });
+            Some(json!([key.name, values?]))
+        };
+        let axes: Vec<Json> = entries.iter().filter_map(axis).collect();
+        (are_distinct && axes.len() == entries.len()).then_some(Json::Array(axes))
     }
 
     fn items(&mut self, node: &Node) -> Option<Json> {

@@ -49,6 +49,8 @@ fn kind(shape: &Shape) -> String {
         Shape::Flag => "`true`, `false`".to_owned(),
         Shape::Amount(amount) => amount.kind.to_owned(),
         Shape::Command => "list of text".to_owned(),
+        Shape::Switch(words) => format!("`true`, `false`, `{}`", words.last().copied().unwrap_or_default()),
+        Shape::Grid => "table of lists".to_owned(),
         Shape::Items => "list".to_owned(),
         Shape::List(of, ..) => format!("list of {}", kind(of)),
         Shape::Map(_, of, _) => format!("table of {}", kind(of)),

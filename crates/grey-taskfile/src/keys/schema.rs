@@ -139,6 +139,14 @@ fn keywords(of: &'static Shape, definitions: &mut BTreeMap<&'static str, Json>) 
             "propertyNames": (key.schema)(),
             "additionalProperties": shape(value, false, definitions),
         }),
+        Shape::Switch(words) => {
+            let words = words.iter().map(|word| json!(word)).chain([Json::Null, json!(true), json!(false)]);
+            json!({ "allOf": [{ "enum": words.collect::<Vec<Json>>() }] })
+        }
+        Shape::Grid => json!({
+            "minProperties": 1,
+            "additionalProperties": { "type": ["array", "string", "number", "boolean"] },
+        }),
         Shape::Flag | Shape::Items | Shape::Table(_) => json!({}),
     }
 }

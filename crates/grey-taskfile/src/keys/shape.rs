@@ -12,6 +12,8 @@ pub enum Shape {
     Whole(u64, u64),
     /// `true` or `false`.
     Flag,
+    /// `true` or `false`, which become `on` and `off`, or one of these words.
+    Switch(&'static [&'static str]),
     Amount(&'static Amount),
     /// Program and arguments. A single text could mean a program or a line of shell.
     Command,
@@ -22,6 +24,8 @@ pub enum Shape {
     Table(&'static Table),
     /// Any values. Each becomes a text.
     Items,
+    /// Names with their values, in the order of the file.
+    Grid,
 }
 
 /// A rule for texts.
@@ -190,7 +194,8 @@ impl Shape {
             Shape::Amount(_) => vec!["string"],
             Shape::Command | Shape::Items => vec!["array"],
             Shape::List(of, ..) => [vec!["array"], of.types()].concat(),
-            Shape::Map(..) => vec!["object"],
+            Shape::Switch(_) => vec!["boolean", "string"],
+            Shape::Map(..) | Shape::Grid => vec!["object"],
             Shape::Table(table) => {
                 let short = table.short().map(|field| field.shape.types());
                 [vec!["object"], short.unwrap_or_default()].concat()

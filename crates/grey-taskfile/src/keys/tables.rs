@@ -62,6 +62,7 @@ pub static JOB: Table = Table {
             "Secret of the tenant that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.",
             Shape::Text(&SECRET),
         ),
+        field("cache", "The setting of `cache` for all tasks that have none.", options::CACHE),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
         field("task", "The tasks.", Shape::List(&TASK_SHAPE, 1, limits::BATCH_TASKS)),
     ]],
@@ -157,6 +158,11 @@ pub static TASK: Table = Table {
                 Shape::List(&TASK_NAME, 0, limits::STAGE_LINKS),
             ),
             field(
+                "after_any",
+                "Names of tasks that must have ended before, in any way. `from` takes the files of those that succeeded.",
+                Shape::List(&TASK_NAME, 0, limits::STAGE_LINKS),
+            ),
+            field(
                 "inputs",
                 "Files for the working directory.",
                 Shape::List(&INPUT_SHAPE, 0, limits::INPUT_FILES),
@@ -215,8 +221,8 @@ static INPUT: Table = Table {
         ),
         field(
             "from",
-            "Name of tasks whose output files to take. The task waits for them.",
-            Shape::Text(&NAME),
+            "Name of tasks whose output files to take. The task waits for them. `j7/split` names tasks of an ended job, and `j7` all of them.",
+            Shape::Text(&ANY),
         ),
         field(
             "to",
@@ -235,16 +241,41 @@ static INPUT: Table = Table {
 
 static EACH: Table = Table {
     name: "Each",
-    about: "Items, each of which becomes a task: a list, or exactly one of `files`, `range`, `lines` and `items`.",
+    about: "Items, each of which becomes a task: a list, or exactly one of `files`, `range`, `lines`, `items`, `csv`, `grid`, `from` and `after`.",
     fields: &[&[
         field("files", "Pattern of files. Each becomes an input of its task.", Shape::Text(&ANY)),
         field("range", "Numbers, both ends included: `1..100`.", Shape::Text(&RANGE)),
         field("lines", "Lines of a file.", Shape::Text(&ANY)),
         field("items", "Values as they are written; lists and tables as JSON.", Shape::Items),
+        field(
+            "csv",
+            "Rows of a table with a header. Each column replaces `{name}` in the command, and is in `GREY_ITEM_NAME`.",
+            Shape::Text(&ANY),
+        ),
+        field(
+            "grid",
+            "All combinations of these values, as columns: `{ lr = [0.1, 0.01], seed = \"1..5\" }`.",
+            Shape::Grid,
+        ),
+        field(
+            "from",
+            "Output files of the tasks with this name. Each becomes an input of its task.",
+            Shape::Text(&ANY),
+        ),
+        field(
+            "after",
+            "The items of the arrays with these names. Each task waits only for those with its item, and gets only their files.",
+            Shape::List(&TASK_NAME, 1, limits::STAGES),
+        ),
+        field(
+            "placeholders",
+            "Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command. When left out, only with `from` and `after`.",
+            Shape::Flag,
+        ),
         field("allow_empty", "Accept that there are no items, and so no tasks.", Shape::Flag),
     ]],
     required: &[],
-    one_of: &["files", "range", "lines", "items"],
+    one_of: &["files", "range", "lines", "items", "csv", "grid", "from", "after"],
     exclusive: &[],
     short_for: Some("items"),
     may_be_null: true,
@@ -264,8 +295,15 @@ fn output_pattern(pattern: &str) -> Result<serde_json::Value, String> {
 }
 
 /// Fields of the API's task that a key fills beside its own, with that key.
-const FURTHER_FIELDS: [(&str, &str); 3] =
-    [("inputs_from", "inputs"), ("first_item", "each"), ("image_layers", "image")];
+const FURTHER_FIELDS: [(&str, &str); 7] = [
+    ("items_from", "each"),
+    ("items_after", "each"),
+    ("columns", "each"),
+    ("placeholders", "each"),
+    ("inputs_from", "inputs"),
+    ("first_item", "each"),
+    ("image_layers", "image"),
+];
 
 /// The key of a task that fills a field of the HTTP API.
 pub fn key_of_api(name: &str) -> Option<&'static str> {

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_directory::Summary;
 use grey_proof::{
-    DIRECTORY_MARK, Digest, Evidence, EvidenceFile, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile,
-    Salt, Verification,
+    Digest, Evidence, ExecutionEvidence, MAX_BUNDLE_BYTES, Proof, RootFile, Salt, Verification,
 };
 
+use super::provenance::{self, Comparisons};
 use super::verify_usage;
 use crate::cli::connection::session::Target;
 use crate::cli::error::{ANSWER_IS_NO, CliError};
@@ -17,14 +16,15 @@ use crate::cli::files::reading::{digest_of, read_text, unreadable};
 use crate::cli::files::root;
 use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
-use crate::cli::system::{bytes_of, is_executable, path_of_descriptor, private};
+use crate::cli::results::saved_files::files_below;
+use crate::cli::system::{bytes_of, path_of_descriptor, private};
 use crate::cli::units;
-
-/// Maximum number of files of a result, and so of files to compare.
-const MAX_FILES: usize = 100_000;
 
 /// The most bytes that are read from a pipe: about a million proofs.
 const MAX_PIPE_BYTES: u64 = 4 << 30;
+
+const TRUST_SUBJECT: &str = "Whom to trust";
+const COMPARE_SUBJECT: &str = "Comparisons";
 
 /// Arguments of `grey verify`.
 #[derive(clap::Args)]
@@ -34,30 +34,34 @@ Examples:
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  two servers at least must have signed the log's root
+  grey verify --root root.json job.bundle --task-file job.toml --results results
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
 The root is never taken from the proof. Exit status: 0 every check holds, 1 one does not, 2 a file cannot be read.")]
 pub struct VerifyArguments {
-    /// The proof, a bill, or a file with one proof per line
+    /// The proof, a bundle, a bill, or a file with one proof per line
     #[arg(value_name = "PROOF")]
     proof: PathBuf,
     /// Root file to trust [default: the local cluster's]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = TRUST_SUBJECT)]
     root: Option<PathBuf>,
-    /// Standard output to compare with the signed digest
-    #[arg(long, value_name = "FILE")]
-    stdout: Option<PathBuf>,
-    /// Directory of output files to compare with the signed digests
-    #[arg(long, value_name = "DIR")]
-    results: Option<PathBuf>,
     /// Minimum number of servers that must have signed the log's root, such as 2 of 3
-    #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SERVERS", value_parser = clap::value_parser!(u32).range(1..), help_heading = TRUST_SUBJECT)]
     quorum: Option<u32>,
+    /// Standard output to compare with the signed digest
+    #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
+    stdout: Option<PathBuf>,
+    /// Task file whose commands and files to compare with those of a bundle
+    #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
+    task_file: Option<PathBuf>,
+    /// Directory of output files to compare with the signed digests. For a bundle, it may have a directory per task
+    #[arg(long, value_name = "DIR", help_heading = COMPARE_SUBJECT)]
+    results: Option<PathBuf>,
     /// Execution key to compare with the signed one; docs/reference/proof-format.md describes how to compute it
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", help_heading = COMPARE_SUBJECT)]
     exec_key: Option<Digest>,
     /// Secret salt of the execution key, which proofs of version 2 need
-    #[arg(long, value_name = "SALT", requires = "exec_key")]
+    #[arg(long, value_name = "SALT", requires = "exec_key", help_heading = COMPARE_SUBJECT)]
     exec_salt: Option<Salt>,
 }
 
@@ -65,53 +69,6 @@ pub struct VerifyArguments {
 fn own_path(proof: &Path, results: Option<&Path>) -> Option<Vec<u8>> {
     let (proof, results) = (proof.canonicalize().ok()?, results?.canonicalize().ok()?);
     proof.strip_prefix(results).ok().map(bytes_of)
-}
-
-/// The path of the only signed file of a result with more files than it lists.
-const WHOLE_DIRECTORY: &[u8] = b".";
-
-/// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.
-fn files_below(directory: &Path, signed: &BTreeSet<&[u8]>) -> Result<Vec<EvidenceFile>, CliError> {
-    if signed.contains(WHOLE_DIRECTORY) {
-        let Summary { digest, size_bytes, .. } = grey_taskfile::inputs::summary_of_results(directory)?;
-        return Ok(vec![EvidenceFile {
-            path: WHOLE_DIRECTORY.to_vec(),
-            executable: false,
-            size_bytes,
-            digest,
-        }]);
-    }
-    let mut files = Vec::new();
-    let mut folders = vec![directory.to_path_buf()];
-    let relative = |path: &Path| bytes_of(path.strip_prefix(directory).unwrap_or(path));
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))? {
-            let path = entry.map_err(|error| unreadable(&folder, &error))?.path();
-            let facts = path.symlink_metadata().map_err(|error| unreadable(&path, &error))?;
-            if facts.is_dir() {
-                folders.push(path);
-                continue;
-            }
-            if files.len() >= MAX_FILES {
-                return Err(CliError::usage(format!(
-                    "{} has more than {MAX_FILES} files",
-                    directory.display()
-                )));
-            }
-            // A result has no links and no pipes. No signed file has this size, so the check fails.
-            let (size_bytes, digest) =
-                if facts.is_file() { digest_of(&path)? } else { (u64::MAX, Digest::of(&[])) };
-            let path = relative(&path);
-            let executable = is_executable(&facts);
-            files.push(EvidenceFile { path, executable, size_bytes, digest });
-        }
-        let mark = folder.join(DIRECTORY_MARK);
-        let path = relative(&mark);
-        if signed.contains(path.as_slice()) && !mark.exists() {
-            files.push(EvidenceFile { path, executable: false, size_bytes: 0, digest: Digest::of(&[]) });
-        }
-    }
-    Ok(files)
 }
 
 /// The given root file, or that of the local cluster.
@@ -192,6 +149,20 @@ pub fn verify(arguments: &VerifyArguments, target: Option<&Target>, output: &Out
     let root = trusted_root(arguments.root.as_deref(), target, output)?;
     let copy = PipeCopy::of(&arguments.proof)?;
     let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
+    if provenance::is_bundle(path)? {
+        if arguments.stdout.is_some() || arguments.exec_key.is_some() {
+            return Err(CliError::usage("--stdout and --exec-key compare a single proof")
+                .hint("use --results and --task-file"));
+        }
+        let (task_file, results) = (arguments.task_file.as_deref(), arguments.results.as_deref());
+        let comparisons = Comparisons { task_file, results, quorum: arguments.quorum };
+        return provenance::verify((path, &arguments.proof), &root, comparisons, output);
+    }
+    if arguments.task_file.is_some() {
+        let error =
+            CliError::usage(format!("--task-file needs a bundle, and {} is none", arguments.proof.display()));
+        return Err(error.hint("`grey job proof JOB --bundle FILE --commands` writes one"));
+    }
     let compares = arguments.stdout.is_some() || arguments.results.is_some() || arguments.exec_key.is_some();
     let has_several = verify_usage::has_bill_header(path)? || verify_usage::has_several_proofs(path)?;
     if has_several

@@ -233,6 +233,8 @@ pub enum ClusterCommand {
     /// Replace the issuing key by a new one. This machine certifies it with the root key
     #[command(after_help = REKEY_EXAMPLES, hide = IS_ABSENT)]
     Rekey(RekeyArguments),
+    /// Print the public key that verifies the exports of `grey task proof --slsa`
+    ExportKey,
     /// Print the root file for `grey verify --root`
     Root {
         /// Minimum number of servers that must have signed each proof verified with this root [default: 1]
@@ -396,6 +398,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                 output.result(&now, || format!("quotas {effect}\n"))?;
             }
             ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
+            ClusterCommand::ExportKey => output.bytes(&client.get_bytes("/v1/cluster/export-key").await?)?,
             ClusterCommand::Root { quorum } => {
                 let bytes = client.get_bytes("/v1/cluster/root").await?;
                 output.bytes(&root::asking(&bytes, *quorum)?)?;

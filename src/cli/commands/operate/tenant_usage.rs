@@ -9,7 +9,7 @@ use grey_proof::utc_ms;
 use super::usage_files::{save_bill, save_proofs};
 use crate::cli::clock::{minute, time_ms};
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, harmless, table};
+use crate::cli::output::{Output, csv_cell, harmless, table};
 use crate::cli::units;
 
 pub const USAGE_EXAMPLES: &str = "\
@@ -193,23 +193,12 @@ pub fn shown(report: &UsageReport, by: Option<&str>) -> String {
     table(&header.iter().map(String::as_str).collect::<Vec<_>>(), &rows)
 }
 
-/// A cell of a CSV file. Spreadsheets take text that begins like a formula as text after an apostrophe.
-fn cell(text: &str) -> String {
-    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
-    if text.contains(['"', ',', '\n', '\r', ';']) {
-        format!("\"{}\"", text.replace('"', "\"\""))
-    } else {
-        text
-    }
-}
-
 fn csv(report: &UsageReport) -> String {
     let mut lines = "tenant,group,completed,failed,cancelled,cpu_ms,memory_mib_s,reserved_cpu_ms,\
                      reserved_memory_mib_s,output_bytes,started,waiting_ms,cost,currency,stored_mib_s"
         .to_owned();
     let kinds = device_kinds(report);
-    lines.extend(kinds.iter().map(|kind| format!(",{}", cell(&format!("device_ms.{kind}")))));
+    lines.extend(kinds.iter().map(|kind| format!(",{}", csv_cell(&format!("device_ms.{kind}")))));
     lines.push_str("\r\n");
     for row in &report.rows {
         let numbers = [
@@ -225,7 +214,7 @@ fn csv(report: &UsageReport) -> String {
             row.waiting_ms,
         ];
         let cost = row.cost_micros.map(|micros| format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000));
-        let texts = [cell(&row.tenant), cell(row.group.as_deref().unwrap_or_default())];
+        let texts = [csv_cell(&row.tenant), csv_cell(row.group.as_deref().unwrap_or_default())];
         let cells = texts
             .into_iter()
             .chain(numbers.map(|number| number.to_string()))
@@ -351,9 +340,9 @@ mod tests {
 
     #[test]
     fn csv_keeps_text_of_users_as_text() {
-        assert_eq!(cell("a,\"b\""), "\"a,\"\"b\"\"\"");
-        assert_eq!(cell("=1+1"), "'=1+1");
-        assert_eq!(cell(" =1+1"), "' =1+1");
-        assert_eq!(cell("plain"), "plain");
+        assert_eq!(csv_cell("a,\"b\""), "\"a,\"\"b\"\"\"");
+        assert_eq!(csv_cell("=1+1"), "'=1+1");
+        assert_eq!(csv_cell(" =1+1"), "' =1+1");
+        assert_eq!(csv_cell("plain"), "plain");
     }
 }

@@ -20,11 +20,14 @@ use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::output::outcome::outcome;
 use crate::cli::output::{Output, harmless, table};
 use crate::cli::random::fresh_key;
+use crate::cli::results::bundle::{save_bundle, tasks_of_job};
+use crate::cli::results::cache::hits;
 use crate::cli::results::destination::Destination;
 use crate::cli::results::expired::Expired;
 use crate::cli::results::job_results::{save_proofs, save_results};
 use crate::cli::results::junit;
 use crate::cli::results::logs::{self, Route};
+use crate::cli::results::table::print_csv;
 use crate::cli::results::task_results::every_task;
 use crate::cli::system::{interrupts, runtime};
 use crate::cli::units;
@@ -64,6 +67,9 @@ pub enum JobCommand {
         /// Directory or s3:// prefix for output, output files and proofs of these tasks
         #[arg(long, value_name = "DIR")]
         results: Option<PathBuf>,
+        /// Print one table in CSV, with each task's item, outcome and short output
+        #[arg(long, conflicts_with = "results")]
+        csv: bool,
     },
     /// Compare the resources that a job has requested with those that it has used, and suggest a request
     Usage {
@@ -80,8 +86,14 @@ pub enum JobCommand {
         /// The job
         job: String,
         /// Directory or s3:// prefix for the proofs, one file per task
-        #[arg(long, value_name = "DIR")]
-        out: PathBuf,
+        #[arg(long, value_name = "DIR", required_unless_present = "bundle", conflicts_with = "bundle")]
+        out: Option<PathBuf>,
+        /// One file for `grey verify`, with all proofs and the digests of the tasks' inputs
+        #[arg(long, value_name = "FILE")]
+        bundle: Option<PathBuf>,
+        /// Let the bundle disclose commands and variables, too
+        #[arg(long, requires = "bundle")]
+        commands: bool,
     },
     /// Wait until a job has ended; exits with 0 when all of its tasks succeeded
     Wait {
@@ -308,7 +320,11 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     } else {
                         ""
                     };
-                    table + deleted + &verdicts(&status) + &webhook(&status)
+                    table
+                        + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
+                        + deleted
+                        + &verdicts(&status)
+                        + &webhook(&status)
                 })?;
                 note_stopping(core::slice::from_ref(&status), output);
                 if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
@@ -342,7 +358,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Usage { job } => super::job_usage::usage(&client, segment(job)?, output).await,
             JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
-            JobCommand::Result { job, state, junit, results } => {
+            JobCommand::Result { job, state, junit, results, csv } => {
                 let results = results.as_deref().map(Destination::of).transpose()?;
                 if let Some(results) = &results {
                     results.check().await?;
@@ -358,6 +374,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 let state = state.as_ref().map(|state| segment(state)).transpose()?;
                 let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
+                if *csv {
+                    return print_csv(&client, segment(job)?, &filter, output).await.map(|()| 0);
+                }
                 let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
                 if let Some(results) = &results {
                     let unfinished = unfinished(&client, segment(job)?).await;
@@ -387,7 +406,13 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 finished.map(|()| 0)
             }
-            JobCommand::Proof { job, out } => proofs(&client, segment(job)?, out, output).await,
+            JobCommand::Proof { job, bundle: Some(path), commands, .. } => {
+                let tasks = tasks_of_job(&client, segment(job)?).await?;
+                save_bundle(&client, tasks, (path, *commands), output).await.map(|()| 0)
+            }
+            JobCommand::Proof { job, out, .. } => {
+                proofs(&client, segment(job)?, &out.clone().unwrap_or_default(), output).await
+            }
             JobCommand::Wait { job } => {
                 let job = segment(job)?;
                 // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
@@ -490,7 +515,7 @@ async fn proofs(
 }
 
 /// Prints the causes of failed tasks, the most frequent first.
-async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
+pub async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
     let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let (mut from, mut read) = (String::new(), 0);
     while read < MAX_FAILURES {
@@ -625,6 +650,7 @@ async fn wait_and_show(
     };
     output.progress("");
     show(&status)?;
+    hits(&status).inspect(|hits| output.note(hits));
     if status.counts.failed > 0 {
         causes(client, job, status.counts.failed, output).await?;
     } else if status.counts.cancelled > 0 {

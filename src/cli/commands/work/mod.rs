@@ -5,6 +5,7 @@ mod exec;
 pub mod job;
 mod job_usage;
 pub mod listing;
+pub mod map;
 mod port;
 pub mod run;
 mod run_advice;

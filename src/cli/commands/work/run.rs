@@ -24,10 +24,10 @@ use crate::cli::files::upload;
 use crate::cli::output::outcome::summarise;
 use crate::cli::output::{Output, harmless, is_stopping};
 use crate::cli::random::fresh_key;
+use crate::cli::results::cache::note_uncached;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::live_output::LiveOutput;
-use crate::cli::results::task_results::keep_changes_of_project;
-use crate::cli::results::task_results::{save_outputs, save_proof};
+use crate::cli::results::task_results::{keep_changes_of_project, save_outputs, save_proof};
 use crate::cli::system::{has_unread_input, runtime};
 
 /// How long one request waits for the task to end, in milliseconds.
@@ -57,6 +57,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     if results.is_some() {
         keep_changes_of_project(&mut asked);
     }
+    note_uncached(core::slice::from_ref(&asked), output);
     let runtime = runtime()?;
     let ran = runtime.block_on(async {
         let client = connect(target, output).await?;

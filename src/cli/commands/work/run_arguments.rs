@@ -99,6 +99,10 @@ impl clap::Args for TaskArguments {
             let argument = Arg::new(flag.long()).long(flag.long()).short(flag.short()).action(action);
             let argument =
                 argument.value_name(flag.value_name()).help(flag.help()).help_heading(flag.subject());
+            let argument = match flag.value_alone() {
+                Some(value) => argument.num_args(0..=1).require_equals(true).default_missing_value(value),
+                None => argument,
+            };
             match flag.takes_path() {
                 true => argument.value_parser(value_parser!(PathBuf)),
                 false => argument.value_parser(move |text: &str| flag.parse(text)),

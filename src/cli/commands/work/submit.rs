@@ -17,6 +17,7 @@ use crate::cli::files::atomic_file::writable;
 use crate::cli::files::object_storage::with_objects;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
+use crate::cli::results::cache::note_uncached;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
@@ -65,6 +66,10 @@ pub struct SubmitArguments {
     /// Start the job only after this one has ended, with any result; may be repeated
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_any: Vec<String>,
+    /// Take earlier results for all tasks without a setting of `cache`; `always` also for those with secrets, mounts or
+    /// a network
+    #[arg(long, value_name = "always", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always"], hide_possible_values = true, help_heading = "Job")]
+    cache: Option<String>,
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
     #[arg(long, conflicts_with_all = ["wait", "key"], help_heading = "Job")]
     check: bool,
@@ -159,6 +164,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             let error = CliError::usage("a stream of tasks cannot wait for jobs");
             return Err(error.hint("submit a task file"));
         }
+        if arguments.cache.is_some() {
+            return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
+        }
         if arguments.junit.is_some() {
             let error =
                 CliError::usage("--junit needs a single job, and a stream of tasks can become several");
@@ -188,7 +196,11 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
         );
     }
+    for task in prepared.request.tasks.iter_mut().filter(|task| task.cache.is_none()) {
+        task.cache.clone_from(&arguments.cache);
+    }
     prepared.notes.iter().for_each(|note| output.note(note));
+    note_uncached(&prepared.request.tasks, output);
     if prepared.request.tasks.is_empty() {
         return nothing(arguments, output);
     }
@@ -207,7 +219,10 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
         let created: JobCreated = upload::resending(&prepared.inputs, &client, output, submit).await?;
         note_duplicate(&created, output);
-        let text = format!("{}: {} task(s) from {} on", created.job, created.tasks, created.first_task);
+        let grows = prepared.request.tasks.iter().any(|task| task.items_from.is_some());
+        let least = if grows { "at least " } else { "" };
+        let text =
+            format!("{}: {least}{} task(s) from {} on", created.job, created.tasks, created.first_task);
         if !arguments.wait {
             output.result(&created, || format!("{}\n", created.job))?;
             output.note(&text);

@@ -17,11 +17,14 @@ use crate::cli::connection::routes::segment;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
+use crate::cli::files::atomic_file::write_whole;
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::outcome::{failure, summarise};
 use crate::cli::output::{About, Output, harmless};
+use crate::cli::results::bundle::{number_of, save_bundle};
 use crate::cli::results::destination::Destination;
 use crate::cli::results::logs::{self, Route};
+use crate::cli::results::table::columns_of;
 use crate::cli::results::task_results::{proof, save_outputs, save_proof};
 use crate::cli::system::{interrupts, runtime};
 use crate::cli::units;
@@ -87,6 +90,15 @@ pub enum TaskCommand {
         /// File for the proof [default: standard output]
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Export SLSA provenance in a DSSE envelope instead, for `cosign` and the key of `grey cluster export-key`
+        #[arg(long, group = "provenance", conflicts_with = "attempt")]
+        slsa: bool,
+        /// Write one file for `grey verify` instead, with this task and all from which its files came
+        #[arg(long, value_name = "FILE", group = "provenance", conflicts_with_all = ["attempt", "out"])]
+        bundle: Option<PathBuf>,
+        /// Let the export or the bundle disclose commands and variables, too
+        #[arg(long, requires = "provenance")]
+        commands: bool,
     },
     /// Show the execution key of an attempt and its secret salt, for `grey verify --exec-key`
     ExecKey {
@@ -137,10 +149,18 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
     let row = |task: &TaskStatus| {
         let result = task.last_result();
         let (exit, time) = result.map_or((String::new(), String::new()), |result| {
-            (result.exit_code.to_string(), units::shown_time(result.duration_us))
+            let time = if result.cached_from.is_some() {
+                "cached".to_owned()
+            } else {
+                units::shown_time(result.duration_us)
+            };
+            (result.exit_code.to_string(), time)
         });
         let most = if wide { usize::MAX } else { 60 };
-        let item = task.item.as_ref().map_or_else(String::new, |item| format!("GREY_ITEM={item} "));
+        let item = task.item.as_ref().map_or_else(String::new, |item| match columns_of(item) {
+            Some(columns) => columns.iter().map(|(name, value)| format!("{name}={value} ")).collect(),
+            None => format!("GREY_ITEM={item} "),
+        });
         let command: String = harmless(&(item + &task.command.join(" "))).chars().take(most).collect();
         let mut row =
             vec![task.id.clone(), task.job.clone(), task.state.clone(), task.attempt.to_string(), exit, time];
@@ -260,6 +280,9 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
     if let Some(reason) = &explanation.reason {
         text.push_str(&format!("because   {}\n", harmless(reason)));
     }
+    for (number, sentence) in explanation.cache.iter().enumerate() {
+        text.push_str(&format!("{:10}{}\n", if number == 0 { "cache" } else { "" }, harmless(sentence)));
+    }
     if let Some(ahead) = explanation.ahead {
         let least = if explanation.ahead_is_lower_bound { "at least " } else { "" };
         text.push_str(&format!("ahead     {least}{ahead} task(s) of its tenant\n"));
@@ -349,7 +372,18 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 output.result(&result, || result_text(&result))?;
                 Ok(0)
             }
-            TaskCommand::Proof { task, attempt, out } => {
+            TaskCommand::Proof { task, bundle: Some(path), commands, .. } => {
+                save_bundle(&client, vec![(number_of(task)?, 1)], (path, *commands), output).await.map(|()| 0)
+            }
+            TaskCommand::Proof { task, out, slsa: true, commands, .. } => {
+                let envelope = client.get_bytes(&format!("/v1/tasks/{}/slsa?commands={commands}", segment(task)?)).await?;
+                match out.as_deref().filter(|path| *path != Path::new("-")) {
+                    Some(path) => write_whole(path, &envelope)?,
+                    None => output.bytes(&envelope)?,
+                }
+                Ok(0)
+            }
+            TaskCommand::Proof { task, attempt, out, .. } => {
                 let task = segment(task)?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => {

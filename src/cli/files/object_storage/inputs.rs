@@ -17,13 +17,18 @@ use crate::cli::system::home;
 
 /// Empty inputs that can take objects, and images by name.
 pub fn with_objects() -> Inputs {
-    let inputs = Inputs::with_objects(ObjectInputs::default()).pulling_from(Pulls::default());
+    let inputs = without_memory();
     let given =
         std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|directory| directory.is_absolute());
     match given.or_else(|| Some(home()?.join(".cache"))) {
         Some(cache) => inputs.remembering_in(cache.join("grey/digests")),
         None => inputs,
     }
+}
+
+/// Like [`with_objects`], but every file is hashed, also if its size and times have not changed.
+pub fn without_memory() -> Inputs {
+    Inputs::with_objects(ObjectInputs::default()).pulling_from(Pulls::default())
 }
 
 /// Objects that a command has read.

@@ -8,12 +8,11 @@ mod upload;
 
 use std::path::Path;
 
+pub use bucket::Bucket;
 use grey_taskfile::inputs::is_object;
+pub use inputs::{with_objects, without_memory};
 
 use crate::cli::error::CliError;
-
-pub use bucket::Bucket;
-pub use inputs::with_objects;
 
 /// Refuses an object where only a file of this machine can stand.
 pub fn must_be_local(path: &Path) -> Result<(), CliError> {

@@ -74,15 +74,29 @@ pub enum Items {
     Numbers(i64),
     /// The lines of a blob, 1 for each task. A line is a JSON text, or a JSON object that names a file.
     Listed(BlobReference),
+    /// A list with the output files of other tasks. Until these have ended, it is unset, and 1 task stands for the array.
+    Outputs(Option<BlobReference>),
 }
 
 impl Items {
+    /// The blob with a line for each item.
+    pub fn list(self) -> Option<BlobReference> {
+        match self {
+            Items::Numbers(_) => None,
+            Items::Listed(list) => Some(list),
+            Items::Outputs(list) => list,
+        }
+    }
+
     /// The name and value that stand for the items in an execution key.
     pub(crate) fn stated(&self) -> (String, String) {
         match self {
             Items::Numbers(first) => ("GREY_ITEM".to_owned(), format!("{first}..")),
             // No environment variable can have this name, so nothing else leads to the same key.
-            Items::Listed(blob) => ("GREY_ITEM=".to_owned(), blob.digest.to_string()),
+            listed => (
+                "GREY_ITEM=".to_owned(),
+                listed.list().map(|list| list.digest.to_string()).unwrap_or_default(),
+            ),
         }
     }
 }

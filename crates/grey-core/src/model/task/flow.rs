@@ -68,4 +68,21 @@ pub enum Broken {
     Own,
     /// The stage waited for this one, which is broken.
     After(u32),
+    /// A task of the stage waited for the one with its item in this stage, which did not succeed.
+    AfterItem(u32),
+    /// The output files of other tasks gave the stage no items.
+    NoItems(NoItems),
+}
+
+/// The reason why output files cannot be the items of a stage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NoItems {
+    /// There are no files.
+    Empty,
+    /// There are more than an array has.
+    TooMany,
+    /// The tenant's quota never has room for so many tasks.
+    Quota,
+    /// A file's name is no path of an input, or its content is gone.
+    Unusable,
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::array_part::ArrayPart;
 use super::directories::InputDirectory;
 use super::job_options::{AfterJob, JobWebhook};
+use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::sandbox::TaskLimits;
 use super::secrets::TaskSecrets;
@@ -19,8 +20,8 @@ use super::trees::TaskTree;
 use crate::model::ids::JobId;
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
-    LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, SECRETS_LEVEL, TASK_LIMITS_LEVEL,
-    TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
+    LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL,
+    TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -98,6 +99,10 @@ task_options! {
         optional_outputs: Vec<String> = 23, since DIRECTORY_LEVEL;
         /// The layers that the archive of its image names and does not contain.
         image_layers: Vec<BlobReference> = 24, since INPUTS_LEVEL;
+        /// Further dependencies of its stage.
+        links: StageLinks = 27, since PIPELINE_LEVEL;
+        /// Gives the task its item in variables and in words of its command.
+        placeholders: Placeholders = 28, since PIPELINE_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -126,6 +131,10 @@ task_options! {
         listed_blobs: Arc<[BlobReference]> = 25, since INPUTS_LEVEL;
         /// The size of the job's logs and that of its output files. The state sets them in the first group of its record.
         output_bytes: (u64, u64) = 26, since INPUTS_LEVEL;
+        /// The task is looked up in the result cache before it is placed.
+        cache: () = 29, since PIPELINE_LEVEL;
+        /// The number of the job's cache hits. The state sets it in the first group of its record.
+        cached_tasks: u64 = 30, since PIPELINE_LEVEL;
     }
 }
 
@@ -229,10 +238,16 @@ impl TaskOptions {
             (format!("GREY_MOUNT={}", mount.name), format!("{mode} {place}"))
         });
         let optional = self.optional_outputs.iter().flatten();
+        let placeholders = self.placeholders.iter().flat_map(|placeholders| {
+            placeholders.columns.iter().map(String::as_str).chain(placeholders.paths.then_some(""))
+        });
+        let roles = self.links.iter().flat_map(|links| links.roles.iter().enumerate());
         stated
             .chain(self.trees.iter().flatten().map(TaskTree::stated))
             .chain(self.directories.iter().flatten().map(InputDirectory::stated))
             .chain(optional.map(|pattern| (format!("GREY_OPTIONAL_OUTPUT={pattern}"), String::new())))
+            .chain(placeholders.map(|name| (format!("GREY_PLACEHOLDER={name}"), String::new())))
+            .chain(roles.map(|(input, role)| (format!("GREY_SOURCE={input}"), role.name().to_owned())))
             .collect()
     }
 }

@@ -14,7 +14,6 @@ use grey_core::{
     TaskSpec, TenantId, TenantRecord, Tier, Usage, WorkerId, apply,
 };
 use grey_proof::Digest;
-
 pub use random::*;
 
 pub const TENANT: TenantId = TenantId(2);
@@ -131,7 +130,13 @@ pub fn blob(seed: u8, size_bytes: u64) -> BlobReference {
 
 pub fn finished(tasks: TaskRange, epoch: Epoch, outcome: Outcome) -> Finished {
     let usage = Usage { started_at_ms: 5_000, duration_us: 7_000, cpu_time_us: 10, peak_memory_bytes: 4_096 };
-    Finished { tasks, epoch, result: result(outcome), usage: vec![usage; tasks.count as usize] }
+    Finished {
+        tasks,
+        epoch,
+        result: result(outcome),
+        usage: vec![usage; tasks.count as usize],
+        manifests: Vec::new(),
+    }
 }
 
 /// The next report of the worker's current incarnation.

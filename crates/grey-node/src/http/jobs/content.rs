@@ -116,7 +116,9 @@ fn output_of(records: &Records, job: JobId, record: &JobRecord) -> Result<Stored
     let positions = records.report_positions(record.info.tasks).map_err(|error| unreadable(&error))?;
     for position in positions {
         let Some(report) = records.report(position).map_err(|error| unreadable(&error))? else { continue };
-        for run in &report.runs {
+        let is_charged =
+            |leaf: &u32| report.origin(*leaf).is_none_or(|origin| origin.charged_at_ms.is_none());
+        for (_, run) in (0..).zip(&report.runs).filter(|(leaf, _)| is_charged(leaf)) {
             let is_of_job = run.context.as_ref().is_some_and(|context| context.job == job);
             let Some(spec) = record.spec(run.finished.tasks.first).filter(|_| is_of_job) else { continue };
             let one = StoredBytes::of_result(&run.finished.result, spec.output_limit_bytes);

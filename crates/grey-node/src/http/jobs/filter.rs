@@ -10,7 +10,7 @@ use crate::history::records::Records;
 use crate::http::reply::Refusal;
 use crate::node::Node;
 use crate::problems::unreadable;
-use crate::views::{job_state, job_status};
+use crate::views::{Produced, job_state, job_status};
 
 /// The most live jobs that are checked for one page. The scan blocks the control thread.
 const MAX_LIVE_CHECKED: usize = 20_000;
@@ -73,7 +73,7 @@ pub(crate) struct JobFilter {
 }
 
 /// A job, and when it ended.
-type Found = (JobId, Arc<JobInfo>, Counts, Option<u64>, (u64, u64));
+type Found = (JobId, Arc<JobInfo>, Counts, Option<u64>, Produced);
 
 impl JobFilter {
     fn matches(&self, id: JobId, info: &JobInfo, counts: &Counts) -> bool {
@@ -103,7 +103,7 @@ impl JobFilter {
                         return (found, last);
                     }
                     if of_live.matches(*id, &job.info, &job.counts) {
-                        found.push((*id, job.info.clone(), job.counts, None, state.output_bytes(*id)));
+                        found.push((*id, job.info.clone(), job.counts, None, Produced::by_live(state, *id)));
                     }
                     last = Some(*id);
                 }
@@ -150,7 +150,7 @@ impl JobFilter {
             checked += page.len();
             for (id, record) in page {
                 if record.ended_at_ms > horizon_ms && self.matches(id, &record.info, &record.counts) {
-                    let output = record.output_bytes();
+                    let output = Produced::by_ended(&record);
                     found.push((id, Arc::new(record.info), record.counts, Some(record.ended_at_ms), output));
                 }
             }

@@ -16,6 +16,7 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
+use filter::{JobFilter, LabelFilter, TextFilter};
 use grey_api::{
     CancelResponse, ErrorCode, JobList, JobState, Problem, TaskList, TaskState, TaskStatus, TimeoutChanged,
     TimeoutRequest,
@@ -31,7 +32,6 @@ use crate::node::Node;
 use crate::submission::outputs::note_shown;
 use crate::views::task_item::TaskItems;
 use crate::views::{self, task_filter, verdicts, webhook};
-use filter::{JobFilter, LabelFilter, TextFilter};
 
 /// `GET /v1/jobs`.
 pub(crate) async fn list(
@@ -137,9 +137,7 @@ pub(crate) async fn task_page(
             note_shown(node, scope, facts.task, &attempt);
         }
         if state.is_none_or(|state| status.state == state) {
-            if status.state == "failed" {
-                status.item = items.of(node, facts).await;
-            }
+            status.item = items.of(node, facts).await;
             bytes += listed_bytes(&status);
             tasks.push(status);
         }

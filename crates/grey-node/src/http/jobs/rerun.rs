@@ -8,8 +8,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, JobId, JobInfo, Submit, TaskId,
-    TaskRange, TaskSpec, limits,
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit,
+    TaskId, TaskRange, TaskSpec, limits,
 };
 use grey_proof::Digest;
 
@@ -66,6 +66,7 @@ pub(crate) async fn rerun(
     };
     let proposed = match &selected {
         None => submit(whole(&node, id).await).await,
+        Some(selected) if selected.keeps_arrays => submit(selected.again(&node, Form::Parts).await).await,
         Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
             Err(Refusal(problem))
                 if is_too_long(&problem) && node.control.feature_level().await? >= ARRAY_PART_LEVEL =>
@@ -96,10 +97,16 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
     let (info, groups) = views::groups(node, id).await?;
     let flow = views::flow(node, id).await?;
     let ranges: Vec<TaskRange> = groups.iter().map(|(tasks, _)| *tasks).collect();
-    let flow = flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges));
-    let group =
-        |(tasks, spec): (TaskRange, TaskSpec)| GroupSubmission { spec: anywhere(spec), count: tasks.count };
-    Ok((info, groups.into_iter().map(group).collect(), flow))
+    let grows = |task| {
+        let stage = flow.as_ref().and_then(|flow| flow.stage_of(task));
+        stage.is_some_and(|(_, stage)| matches!(stage.items, Some(Items::Outputs(_))))
+    };
+    let group = |(tasks, spec): (TaskRange, TaskSpec)| GroupSubmission {
+        spec: anywhere(spec),
+        count: if grows(tasks.first) { 1 } else { tasks.count },
+    };
+    let groups = groups.into_iter().map(group).collect();
+    Ok((info, groups, flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges))))
 }
 
 /// Whether a refusal is about the size of a submission, or its number of groups.
@@ -114,6 +121,8 @@ struct Selected {
     flow: Option<Flow>,
     /// Ascending.
     tasks: Vec<TaskRange>,
+    /// Whether the tasks stay parts of their arrays, because links between stages need their positions.
+    keeps_arrays: bool,
 }
 
 impl Selected {
@@ -128,7 +137,9 @@ impl Selected {
             );
             return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
         }
-        Ok(Selected { id, flow, tasks: select(node, id, job, which).await? })
+        let keeps_arrays =
+            views::groups(node, id).await?.1.iter().any(|(_, spec)| spec.options.links.is_some());
+        Ok(Selected { id, flow, keeps_arrays, tasks: select(node, id, job, which).await? })
     }
 
     async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
@@ -141,7 +152,10 @@ impl Selected {
         if let Some(first) = groups.submitted.first_mut() {
             first.spec.options.webhook = head.spec.options.webhook.clone();
         }
-        let flow = self.flow.as_ref().map(|flow| flow::again(flow, &self.tasks, &groups.firsts, form));
+        let flow = self
+            .flow
+            .as_ref()
+            .map(|flow| flow::again(flow, &self.tasks, (&groups.firsts, &mut groups.submitted), form));
         Ok((head.info, groups.submitted, flow.unwrap_or_default()))
     }
 

@@ -104,11 +104,11 @@ pub(crate) async fn select(
 
 /// Joins the selected tasks to ranges. `reads_states` checks each candidate, which costs a read of its record.
 async fn scan(node: &Node, id: JobId, which: &Which, reads_states: bool) -> Result<Vec<TaskRange>, Refusal> {
-    let (tasks, _) = views::tasks_of_job(node, id).await?;
-    let (mut selected, mut reports, mut from) = (Vec::<TaskRange>::new(), LastReport::default(), tasks.first);
-    while from < tasks.end() {
+    let (ids, _) = views::TaskIds::of(node, id).await?;
+    let (mut selected, mut reports, mut from) = (Vec::<TaskRange>::new(), LastReport::default(), TaskId(0));
+    while let Some(tasks) = ids.starting_at(from).next() {
         let mut page;
-        (page, from) = which.page(node, tasks, from).await?;
+        (page, from) = which.page(node, tasks, tasks.first).await?;
         if reads_states && !page.is_empty() {
             for facts in &views::facts_of_tasks(node, id, std::mem::take(&mut page)).await? {
                 if which.takes(facts.task, &views::task_status(node, facts, &mut reports)?.state)? {

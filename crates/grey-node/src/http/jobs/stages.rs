@@ -28,8 +28,8 @@ fn status(stage: &Stage, name: String, state: &str, completed: Option<u64>) -> S
 /// The state of a stage that cannot be completed.
 fn broken_state(broken: Broken) -> &'static str {
     match broken {
-        Broken::Own => "failed",
-        Broken::After(_) => "cancelled",
+        Broken::Own | Broken::AfterItem(_) => "failed",
+        Broken::After(_) | Broken::NoItems(_) => "cancelled",
     }
 }
 
@@ -110,15 +110,23 @@ async fn with_cancelled(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::TaskRange;
+
+    use super::*;
 
     #[test]
     fn stage_state_follows_from_its_progress() {
         let tasks = TaskRange { first: TaskId(3), count: 10 };
         let stage = Stage { tasks, after: vec![0], inputs: Vec::new(), items: None };
         let progress = |unfinished, waiting, broken| {
-            Some(StageProgress { job: JobId(1), tasks, unfinished, waiting, broken })
+            Some(StageProgress {
+                added: Default::default(),
+                job: JobId(1),
+                tasks,
+                unfinished,
+                waiting,
+                broken,
+            })
         };
         for (progress, expected) in [
             (progress(10, true, None), ("waiting", Some(0))),

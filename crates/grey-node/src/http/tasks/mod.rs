@@ -4,6 +4,7 @@ pub(crate) mod ended;
 pub(crate) mod exec;
 pub(crate) mod logs;
 pub(crate) mod outputs;
+pub(crate) mod provenance;
 pub(crate) mod usage;
 pub(crate) mod verification;
 
@@ -15,7 +16,9 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use grey_api::{CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskResources};
+use grey_api::{
+    CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskExplanation, TaskResources,
+};
 use grey_core::{AttemptId, Content, Epoch, StatementVersion, Target, TaskId, TaskSpec};
 use grey_proof::{LeafSalts, Proof};
 
@@ -24,6 +27,7 @@ use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::Principal;
 use crate::blobs::BlobsError;
+use crate::cache;
 use crate::history::reports::LastReport;
 use crate::node::Node;
 use crate::problems::content_refused;
@@ -107,7 +111,9 @@ pub(crate) async fn explain(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    json(&views::explanation(&node, value("id", &id)?).await?)
+    let id: TaskId = value("id", &id)?;
+    let explanation = views::explanation(&node, id).await?;
+    json(&TaskExplanation { cache: cache::explanation(&node, id).await?, ..explanation })
 }
 
 /// `GET /v1/tasks/{id}/result`.
@@ -247,7 +253,7 @@ pub(crate) async fn exec_key(
     let (_, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
     let exec_key = attempt.run().and_then(|(run, offset)| Some(run.context.as_ref()?.exec_key_of(offset)));
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
-    let (signed, leaf) = (&attempt.report.signed, attempt.found.pointer.leaf);
+    let (signed, leaf) = (&attempt.report.signed, attempt.signed_leaf());
     let exec_salt = match signed.version {
         StatementVersion::V1 => None,
         StatementVersion::V2 => Some(LeafSalts::of(&signed.salt, leaf).exec_key.to_string()),

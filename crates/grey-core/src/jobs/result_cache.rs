@@ -1,0 +1,290 @@
+//! The result cache. The leader looks tasks up in an index on its disk, and proposes its findings. A hit ends its task
+//! with a copy of the earlier attempt's record, so it outlives the job that computed the result.
+
+use std::collections::BTreeSet;
+
+use grey_proof::provenance::ManifestDigests;
+use grey_proof::{Digest, DigestBuilder};
+use serde::{Deserialize, Serialize};
+
+use crate::content::Retained;
+use crate::model::{
+    Answer, AttemptPointer, AttemptResult, CacheKeys, Effect, Epoch, Event, EventKind, Finished,
+    HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields, ReportRecord, ReportedRun,
+    Reused, RunContext, SignedRoot, StatementVersion, TaskId, TaskRange, TaskSpec, TenantId, Tier, Usage,
+    Verdict, certified_tier, limits,
+};
+use crate::state::{State, Stop, Transaction};
+
+/// The tags by which workers announce their processor's architecture. They stand among the tags of task options.
+const ARCHITECTURE_TAGS: core::ops::Range<u16> = 0xf600..0xf700;
+
+/// The tag of an architecture, as Rust names it. A tag never changes its meaning.
+pub fn architecture_tag(name: &str) -> u16 {
+    let known = ["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"];
+    let number = (1..).zip(known).find(|(_, known)| *known == name).map_or(0, |(number, _)| number);
+    ARCHITECTURE_TAGS.start + number
+}
+
+/// The findings of lookups in the result cache. Those that the state does not confirm are skipped, and their tasks stay at
+/// the gate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResolveTasks {
+    pub job: JobId,
+    /// Tasks that have to run, each with its key if the leader could compute it.
+    pub misses: Vec<(TaskId, Option<Digest>)>,
+    pub hits: Vec<ReusedReport>,
+    /// Wall clock of the leader, milliseconds since 1970.
+    pub wall_ms: u64,
+}
+
+/// A report as its [`ReportRecord`] has it, with hits in place of its runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReusedReport {
+    pub position: u64,
+    pub node: Digest,
+    pub certificate: Digest,
+    pub incarnation: u64,
+    pub sequence: u64,
+    pub signed: SignedRoot,
+    pub term: u64,
+    pub index: u64,
+    pub refused: Vec<u32>,
+    pub leaves: Vec<Digest>,
+    pub hits: Vec<Hit>,
+}
+
+/// A task, and the attempt whose result it takes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hit {
+    pub task: TaskId,
+    pub key: Digest,
+    /// The task whose record was read: the origin, or an earlier hit.
+    pub holder: TaskId,
+    /// Wall clock of the end of the holder's job, milliseconds since 1970. Unset while that job lives.
+    pub holder_ended_at_ms: Option<u64>,
+    pub origin: Origin,
+    /// The context of the attempt alone.
+    pub context: RunContext,
+    pub result: AttemptResult,
+    pub usage: Usage,
+    pub manifest: ManifestDigests,
+}
+
+/// The reason why a stored result is a miss.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unusable {
+    Deleted,
+    Expired,
+    /// A re-execution had another result.
+    Contradicted,
+    BlockedWorker,
+    /// The worker's certificate has a lower tier than the task demands, or is gone.
+    Tier,
+}
+
+/// The facts about a stored result that decide whether it can be a hit.
+#[derive(Debug, Clone, Copy)]
+pub struct StoredResult {
+    pub node: Digest,
+    pub certificate: Digest,
+    /// As in [`Hit`].
+    pub holder: TaskId,
+    pub holder_ended_at_ms: Option<u64>,
+    pub origin: TaskId,
+    /// Whether its logs are blobs, which have a retention time of their own.
+    pub has_stored_logs: bool,
+}
+
+impl Hit {
+    /// The facts about its result, which the worker of a report has signed.
+    pub fn stored(&self, node: Digest, certificate: Digest) -> StoredResult {
+        StoredResult {
+            node,
+            certificate,
+            holder: self.holder,
+            holder_ended_at_ms: self.holder_ended_at_ms,
+            origin: self.origin.attempt.task,
+            has_stored_logs: self.result.blobs().any(|(is_stream, _)| is_stream),
+        }
+    }
+}
+
+impl State {
+    /// The tags of the architectures of the workers that could run a task.
+    pub fn architectures_for(&self, spec: &TaskSpec) -> BTreeSet<u16> {
+        // A worker that is blocked or leaves must not change the keys of the results of others.
+        let has_labels =
+            |labels: &[(String, String)]| spec.constraints.labels.iter().all(|label| labels.contains(label));
+        let workers = self.workers.values().filter(|worker| has_labels(&worker.labels));
+        workers
+            .flat_map(|worker| &worker.options)
+            .copied()
+            .filter(|tag| ARCHITECTURE_TAGS.contains(tag))
+            .collect()
+    }
+
+    /// The digest of all that selects a task's result beside its manifest.
+    pub fn selection_digest(&self, tenant: TenantId, spec: &TaskSpec) -> Digest {
+        let options = &*spec.options;
+        let names = options.secrets.iter().flat_map(|secrets| secrets.variables.iter().chain(&secrets.files));
+        // A secret that is deleted and set again begins with version 1.
+        let secrets = names
+            .map(|name| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms)));
+        let selection = (
+            (tenant, spec.resources, &spec.devices, &spec.constraints),
+            (options.limits, options.full_isolation, options.sized_pools, options.reexecutions),
+            (self.architectures_for(spec), secrets.collect::<Vec<_>>()),
+        );
+        let mut hash = DigestBuilder::domain("grey/selection/v1");
+        hash.field(&postcard::to_allocvec(&selection).unwrap_or_default());
+        hash.finish()
+    }
+
+    /// The tasks whose result a re-execution has contradicted.
+    pub fn contradicted_tasks(&self) -> impl Iterator<Item = TaskId> {
+        let jobs = self.verified_jobs.values().filter(|job| job.verdicts.not_reproducible > 0);
+        let rows = jobs.flat_map(|job| self.verifications.range(job.tasks.first..job.tasks.end()));
+        rows.filter(|(_, row)| row.verdict == Some(Verdict::NotReproducible)).map(|(task, _)| *task)
+    }
+
+    /// The reason why a task that demands `tier` cannot take a stored result, if there is one.
+    pub fn unusable(&self, stored: &StoredResult, tier: Tier) -> Option<Unusable> {
+        let is_released = |retained| {
+            let until_ms = self.retention().map_or(0, |row| row.released_until_ms(retained));
+            stored.holder_ended_at_ms.is_some_and(|ended_at_ms| ended_at_ms <= until_ms)
+        };
+        let is_contradicted =
+            |task| self.verification(task).is_some_and(|row| row.verdict == Some(Verdict::NotReproducible));
+        let has_tier = || {
+            let envelope = self.certificate(&stored.certificate).map(|(_, bytes)| bytes);
+            // Only the worker of a local cluster has a certificate outside of the state.
+            let is_known = envelope.is_some() || self.node(&stored.node).is_none();
+            let is_certified =
+                |high: &Tier| certified_tier(envelope).trim_start_matches("lab-") == high.name();
+            is_known
+                && (tier <= Tier::Software
+                    || Tier::ASKED_FOR.iter().filter(|high| **high >= tier).any(is_certified))
+        };
+        if self.deleted_of(stored.holder).is_some() {
+            Some(Unusable::Deleted)
+        } else if is_released(Retained::Results) || (stored.has_stored_logs && is_released(Retained::Logs)) {
+            Some(Unusable::Expired)
+        } else if is_contradicted(stored.holder) || is_contradicted(stored.origin) {
+            Some(Unusable::Contradicted)
+        } else if self.is_blocked(&stored.node) {
+            Some(Unusable::BlockedWorker)
+        } else {
+            (!has_tier()).then_some(Unusable::Tier)
+        }
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn resolve_tasks(&mut self, body: ResolveTasks) -> Result<Answer, Stop> {
+        let job = body.job;
+        let count = body.misses.len() + body.hits.iter().map(|report| report.hits.len()).sum::<usize>();
+        if count > limits::RESOLVED_TASKS {
+            return Err(Rejection::Malformed.into());
+        }
+        if !self.rows.gates.contains(&job) {
+            return Err(Rejection::UnknownJob(job).into());
+        }
+        let mut keys = Vec::with_capacity(count);
+        for (task, key) in body.misses {
+            let Some(group) = self.due_group(job, task) else { continue };
+            self.take_from_gate(job, TaskRange::single(task));
+            self.enqueue(job, group, TaskRange::single(task))?;
+            keys.extend(key.map(|key| (task, key)));
+        }
+        for report in body.hits {
+            self.reuse(job, report, &mut keys)?;
+        }
+        if !keys.is_empty() {
+            self.effects.push(Effect::History(HistoryRecord::CacheKeys(self.index, CacheKeys { job, keys })));
+        }
+        self.end_job_if_done(job, body.wall_ms)?;
+        Ok(Answer::Done)
+    }
+
+    /// The group of a task whose lookup is due.
+    fn due_group(&self, job: JobId, task: TaskId) -> Option<TaskId> {
+        self.rows.gates.get(&job).filter(|gate| gate.unresolved.contains(task))?;
+        self.group_id_of(task).filter(|group| !self.rows.base.waits_for_others(*group, job))
+    }
+
+    /// The group of a hit, if the state confirms it.
+    fn confirmed(&self, job: JobId, report: &ReusedReport, hit: &Hit) -> Option<TaskId> {
+        let group = self.due_group(job, hit.task)?;
+        let tenant = self.rows.tenants.get(&self.rows.jobs.get(&job)?.info.tenant)?;
+        let stored = hit.stored(report.node, report.certificate);
+        let is_valid = hit.result.outcome.is_success()
+            && hit.context.tenant == tenant.name
+            && hit.context.assigned.len() == 1
+            && report.position < self.rows.meta.log.size()
+            && (hit.origin.leaf as usize) < report.leaves.len()
+            && !report.refused.contains(&hit.origin.leaf)
+            && self.rows.base.unusable(&stored, self.rows.specs.get(&group)?.constraints.tier).is_none();
+        is_valid.then_some(group)
+    }
+
+    /// Ends the tasks of a report's hits, and emits their record.
+    fn reuse(
+        &mut self,
+        job: JobId,
+        mut report: ReusedReport,
+        keys: &mut Vec<(TaskId, Digest)>,
+    ) -> Result<(), Stop> {
+        let (mut runs, mut origins, mut pointers) = (Vec::new(), Vec::new(), Vec::<(TaskRange, u32)>::new());
+        for hit in core::mem::take(&mut report.hits) {
+            let Some(group) = self.confirmed(job, &report, &hit) else { continue };
+            let (task, tasks) = (hit.task, TaskRange::single(hit.task));
+            self.take_from_gate(job, tasks);
+            self.gate_mut(job)?.cached += 1;
+            self.complete_unassigned(job, task)?;
+            if hit.origin.charged_at_ms.is_none() {
+                self.charge_output(group, &hit.result)?;
+            }
+            let outcome = hit.result.outcome.class();
+            let kind = EventKind::AttemptEnded { task, outcome, exit_code: Some(0), retry: false };
+            self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+            match pointers.last_mut() {
+                Some((earlier, _)) if earlier.end() == task => earlier.count += 1,
+                _ => pointers.push((tasks, u32::try_from(runs.len()).unwrap_or(u32::MAX))),
+            }
+            keys.push((task, hit.key));
+            origins.push(hit.origin);
+            let (usage, manifests) = (vec![hit.usage], vec![hit.manifest]);
+            let finished = Finished { tasks, epoch: Epoch(1), result: hit.result, usage, manifests };
+            runs.push(ReportedRun { context: Some(RunContext { job, ..hit.context }), finished });
+        }
+        let Some(first) = pointers.first().map(|(tasks, _)| tasks.first) else { return Ok(()) };
+        for (tasks, leaf) in pointers {
+            let pointer = AttemptPointer { position: AttemptPointer::FIRST_OF_HITS | first.0, leaf };
+            self.effects.push(Effect::History(HistoryRecord::Attempts { tasks, epoch: 1, pointer }));
+        }
+        let ReusedReport { position, node, certificate, incarnation, sequence, term, index, refused, .. } =
+            report;
+        let added = ReportFields {
+            cancelled: None,
+            manifests: Some(ListedManifests::of(runs.iter().map(|run| &run.finished))),
+            reused: Some(Reused { leaves: report.leaves, origins }),
+        };
+        let signed = SignedRoot { version: StatementVersion::V2, ..report.signed };
+        let record = ReportRecord {
+            position,
+            node,
+            certificate,
+            incarnation,
+            sequence,
+            signed,
+            term,
+            index,
+            refused,
+            runs,
+            added,
+        };
+        self.effects.push(Effect::History(HistoryRecord::Hits(first, Box::new(record))));
+        Ok(())
+    }
+}

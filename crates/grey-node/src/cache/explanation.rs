@@ -1,0 +1,260 @@
+//! Says where the result of a cached task comes from, or in which ways the task differs from its last run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use grey_api::Problem;
+use grey_core::{JobId, TaskId, TaskRange, TaskSpec, Unusable};
+use grey_proof::Digest;
+use grey_proof::provenance::{Input, InputKind, Program};
+use tokio::runtime::Handle;
+
+use super::lookup::Lookup;
+use crate::blobs::directories;
+use crate::history::reports::Results;
+use crate::node::Node;
+use crate::problems::unreadable;
+use crate::provenance::{GroupInputs, JobGroups, TaskInputs, on_thread};
+use crate::views::{self, TaskFacts};
+
+/// The most ended jobs that are searched for the last run, and how many are read at once.
+const MAX_JOBS_SEARCHED: usize = 2_000;
+const JOBS_READ: usize = 20;
+
+/// The most differences that are named, and the most characters of a text in one.
+const MAX_DIFFERENCES: usize = 10;
+const MAX_SHOWN_CHARS: usize = 80;
+
+/// Sentences about a task's use of the cache. There are none before its lookup, and for a task without `cache`.
+pub(crate) async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Vec<String>, Problem> {
+    let facts = views::facts(node, task).await?;
+    if facts.spec.options.cache.is_none() {
+        return Ok(Vec::new());
+    }
+    let job = facts.job;
+    let at_gate = move |state: &grey_core::State| {
+        Some(state.gates().get(&job)?.within(TaskRange::single(task)).count())
+    };
+    if node.control.find_live(at_gate).await?.is_some_and(|count| count > 0) {
+        return Ok(Vec::new());
+    }
+    on_thread(node, move |node| explain(node, &facts)).await
+}
+
+fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
+    let (runtime, mut results) = (Handle::current(), Results::new(node.records.clone()));
+    let attempt = results.last(facts.task)?;
+    if let Some(origin) = attempt.as_ref().and_then(|attempt| attempt.origin()) {
+        return Ok(vec![format!("hit: {} of {} has computed its result", origin.attempt.task, origin.job)]);
+    }
+    if attempt.is_none() && facts.live_state().is_none() {
+        return Ok(Vec::new());
+    }
+    let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
+    let Some((job, task)) = last_run(node, facts, &groups)? else {
+        return Ok(vec![
+            "miss: no recent job of this name has a cached task with this name and index".to_owned(),
+        ]);
+    };
+    let mut earlier = runtime.block_on(JobGroups::of(node, job))?;
+    let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
+    let mut found = of_program(&now.definition.program, &then.definition.program);
+    let inputs = now.of(node, facts.task, &mut results).ok().zip(then.of(node, task, &mut results).ok());
+    found.extend(of_inputs(node, (now, then), inputs.as_ref()));
+    found.extend(of_selection(&now.spec, &then.spec));
+    if found.is_empty() {
+        found.push(without_difference(node, facts, task, &mut results)?.to_owned());
+    }
+    let more = found.len().saturating_sub(MAX_DIFFERENCES);
+    found.truncate(MAX_DIFFERENCES);
+    found.extend((more > 0).then(|| format!("and {more} more")));
+    found.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
+    Ok(found)
+}
+
+/// The latest task of an ended job that has the names and the index of this one.
+fn last_run(node: &Node, facts: &TaskFacts, own: &JobGroups) -> Result<Option<(JobId, TaskId)>, Problem> {
+    let is_alike = |spec: &TaskSpec| spec.name == facts.spec.name && spec.options.cache.is_some();
+    let index = facts.index.unwrap_or(0);
+    let with_index = |tasks: TaskRange, spec: &TaskSpec| {
+        let found = match &spec.options.array_part {
+            None => (index < tasks.count).then(|| TaskId(tasks.first.0 + u64::from(index))),
+            Some(_) => tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index),
+        };
+        found.filter(|_| is_alike(spec))
+    };
+    // Tasks with equal names are told apart by their order.
+    let alike = own.groups.iter().filter_map(|(tasks, spec)| with_index(*tasks, spec));
+    let (order, mut before) = (alike.take_while(|task| *task < facts.task).count(), facts.job);
+    for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
+        let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
+        let Some((oldest, _)) = jobs.last() else { break };
+        before = *oldest;
+        for (job, record) in
+            jobs.iter().filter(|(_, record)| record.ended_at_ms > node.records.horizons().history_ms)
+        {
+            let found = record.groups.iter().filter_map(|(tasks, spec)| with_index(*tasks, spec)).nth(order);
+            if let Some(task) = found
+                .filter(|_| record.info.tenant == facts.info.tenant && record.info.name == facts.info.name)
+            {
+                return Ok(Some((*job, task)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn shown(text: &str) -> String {
+    let cut: String = text.chars().take(MAX_SHOWN_CHARS).collect();
+    format!("`{cut}{}`", if cut.len() < text.len() { "…" } else { "" })
+}
+
+/// The keys whose values differ, each with the way in which they do.
+fn changes<'a, K: Ord, V: PartialEq>(
+    now: &'a BTreeMap<K, V>,
+    then: &'a BTreeMap<K, V>,
+) -> Vec<(&'a K, &'static str)> {
+    let change = |key| match (now.get(key), then.get(key)) {
+        (Some(_), None) => Some((key, "is new")),
+        (None, Some(_)) => Some((key, "is gone")),
+        (now, then) => (now != then).then_some((key, "has changed")),
+    };
+    now.keys().chain(then.keys()).collect::<BTreeSet<&K>>().into_iter().filter_map(change).collect()
+}
+
+/// Variables are named without their values, which readers of a task do not see.
+fn of_program(now: &Program, then: &Program) -> Vec<String> {
+    let word = |program: &Program, at: usize| {
+        program.command.get(at).map_or_else(|| "missing".to_owned(), |word| shown(word))
+    };
+    let first = (0..now.command.len().max(then.command.len()))
+        .find(|at| now.command.get(*at) != then.command.get(*at));
+    let words = first
+        .map(|at| format!("word {} of the command is {}, and was {}", at + 1, word(now, at), word(then, at)));
+    let [variables, earlier] =
+        [now, then].map(|program| program.environment.iter().cloned().collect::<BTreeMap<_, _>>());
+    let variables = changes(&variables, &earlier)
+        .into_iter()
+        .map(|(name, how)| format!("the variable {} {how}", shown(name)));
+    let others = [
+        ((&now.secrets, &now.secret_files) != (&then.secrets, &then.secret_files), "it has other secrets"),
+        (
+            (&now.outputs, &now.optional_outputs) != (&then.outputs, &then.optional_outputs),
+            "it has other output patterns",
+        ),
+        ((&now.columns, now.placeholders) != (&then.columns, then.placeholders), "it has other placeholders"),
+    ];
+    words.into_iter().chain(variables).chain(named(others)).collect()
+}
+
+fn named<const N: usize>(differences: [(bool, &str); N]) -> impl Iterator<Item = String> {
+    differences.into_iter().filter(|(differs, _)| *differs).map(|(_, text)| text.to_owned())
+}
+
+/// The inputs of a task by their names for people. A directory stands for its files, while they are stored.
+fn by_name(
+    node: &Node,
+    group: &GroupInputs,
+    own: Option<&TaskInputs>,
+    same: &[Input],
+) -> BTreeMap<String, String> {
+    let of_task = own.into_iter().flat_map(|own| {
+        own.item.iter().filter_map(|item| item.file.as_ref()).chain(own.gathered.files.iter())
+    });
+    let mut found = BTreeMap::new();
+    for input in group.definition.given.files.iter().chain(of_task).filter(|input| !same.contains(input)) {
+        let directory =
+            group.spec.options.directories.iter().flatten().find(|directory| directory.as_input() == *input);
+        let listing = directory.map(|directory| {
+            Handle::current().block_on(directories::listing(&node.blobs, &directory.content))
+        });
+        if let Some(Ok(entries)) = listing {
+            let below = |path: &str| {
+                format!("the input {}", shown(format!("{}/{path}", input.path).trim_start_matches('/')))
+            };
+            found.extend(entries.into_iter().map(|entry| (below(&entry.path), format!("{:?}", entry.kind))));
+            continue;
+        }
+        let name = match (input.kind, input.path.as_str()) {
+            (InputKind::Stdin, _) => "standard input".to_owned(),
+            (InputKind::Archive, "/") => "the image".to_owned(),
+            (_, "") => "the project".to_owned(),
+            (_, path) => format!("the input {}", shown(path)),
+        };
+        found.insert(name, format!("{} {}", input.kind.name(), input.digest));
+    }
+    found
+}
+
+fn of_inputs(
+    node: &Node,
+    (now, then): (&GroupInputs, &GroupInputs),
+    own: Option<&(TaskInputs, TaskInputs)>,
+) -> Vec<String> {
+    let (given, earlier) = (&now.definition.given, &then.definition.given);
+    let same: Vec<Input> = given
+        .files
+        .iter()
+        .filter(|input| input.kind == InputKind::Directory && earlier.files.contains(input))
+        .cloned()
+        .collect();
+    let files = by_name(node, now, own.map(|own| &own.0), &same);
+    let earlier_files = by_name(node, then, own.map(|own| &own.1), &same);
+    let text = |inputs: &TaskInputs| inputs.item.as_ref().map(|item| item.text.clone());
+    let item = own.map(|(now, then)| [now, then].map(text)).filter(|[now, then]| now != then).map(|texts| {
+        let [now, then] = texts.map(|text| text.map_or_else(|| "missing".to_owned(), |text| shown(&text)));
+        format!("its item is {now}, and was {then}")
+    });
+    let files = changes(&files, &earlier_files).into_iter().map(|(name, how)| format!("{name} {how}"));
+    let others = [
+        (given.mounts != earlier.mounts, "it has other mounts"),
+        (given.network != earlier.network, "it has another network"),
+    ];
+    item.into_iter().chain(files).chain(named(others)).collect()
+}
+
+fn of_selection(now: &TaskSpec, then: &TaskSpec) -> impl Iterator<Item = String> {
+    let isolation = |spec: &TaskSpec| (spec.options.limits, spec.options.full_isolation);
+    named([
+        (
+            (now.resources, now.options.sized_pools) != (then.resources, then.options.sized_pools),
+            "it asks for other resources",
+        ),
+        (now.devices != then.devices, "it asks for other devices"),
+        (now.constraints != then.constraints, "it has other constraints"),
+        (isolation(now) != isolation(then), "it has another isolation or other limits"),
+        (now.options.reexecutions != then.options.reexecutions, "it has another setting of `verify`"),
+    ])
+}
+
+/// The reason for a miss although the task `last` looks equal.
+fn without_difference(
+    node: &Node,
+    facts: &TaskFacts,
+    last: TaskId,
+    results: &mut Results,
+) -> Result<&'static str, Problem> {
+    let Some(attempt) = results.success(last)? else { return Ok("that run did not succeed") };
+    if attempt.manifest().is_none() {
+        return Ok("the worker of that run was too old to sign its inputs");
+    }
+    let mut lookup = Lookup::new(node);
+    let unusable = match lookup.hit(facts.task, Digest::ZERO, last, &attempt) {
+        Err(unusable) => Some(unusable),
+        Ok(hit) => {
+            let stored = hit.stored(attempt.report.node, attempt.report.certificate);
+            lookup.unusable(vec![(facts.task, stored, facts.spec.constraints.tier)])?.remove(&facts.task)
+        }
+    };
+    Ok(match unusable {
+        Some(Unusable::Deleted) => "the content of that run was deleted",
+        Some(Unusable::Expired) => "the result of that run has expired",
+        Some(Unusable::Contradicted) => "a re-execution has contradicted that result",
+        Some(Unusable::BlockedWorker) => "the worker of that run is blocked",
+        Some(Unusable::Tier) => "the certificate of that run's worker is gone, or has too low a tier",
+        None if facts.spec.options.secrets.is_some() => {
+            "a secret has changed, or the architectures of the workers have"
+        }
+        None => "the architectures of the workers have changed, or the index of the cache was being rebuilt",
+    })
+}

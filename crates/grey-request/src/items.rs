@@ -1,0 +1,63 @@
+//! The items of arrays, as the lines of their lists have them.
+
+use grey_api::InputRequest;
+use grey_core::{BlobReference, InputFile, limits, validate};
+use grey_proof::provenance::Item;
+use serde::Deserialize;
+
+/// One line of a list.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Line {
+    Text(String),
+    File(InputRequest),
+}
+
+/// The item of one task.
+pub struct ListedItem {
+    /// The value of `GREY_ITEM`: the text, or the file's path.
+    pub text: String,
+    /// The file, where the item is one.
+    pub file: Option<InputFile>,
+}
+
+/// The item of one line. The error reads as the end of a sentence about the line.
+pub fn parse_item(line: &[u8]) -> Result<ListedItem, String> {
+    let line: Line = serde_json::from_slice(line)
+        .map_err(|_| "is neither a JSON string nor a file with path, digest and size_bytes".to_owned())?;
+    let item = match line {
+        Line::Text(text) => ListedItem { text, file: None },
+        Line::File(request) => {
+            validate::input_path(&request.path).map_err(|error| error.to_string())?;
+            let digest = request.digest.parse().map_err(|_| "has an invalid digest".to_owned())?;
+            let blob = BlobReference { digest, size_bytes: request.size_bytes };
+            let file = InputFile { path: request.path.clone(), blob, executable: request.executable };
+            ListedItem { text: request.path, file: Some(file) }
+        }
+    };
+    match &item {
+        item if item.text.contains('\0') => Err("contains a NUL byte".to_owned()),
+        item if item.text.len() > limits::COMMAND_BYTES => {
+            Err(format!("is longer than {} bytes", limits::COMMAND_BYTES))
+        }
+        _ => Ok(item),
+    }
+}
+
+impl ListedItem {
+    /// The item of a task of a range.
+    pub fn number(first: i64, index: u32) -> ListedItem {
+        ListedItem { text: first.saturating_add(index.into()).to_string(), file: None }
+    }
+
+    /// The item as a task gets it. One that follows another item by item does not get the file.
+    #[must_use]
+    pub fn for_task(self, spec: &grey_core::TaskSpec) -> ListedItem {
+        ListedItem { file: self.file.filter(|_| !spec.follows_by_item()), ..self }
+    }
+
+    /// The item as a manifest has it.
+    pub fn stated(&self) -> Item {
+        Item { text: self.text.clone(), file: self.file.as_ref().map(InputFile::stated) }
+    }
+}

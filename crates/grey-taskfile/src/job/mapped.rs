@@ -1,0 +1,87 @@
+//! The array of `grey map`: a task for each line, with the file that the line names.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use grey_api::TaskRequest;
+use grey_request::{has_placeholder, limits, text};
+
+use crate::document::problems::shown;
+use crate::error::Error;
+use crate::inputs::Inputs;
+use crate::keys::tables::MAX_ITEMS;
+
+/// The place of a file in the working directory. One from outside of the current directory loses `/` and `..`.
+fn place(path: &str) -> String {
+    path.split('/').filter(|part| !["", ".", ".."].contains(part)).collect::<Vec<&str>>().join("/")
+}
+
+/// Makes an array of a task, with an item for each line of `bytes`. A command without a placeholder gets the item as
+/// its last word. Returns notes for the user.
+///
+/// # Errors
+/// A line cannot be an item, or its file cannot be read.
+pub fn map_lines(
+    task: &mut TaskRequest,
+    (bytes, separator): (Vec<u8>, char),
+    inputs: &mut Inputs,
+) -> Result<Vec<String>, Error> {
+    let text = match separator {
+        '\0' => {
+            String::from_utf8(bytes).map_err(|_| Error::usage("an item on standard input is not UTF-8"))?
+        }
+        _ => text::decode(bytes)
+            .map_err(|error| Error::usage(format!("standard input: {error}")))?
+            .replace("\r\n", "\n"),
+    };
+    let items = || (1..).zip(text.split(separator)).filter(|(_, item)| !item.trim().is_empty());
+    if items().count() as u64 > MAX_ITEMS {
+        return Err(Error::usage(format!(
+            "there are more than {MAX_ITEMS} items, which is the limit; split them"
+        )));
+    }
+    let (mut lines, mut places, mut texts) = (Vec::new(), BTreeMap::new(), Vec::new());
+    for (number, item) in items() {
+        let wrong = |problem: String| Error::usage(format!("line {number} of standard input {problem}"));
+        if item.contains('\0') {
+            return Err(
+                wrong("contains a NUL byte".to_owned()).hint("add --null for the output of `find -print0`")
+            );
+        }
+        if item.len() > limits::COMMAND_BYTES {
+            return Err(wrong(format!("is longer than {} bytes", limits::COMMAND_BYTES)));
+        }
+        let line = if Path::new(item).is_file() {
+            let file = inputs.add_item(Path::new(item), &place(item))?;
+            if places.insert(file.path.clone(), file.digest.clone()).is_some_and(|other| other != file.digest)
+            {
+                return Err(wrong(format!("names a second file with the place `{}`", shown(&file.path))));
+            }
+            serde_json::to_vec(&file)
+        } else {
+            texts.push(item);
+            serde_json::to_vec(item)
+        };
+        lines.extend(line.map_err(|error| Error::failed(error.to_string()))?);
+        lines.push(b'\n');
+    }
+    if !has_placeholder(&task.command) {
+        task.command.push("{}".to_owned());
+    }
+    task.count = Some(u32::try_from(items().count()).unwrap_or(u32::MAX));
+    (task.items, task.placeholders) = (Some(inputs.add_bytes(lines)), true);
+    let directory = texts.iter().find(|item| Path::new(item).is_dir());
+    let note = match (directory, texts.first().filter(|_| !places.is_empty())) {
+        (Some(directory), _) => Some(format!(
+            "`{}` is a directory, so its task gets only the name; --in sends it",
+            shown(directory)
+        )),
+        (_, Some(first)) => Some(format!(
+            "{} line(s) name no file, so their tasks get only the text; the first is `{}`",
+            texts.len(),
+            shown(first)
+        )),
+        _ => None,
+    };
+    Ok(note.into_iter().collect())
+}

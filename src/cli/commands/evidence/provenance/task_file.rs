@@ -1,0 +1,426 @@
+//! Compares the reader's task file, and the files that it names, with the tasks of a bundle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::path::Path;
+
+use grey_directory::{Index, entries_of};
+use grey_proof::Digest;
+use grey_proof::provenance::{DisclosedInputs, GivenInputs, Input, InputKind, Item, ListedEntry, Program};
+use grey_request::{
+    Definition, InputRole, Items, ListedItem, Source, StageSubmission, Submit, TaskSpec, checked, parse_item,
+};
+use grey_taskfile::inputs::{Inputs, Upload};
+
+use super::chain::{Chain, ForLast, Task, tasks_of};
+use super::findings::Findings;
+use super::summary::name_of;
+use crate::cli::error::CliError;
+use crate::cli::files::object_storage::without_memory;
+
+/// A group of the task file, with the bundle's task for each of its own.
+struct Step<'a> {
+    spec: &'a TaskSpec,
+    /// Its stage, and the stage's number.
+    stage: Option<(u32, &'a StageSubmission)>,
+    count: usize,
+    tasks: Vec<Option<u64>>,
+}
+
+impl Step<'_> {
+    fn items(&self) -> Option<Items> {
+        self.stage?.1.items
+    }
+
+    fn name(&self) -> String {
+        if self.spec.name.is_empty() { "a task".to_owned() } else { format!("`{}`", self.spec.name) }
+    }
+}
+
+/// Finds the tasks of each group: by their order if the job has as many of the name, or else by their index, as in a rerun.
+fn steps<'a>(chain: &Chain, submission: &'a Submit) -> Vec<Step<'a>> {
+    let mut stages =
+        (0..).zip(&submission.flow.stages).flat_map(|stage| (0..stage.1.groups).map(move |_| stage));
+    let mut named: BTreeMap<&str, Vec<(u64, &Task)>> = BTreeMap::new();
+    chain.tasks.iter().for_each(|(id, task)| named.entry(&task.name).or_default().push((*id, task)));
+    let of_name = |name: &str| named.get(name).map(Vec::as_slice).unwrap_or_default();
+    let own = |name: &str| {
+        of_name(name)
+            .iter()
+            .filter(|(_, task)| task.job == chain.job)
+            .map(|(id, _)| *id)
+            .collect::<Vec<u64>>()
+    };
+    let index = |task: &Task| task.inputs.as_ref().map(|inputs| inputs.index as usize);
+    let mut steps: Vec<Step<'a>> = Vec::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for group in &submission.groups {
+        let (name, stage) = (group.spec.name.as_str(), stages.next());
+        let count = match stage.and_then(|(_, stage)| stage.items) {
+            Some(Items::Outputs(_)) => {
+                let highest = of_name(name).iter().filter_map(|(_, task)| index(task)).max();
+                own(name).len().max(highest.map_or(1, |highest| highest.min(of_name(name).len()) + 1))
+            }
+            _ => group.count as usize,
+        };
+        *counts.entry(name).or_default() += count;
+        steps.push(Step { spec: &group.spec, stage, count, tasks: Vec::new() });
+    }
+    let in_order = counts
+        .iter()
+        .map(|(name, count)| (*name, Some(own(name)).filter(|own| own.len() == *count).map(Vec::into_iter)));
+    let mut in_order: BTreeMap<&str, _> = in_order.collect();
+    for step in &mut steps {
+        step.tasks = match in_order.get_mut(step.spec.name.as_str()).and_then(Option::as_mut) {
+            Some(own) => own.take(step.count).map(Some).collect(),
+            None => {
+                let by_index =
+                    of_name(&step.spec.name).iter().filter_map(|(id, task)| Some((index(task)?, *id)));
+                let by_index: BTreeMap<usize, u64> = by_index.collect();
+                (0..step.count).map(|index| by_index.get(&index).copied()).collect()
+            }
+        };
+    }
+    steps
+}
+
+/// The reader's files.
+struct Own<'a> {
+    inputs: &'a Inputs,
+    chain: &'a Chain,
+}
+
+impl Own<'_> {
+    fn blob(&self, digest: Digest) -> Option<Vec<u8>> {
+        match self.inputs.open(&digest.to_string()).ok()?? {
+            Upload::Bytes(bytes) => Some(bytes),
+            Upload::File(file, size_bytes) => {
+                let mut bytes = Vec::new();
+                file.take(size_bytes).read_to_end(&mut bytes).ok().map(|_| bytes)
+            }
+        }
+    }
+
+    fn listing(&self, spec: &TaskSpec, input: &Input) -> Option<Vec<ListedEntry>> {
+        let directory =
+            spec.options.directories.iter().flatten().find(|directory| directory.as_input() == *input)?;
+        let mut entries = Vec::new();
+        for pack in Index::decode(&self.blob(directory.content.index.digest)?).ok()?.packs {
+            entries.extend(entries_of(&self.blob(pack.digest)?).flatten().map(|entry| entry.listed()));
+        }
+        Some(entries)
+    }
+
+    /// The items of a group, if the task file has them.
+    fn items(&self, step: &Step<'_>) -> Option<Vec<Item>> {
+        let items: Vec<ListedItem> = match step.items()? {
+            Items::Numbers(first) => {
+                (0..).take(step.count).map(|index| ListedItem::number(first, index)).collect()
+            }
+            Items::Listed(list) => {
+                self.blob(list.digest)?.split(|byte| *byte == b'\n').flat_map(parse_item).collect()
+            }
+            Items::Outputs(_) => return None,
+        };
+        Some(items.into_iter().map(|item| item.for_task(step.spec).stated()).collect())
+    }
+
+    /// The files that differ, each with the way in which it does.
+    fn changed_files(&self, spec: &TaskSpec, own: &[Input], signed: &[Input]) -> Vec<(String, &'static str)> {
+        let by_name = |inputs: &'_ [Input]| {
+            inputs.iter().map(|input| (name_of(input).to_owned(), input.clone())).collect()
+        };
+        let (own, signed): (BTreeMap<String, Input>, BTreeMap<String, Input>) =
+            (by_name(own), by_name(signed));
+        let mut found = Vec::new();
+        for (name, how) in changes(&own, &signed) {
+            let both =
+                own.get(&name).zip(signed.get(&name)).filter(|(own, _)| own.kind == InputKind::Directory);
+            let inside = both.and_then(|(own, signed)| {
+                let by_path = |entries: &[ListedEntry]| {
+                    let path = |entry: &ListedEntry| {
+                        format!("{}/{}", own.path, entry.path).trim_start_matches('/').to_owned()
+                    };
+                    entries.iter().map(|entry| (path(entry), entry.kind.clone())).collect()
+                };
+                Some(changes(
+                    &by_path(&self.listing(spec, own)?),
+                    &by_path(self.chain.listings.get(&signed.digest)?),
+                ))
+            });
+            found.extend(inside.filter(|inside| !inside.is_empty()).unwrap_or_else(|| vec![(name, how)]));
+        }
+        found
+    }
+
+    fn given(&self, step: &Step<'_>, own: &GivenInputs, signed: &GivenInputs) -> Vec<String> {
+        let name = step.name();
+        let files = self.changed_files(step.spec, &own.files, &signed.files);
+        let mut found: Vec<String> =
+            files.into_iter().map(|(file, how)| format!("`{file}` {how} {name} got")).collect();
+        found.extend((own.mounts != signed.mounts).then(|| format!("{name} had other mounts")));
+        // A tenant's isolation can take the network from a task that names none.
+        let is_default =
+            step.spec.options.full_isolation.is_none() && step.spec.options.host_network.is_none();
+        let is_same = own.network == signed.network || (is_default && signed.network == "none");
+        found.extend((!is_same).then(|| format!("{name} had the network `{}`", signed.network)));
+        found
+    }
+}
+
+fn changes<V: PartialEq>(
+    own: &BTreeMap<String, V>,
+    signed: &BTreeMap<String, V>,
+) -> Vec<(String, &'static str)> {
+    let change = |name: &String| match (own.get(name), signed.get(name)) {
+        (Some(_), None) => Some((name.clone(), "is not among the files that")),
+        (None, Some(_)) => Some((name.clone(), "is missing, which")),
+        (own, signed) => (own != signed).then(|| (name.clone(), "differs from the file that")),
+    };
+    own.keys().chain(signed.keys()).collect::<BTreeSet<_>>().into_iter().filter_map(change).collect()
+}
+
+fn of_program(own: &Program, signed: &Program) -> Vec<String> {
+    let [variables, others] = [own, signed].map(|program| program.environment.iter().cloned().collect());
+    let variables = changes::<String>(&variables, &others)
+        .into_iter()
+        .map(|(name, _)| format!("another value of `{name}`"));
+    // `--results` adds this pattern to a task with a project.
+    let has_same_outputs = own.outputs == signed.outputs
+        && (own.optional_outputs == signed.optional_outputs
+            || (own.optional_outputs.is_empty() && signed.optional_outputs == ["**"]));
+    let others = [
+        (own.command != signed.command, format!("the command `{}`", grey_api::shell_line(&signed.command))),
+        (
+            (&own.secrets, &own.secret_files) != (&signed.secrets, &signed.secret_files),
+            "other secrets".to_owned(),
+        ),
+        (!has_same_outputs, "other output patterns".to_owned()),
+        (
+            (&own.columns, own.placeholders) != (&signed.columns, signed.placeholders),
+            "other columns or placeholders".to_owned(),
+        ),
+    ];
+    others.into_iter().filter(|(differs, _)| *differs).map(|(_, what)| what).chain(variables).collect()
+}
+
+fn of_item(step: &Step<'_>, own: Option<&Item>, signed: Option<&Item>) -> Option<String> {
+    let text = |item: Option<&Item>| {
+        item.map_or_else(|| "no item".to_owned(), |item| format!("the item `{}`", item.text))
+    };
+    match (own, signed) {
+        _ if own == signed => None,
+        (Some(own), Some(signed)) if own.text == signed.text => {
+            Some(format!("`{}` differs from the file that {} got", own.text, step.name()))
+        }
+        _ => Some(format!("{} had {}, where the task file has {}", step.name(), text(signed), text(own))),
+    }
+}
+
+/// The dependencies of the task file, by the tasks of the bundle.
+struct Links<'a> {
+    chain: &'a Chain,
+    /// The tasks of each stage, in order.
+    stages: BTreeMap<u32, Vec<Option<u64>>>,
+    matched: BTreeSet<u64>,
+}
+
+impl Links<'_> {
+    /// The tasks from which one at this position gets files in a role, as far as they have succeeded.
+    fn expected<'a>(
+        &'a self,
+        sources: &'a [Source],
+        role: InputRole,
+        position: usize,
+    ) -> impl Iterator<Item = u64> {
+        let stages = sources.iter().filter_map(|source| {
+            if let Source::Stage(number) = source { self.stages.get(number) } else { None }
+        });
+        let tasks = stages.flat_map(move |tasks| match role {
+            InputRole::SameItem => tasks.get(position..=position).unwrap_or_default(),
+            InputRole::All | InputRole::Items => tasks,
+        });
+        tasks
+            .flatten()
+            .copied()
+            .filter(|task| self.chain.tasks.get(task).is_some_and(|task| task.success().is_some()))
+    }
+
+    /// Whether a task got its files from the tasks that the task file names. Those of earlier jobs are not in that file.
+    fn has_sources(&self, step: &Step<'_>, position: usize, inputs: &DisclosedInputs) -> bool {
+        let (mut expected, mut of_earlier_jobs) = (BTreeSet::new(), BTreeSet::new());
+        for (number, input) in step.stage.iter().flat_map(|(_, stage)| stage.inputs.iter().enumerate()) {
+            let role = step.spec.role_of(number);
+            if role == InputRole::SameItem && input.path.is_empty() {
+                continue;
+            }
+            expected.extend(
+                self.expected(&input.sources, role, position).map(|task| (input.path.as_str(), task)),
+            );
+            if input.sources.is_empty()
+                || input.sources.iter().any(|source| matches!(source, Source::Tasks(_)))
+            {
+                of_earlier_jobs.insert(input.path.as_str());
+            }
+        }
+        let signed = inputs.sources.iter().flat_map(|source| {
+            tasks_of(source)
+                .take_while(|task| self.chain.tasks.contains_key(task))
+                .map(|task| (source.path.as_str(), task))
+        });
+        signed
+            .filter(|(path, task)| self.matched.contains(task) || !of_earlier_jobs.contains(path))
+            .collect::<BTreeSet<_>>()
+            == expected
+    }
+
+    /// Whether an array has exactly the items that the output files of other tasks give it.
+    fn has_items(&self, step: &Step<'_>) -> bool {
+        let inputs = |task: &Option<u64>| self.chain.tasks.get(&(*task)?)?.inputs.as_ref();
+        let Some((_, stage)) = step.stage else { return true };
+        let mut followed = stage
+            .inputs
+            .iter()
+            .enumerate()
+            .filter(|(number, _)| step.spec.role_of(*number) == InputRole::SameItem);
+        if let Some(Source::Stage(number)) = followed.next().and_then(|(_, input)| input.sources.first()) {
+            let earlier = self.stages.get(number).map(Vec::as_slice).unwrap_or_default();
+            let text = |task| {
+                inputs(task).map(|inputs| inputs.item.as_ref().map(|item| (&item.text, item.file.is_none())))
+            };
+            let is_same = |(own, earlier)| {
+                text(own)
+                    .zip(text(earlier))
+                    .is_none_or(|(own, earlier)| own == earlier.map(|(text, _)| (text, true)))
+            };
+            return earlier.len() == step.tasks.len() && step.tasks.iter().zip(earlier).all(is_same);
+        }
+        let Some(first) = step.tasks.iter().find_map(inputs) else { return true };
+        let sources = first.sources.iter().filter(|source| source.path.is_empty());
+        let item = |task| {
+            inputs(task)?
+                .item
+                .as_ref()
+                .and_then(|item| item.file.as_ref().filter(|file| file.path == item.text))
+        };
+        let mut signed: Vec<&Input> = step.tasks.iter().filter_map(item).collect();
+        signed.sort_unstable();
+        self.chain.items_from(sources.flat_map(tasks_of)).is_ok_and(|items| {
+            let mut rest = items.iter();
+            let has_only_files = signed.len() == step.tasks.iter().filter_map(inputs).count();
+            has_only_files
+                && items.len() == step.tasks.len()
+                && signed.iter().all(|file| rest.any(|item| item == *file))
+        })
+    }
+}
+
+pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Result<(), CliError> {
+    let prepared = grey_taskfile::read(path, without_memory())?;
+    let submission = checked(prepared.request)
+        .map_err(|problem| CliError::usage(format!("{}: {}", path.display(), problem.detail)))?;
+    let (steps, own) = (steps(chain, &submission), Own { inputs: &prepared.inputs, chain });
+    let mut links = Links {
+        chain,
+        stages: BTreeMap::new(),
+        matched: steps.iter().flat_map(|step| &step.tasks).flatten().copied().collect(),
+    };
+    for (step, (number, _)) in steps.iter().filter_map(|step| Some((step, step.stage?))) {
+        links.stages.entry(number).or_default().extend(&step.tasks);
+    }
+    let (mut with_inputs, mut with_commands, mut unsuccessful) = (0, 0, 0);
+    for step in &steps {
+        let (name, definition, items) =
+            (step.name(), Definition::of(step.spec, step.items().is_some()), own.items(step));
+        let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
+        let is_grown = matches!(step.items(), Some(Items::Outputs(_)));
+        if is_grown && !links.has_items(step) {
+            findings
+                .refuse("inputs", format!("{name} had other items than the files of the tasks before it"));
+        }
+        for (position, id) in step.tasks.iter().enumerate() {
+            let item = items.as_ref().and_then(|items| items.get(position));
+            let Some(task) = id.and_then(|id| chain.tasks.get(&id)) else {
+                let what = item
+                    .map_or_else(|| format!("index {position}"), |item| format!("the item `{}`", item.text));
+                findings.refuse("inputs", format!("the bundle has no task of {name} with {what}"));
+                continue;
+            };
+            let Some(inputs) = &task.inputs else {
+                match task.success().is_some() && !step.spec.command.is_empty() {
+                    true => {
+                        findings.refuse("inputs", format!("the bundle does not have the inputs of {name}"))
+                    }
+                    false => unsuccessful += 1,
+                }
+                continue;
+            };
+            with_inputs += 1;
+            given.get(&inputs.given, || {
+                own.given(step, &definition.given, &inputs.given)
+                    .into_iter()
+                    .for_each(|found| findings.refuse("inputs", found))
+            });
+            let (index, item) = definition.place(u32::try_from(position).unwrap_or(u32::MAX), item);
+            let mut found = of_item(step, item, inputs.item.as_ref()).filter(|_| !is_grown);
+            found = found.or((index != inputs.index)
+                .then(|| format!("{name} had the index {} in place of {index}", inputs.index)));
+            let has_sources = match step.spec.follows_by_item() {
+                true => links.has_sources(step, position, inputs),
+                false => *sources.get(&inputs.sources, || links.has_sources(step, position, inputs)),
+            };
+            let other_sources =
+                (!has_sources).then(|| format!("{name} got files of other tasks than the task file names"));
+            found.into_iter().chain(other_sources).for_each(|found| findings.refuse("inputs", found));
+            if let Some(program) = &task.program {
+                with_commands += 1;
+                let refuse = |what| findings.refuse("commands", format!("{name} ran with {what}"));
+                programs
+                    .get(program, || of_program(&definition.program, program).into_iter().for_each(refuse));
+            }
+        }
+    }
+    let (others, earlier): (Vec<_>, Vec<_>) = chain
+        .tasks
+        .iter()
+        .filter(|(id, _)| !links.matched.contains(id))
+        .partition(|(_, task)| task.job == chain.job);
+    for (id, task) in others.into_iter().filter(|(_, task)| task.inputs.is_some() || task.success().is_some())
+    {
+        let item = task
+            .inputs
+            .as_ref()
+            .and_then(|inputs| inputs.item.as_ref())
+            .map(|item| format!(" with the item `{}`", item.text));
+        findings.refuse(
+            "inputs",
+            format!("the task file lacks t{id} `{}`{}", task.name, item.unwrap_or_default()),
+        );
+    }
+    let file = path.display();
+    findings.end(
+        "inputs",
+        with_inputs,
+        format!("{with_inputs} task(s) got the files and items that {file} names, as they are here"),
+    );
+    findings.end(
+        "commands",
+        with_commands,
+        format!("{with_commands} task(s) ran the commands of {file}, with its variables"),
+    );
+    if with_commands < with_inputs {
+        let count = with_inputs - with_commands;
+        findings.not_checked(format!(
+            "The commands of {count} task(s) were not compared: the bundle was written without --commands."
+        ));
+    }
+    for (count, what) in
+        [(unsuccessful, "they ran no program"), (earlier.len(), "they belong to earlier jobs")]
+    {
+        if count > 0 {
+            findings.not_checked(format!("{count} task(s) were not compared with the task file: {what}."));
+        }
+    }
+    findings.not_checked("The programs of the workers, mounts and secrets have no digests.");
+    Ok(())
+}

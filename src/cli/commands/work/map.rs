@@ -1,0 +1,205 @@
+//! `grey map`: a task for each line of standard input, as GNU parallel and `xargs` run commands.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{CancelResponse, Client, JobRequest, JobStatus, TaskResult};
+use grey_request::{check_job, limits};
+use grey_taskfile::inputs::Inputs;
+use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_lines};
+
+use super::job::causes;
+use super::run_arguments::{TaskArguments, with_options};
+use crate::cli::connection::session::{Target, connect};
+use crate::cli::connection::stop_signals::StopSignals;
+use crate::cli::connection::submission::submit_job;
+use crate::cli::error::{ANSWER_IS_NO, CliError};
+use crate::cli::files::object_storage::with_objects;
+use crate::cli::files::reading::digest_of;
+use crate::cli::files::upload;
+use crate::cli::output::{Output, harmless};
+use crate::cli::results::cache::{hits, note_uncached};
+use crate::cli::results::destination::{Destination, with_way_to_results};
+use crate::cli::results::logs;
+use crate::cli::results::logs::Route;
+use crate::cli::results::task_results::{every_task, keep_changes, save_outputs};
+use crate::cli::system::runtime;
+use crate::cli::units;
+
+/// Tasks whose files are fetched at the same time.
+const CONCURRENT_TASKS: usize = 8;
+
+/// Arguments of `grey map`.
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  ls *.txt | grey map --results out -- gzip {}
+  find photos -name '*.jpg' -print0 | grey map --null --results small -- convert {} -resize 50% {/.}.png
+  seq 100 | grey map --cache --in sim.py -- python3 sim.py --seed {}
+  ls *.log | grey map -- sh -c 'grep -c ERROR \"$GREY_ITEM\"'
+
+{} is the line, {.} the line without its extension, {/} its last name, {//} its directory, and {/.} its last name
+without the extension. A command without any of them gets the line as its last word. A script reads $GREY_ITEM instead.
+
+A task gets a copy of the file that its line names. Its new and changed files are kept, and no local original changes.
+Output is printed in the order of the lines. Ctrl-C cancels the job. Exit status: 0 all tasks succeeded, 1 one did not.")]
+pub struct MapArguments {
+    #[command(flatten)]
+    task: TaskArguments,
+    /// Directory or s3:// prefix for the files of all tasks
+    #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
+    results: Option<PathBuf>,
+    /// Items end with a NUL byte, as `find -print0` writes them
+    #[arg(long, short = '0', help_heading = JOB_SUBJECT)]
+    null: bool,
+    /// Maximum number of tasks that run at the same time
+    #[arg(long, short = 'j', value_name = "TASKS", value_parser = clap::value_parser!(u32).range(1..), help_heading = JOB_SUBJECT)]
+    parallel: Option<u32>,
+    /// Tenant of the tasks [default: the context's, else `default`] [env: GREY_TENANT]
+    #[arg(long, short, value_name = "TENANT", help_heading = JOB_SUBJECT)]
+    tenant: Option<String>,
+    /// The program and its arguments, as separate words
+    #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+fn lines(arguments: &MapArguments) -> Result<Vec<u8>, CliError> {
+    if arguments.task.0.reads_own_stdin() {
+        return Err(CliError::usage("standard input has the items, so --stdin needs a file"));
+    }
+    if std::io::stdin().is_terminal() {
+        return Err(
+            CliError::usage("`grey map` reads its items from a pipe").hint("ls *.txt | grey map -- wc -l {}")
+        );
+    }
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().take(limits::ITEMS_BYTES + 1).read_to_end(&mut bytes);
+    if read.map_err(|error| CliError::io("read", "standard input", &error))? as u64 > limits::ITEMS_BYTES {
+        return Err(CliError::usage(format!(
+            "the items have more than {}",
+            units::shown_size(limits::ITEMS_BYTES)
+        )));
+    }
+    Ok(bytes)
+}
+
+pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
+    let results = arguments.results.as_deref().map(Destination::of).transpose()?;
+    let (items, mut inputs) = ((lines(arguments)?, if arguments.null { '\0' } else { '\n' }), with_objects());
+    let (mut task, notes) = output.during_blocking("reading the inputs", || {
+        let mut task = arguments.task.0.request(&arguments.command, &mut inputs)?;
+        map_lines(&mut task, items, &mut inputs).map(|notes| (task, notes))
+    })?;
+    notes.iter().for_each(|note| output.note(note));
+    if task.count == Some(0) {
+        output.note("there are no lines, so no job was submitted");
+        return Ok(0);
+    }
+    keep_changes(&mut task);
+    let name = task.name.clone().unwrap_or_default();
+    let tenant = arguments.tenant.clone().or_else(|| target.tenant());
+    let request =
+        JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
+    check_job(request.clone()).map_err(|problem| with_options(CliError::usage(problem.detail)))?;
+    note_uncached(&request.tasks, output);
+    runtime()?.block_on(async {
+        let client = connect(target, output).await?;
+        if let Some(results) = &results {
+            results.check().await?;
+        }
+        upload::send(&inputs, &client, output).await?;
+        let submit = async || submit_job(target, &client, &request, None, output).await;
+        let created = upload::resending(&inputs, &client, output, submit).await.map_err(with_options)?;
+        let (job, mut stops) = (&created.job, StopSignals::watch()?);
+        output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
+        let ending = async {
+            logs::follow_job(&client, job, Route::of(false), output).await?;
+            loop {
+                let status: JobStatus = client.get(&format!("/v1/jobs/{job}?wait_ms=30000")).await?;
+                if status.ended {
+                    return Ok::<_, CliError>(status);
+                }
+            }
+        };
+        let status = tokio::select! {
+            status = ending => status?,
+            () = stops.recv() => {
+                client.post::<_, CancelResponse>(&format!("/v1/jobs/{job}/cancel"), &serde_json::json!({}), None).await?;
+                output.note(&format!("{job} is cancelled"));
+                return Ok(stops.exit_status);
+            }
+        };
+        hits(&status).inspect(|hits| output.note(hits));
+        tokio::select! {
+            saved = save(&client, job, results.as_ref(), &inputs, output) => saved.map_err(|error| with_way_to_results(error, job))?,
+            () = stops.recv() => return Ok(stops.exit_status),
+        }
+        if status.counts.failed > 0 {
+            causes(&client, job, status.counts.failed, output).await?;
+        }
+        Ok(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO })
+    })
+}
+
+/// Whether a local file has the content of one that was sent, and would get another.
+fn is_original(path: &Path, digest: &str, inputs: &Inputs) -> bool {
+    let present =
+        path.is_file().then(|| digest_of(path).ok()).flatten().map(|(_, present)| present.to_string());
+    present.is_some_and(|present| present != digest && inputs.size_bytes(&present).is_some())
+}
+
+/// Fetches the files of all tasks into one directory. A task gets a subdirectory if one of its files would replace that of
+/// another task, or an original.
+async fn save(
+    client: &Client,
+    job: &str,
+    to: Option<&Destination>,
+    inputs: &Inputs,
+    output: &Output,
+) -> Result<(), CliError> {
+    let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
+    let (mut files, mut first_apart) = (0, None);
+    every_task(client, job, "", async |task| {
+        let Some(result) = task.result.filter(|result| !result.files.is_empty() || result.directory.is_some()) else {
+            return Ok(());
+        };
+        files += result.directory.as_ref().map_or(result.files.len() as u64, |directory| directory.files);
+        let clash = result.files.iter().find(|file| {
+            taken.get(&file.path).is_some_and(|digest| *digest != file.digest)
+                || matches!(to, Some(Destination::Directory(top)) if is_original(&top.join(&file.path), &file.digest, inputs))
+        });
+        let clash = clash.map(|file| file.path.clone()).or_else(|| result.directory.as_ref().map(|_| ".".to_owned()));
+        let is_apart = clash.is_some();
+        first_apart = first_apart.take().or(clash.map(|path| (result.task.clone(), path)));
+        taken.extend(result.files.iter().filter(|_| !is_apart).map(|file| (file.path.clone(), file.digest.clone())));
+        results.extend(to.map(|_| (result, is_apart)));
+        Ok(())
+    })
+    .await?;
+    let Some(to) = to else {
+        if files > 0 {
+            output.note(&format!(
+                "the tasks wrote {files} file(s); `grey job result {job} --results DIR` fetches them"
+            ));
+        }
+        return Ok(());
+    };
+    let saving = stream::iter(&results).map(async |(result, is_apart)| match is_apart {
+        true => save_outputs(client, result, &to.below(&result.task)).await,
+        false => save_outputs(client, result, to).await,
+    });
+    output
+        .during("fetching the results", saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>())
+        .await?;
+    output.note(&format!("{files} output file(s) in {to}"));
+    if let Some((task, path)) = first_apart {
+        let apart = results.iter().filter(|(_, is_apart)| *is_apart).count();
+        output.note(&format!(
+            "{apart} task(s) have a directory of their own there, such as {task}, because `{}` would replace another file",
+            harmless(&path)
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,189 @@
+//! The results of a job as one table in CSV: items, outcomes and short outputs.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use grey_api::{Client, EndedTasks, EndedTasksRequest, SmallContent, TaskList, TaskStatus};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use crate::cli::error::CliError;
+use crate::cli::output::{Output, csv_cell};
+
+/// The most columns for items, and for output files.
+const MAX_COLUMNS: usize = 512;
+
+/// The most lines of an output in a cell.
+const MAX_LINES: usize = 20;
+
+const OF_TASK: [&str; 3] = ["task", "name", "index"];
+const OF_RESULT: [&str; 6] = ["state", "outcome", "exit_code", "duration_s", "cached_from", "stdout"];
+
+/// The members of a JSON object, in their order.
+struct Members(Vec<(String, serde_json::Value)>);
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Members;
+
+    fn expecting(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Members, A::Error> {
+        while let Some(member) = members.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Members {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Members, D::Error> {
+        deserializer.deserialize_map(Members(Vec::new()))
+    }
+}
+
+/// The columns of an item that is a row of a table.
+pub fn columns_of(item: &str) -> Option<Vec<(String, String)>> {
+    let Members(members) = serde_json::from_str(item).ok()?;
+    let text = |value: serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Some(members.into_iter().map(|(name, value)| (name, text(value))).collect())
+}
+
+/// Columns whose names come with the rows.
+#[derive(Default)]
+struct Columns {
+    names: Vec<String>,
+    numbers: BTreeMap<String, usize>,
+    has_lost: bool,
+}
+
+impl Columns {
+    fn cells(&mut self, values: Vec<(String, String)>) -> Vec<String> {
+        let mut cells = Vec::new();
+        for (name, value) in values {
+            if !self.numbers.contains_key(&name) && self.names.len() < MAX_COLUMNS {
+                self.numbers.insert(name.clone(), self.names.len());
+                self.names.push(name.clone());
+            }
+            let Some(number) = self.numbers.get(&name).copied() else {
+                self.has_lost = true;
+                continue;
+            };
+            cells.resize(cells.len().max(number + 1), String::new());
+            cells[number] = value;
+        }
+        cells
+    }
+}
+
+/// Short output that is text, without its last line end.
+fn text(base64: &str) -> Option<String> {
+    let text = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(base64).ok()?).ok()?;
+    (!text.contains('\0') && text.lines().count() <= MAX_LINES)
+        .then(|| text.trim_end_matches(['\n', '\r']).to_owned())
+}
+
+#[derive(Default)]
+struct Table {
+    items: Columns,
+    files: Columns,
+    /// The cells of each task: its own, and those of its item, its result and its files.
+    rows: Vec<[Vec<String>; 4]>,
+    left_out: u64,
+}
+
+impl Table {
+    fn add(&mut self, task: TaskStatus, content: SmallContent) {
+        let result = task.last_result();
+        let stdout = content.stdout.as_deref().and_then(text);
+        let count = result.map_or(0, |result| result.files.len());
+        let name = |path: &String| if count == 1 { "output".to_owned() } else { path.clone() };
+        let files: Vec<_> =
+            content.files.iter().filter_map(|(path, content)| Some((name(path), text(content)?))).collect();
+        let lacks_stdout = stdout.is_none() && result.is_some_and(|result| result.stdout.size_bytes > 0);
+        self.left_out += (count.saturating_sub(files.len()) + usize::from(lacks_stdout)) as u64;
+        let of_result = [
+            Some(task.state.clone()),
+            result.map(|result| result.outcome.clone()),
+            result.map(|result| result.exit_code.to_string()),
+            result.map(|result| {
+                format!("{}.{:03}", result.duration_us / 1_000_000, result.duration_us / 1_000 % 1_000)
+            }),
+            result.and_then(|result| result.cached_from.clone()),
+            stdout,
+        ];
+        let item = task.item.map(|item| columns_of(&item).unwrap_or_else(|| vec![("item".to_owned(), item)]));
+        let own = vec![task.id, task.name, task.index.map(|index| index.to_string()).unwrap_or_default()];
+        let of_result = of_result.map(Option::unwrap_or_default).into();
+        self.rows.push([own, self.items.cells(item.unwrap_or_default()), of_result, self.files.cells(files)]);
+    }
+
+    fn print(self, output: &Output) -> Result<(), CliError> {
+        let is_taken = |name: &str| OF_TASK.contains(&name) || OF_RESULT.contains(&name);
+        let distinct =
+            |prefix: &str, name: &String, others: &[String]| match is_taken(name) || others.contains(name) {
+                true => format!("{prefix}.{name}"),
+                false => name.clone(),
+            };
+        let header: [Vec<String>; 4] = [
+            OF_TASK.map(str::to_owned).into(),
+            self.items.names.iter().map(|name| distinct("item", name, &[])).collect(),
+            OF_RESULT.map(str::to_owned).into(),
+            self.files.names.iter().map(|name| distinct("file", name, &self.items.names)).collect(),
+        ];
+        let line = |row: &[Vec<String>; 4]| {
+            let cells = row
+                .iter()
+                .zip(&header)
+                .flat_map(|(cells, names)| (0..names.len()).map(|number| cells.get(number)));
+            cells
+                .map(|cell| cell.map(|cell| csv_cell(cell)).unwrap_or_default())
+                .collect::<Vec<_>>()
+                .join(",")
+                + "\n"
+        };
+        output.bytes(line(&header).as_bytes())?;
+        for rows in self.rows.chunks(1_000) {
+            output.bytes(rows.iter().map(line).collect::<String>().as_bytes())?;
+        }
+        if self.left_out > 0 || self.items.has_lost || self.files.has_lost {
+            output.note(&format!(
+                "the table has only text of up to {MAX_LINES} lines and 4 KiB, in up to {MAX_COLUMNS} columns; --results fetches all output"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Prints the table. `filter` selects tasks, as a part of the request.
+pub async fn print_csv(client: &Client, job: &str, filter: &str, output: &Output) -> Result<(), CliError> {
+    let (mut table, mut from) = (Table::default(), String::new());
+    loop {
+        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=1000{filter}{from}")).await?;
+        let mut wanted: Vec<String> =
+            list.tasks.iter().filter(|task| task.ended()).map(|task| task.id.clone()).collect();
+        let mut contents = BTreeMap::new();
+        while !wanted.is_empty() {
+            let request = EndedTasksRequest { tasks: wanted.clone(), with_content: true };
+            let found: EndedTasks = client.post_repeatable("/v1/tasks/ended", &request).await?;
+            let before = wanted.len();
+            contents.extend(found.ended.into_iter().map(|task| (task.id, task.content.unwrap_or_default())));
+            wanted.retain(|task| !contents.contains_key(task));
+            if wanted.len() == before {
+                break;
+            }
+        }
+        for task in list.tasks {
+            let content = contents.remove(&task.id).unwrap_or_default();
+            table.add(task, content);
+        }
+        output.progress(&format!("{} task(s)", table.rows.len()));
+        match list.next {
+            Some(next) => from = format!("&from={next}"),
+            None => break,
+        }
+    }
+    output.progress("");
+    table.print(output)
+}

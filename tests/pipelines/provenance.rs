@@ -1,0 +1,125 @@
+//! Bundles, `grey verify --task-file`, and exports for `cosign`.
+
+use grey_testkit::{Home, conda_program};
+
+use super::{User, assert_has};
+
+const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --results results";
+
+/// Runs the pipeline twice, with a new last script, and exports the second job.
+fn exported(options: &str) -> Home {
+    let home = Home::new();
+    home.writes_pipeline();
+    home.submits("");
+    home.runs("echo '# new' >> sum.sh");
+    home.submits("--results results");
+    home.runs(&format!(
+        "grey cluster root > root.json; grey job proof j2 --bundle job.bundle {options}; grey down"
+    ));
+    home
+}
+
+#[test]
+fn verify_follows_cached_steps_and_names_every_changed_file() {
+    let home = exported("--commands");
+    let holding =
+        ["proofs", "chain", "inputs", "commands", "results"].map(|check| format!("holds    {check}"));
+    let said = home.runs(VERIFY);
+    assert_has(&said, &holding.each_ref().map(String::as_str));
+    assert_has(&said, &["count: 2 task(s), 2 from the cache", "sh count.sh '{}'"]);
+    let files = home.runs("ls *.sh text/* results/*/out/* results/*/stdout");
+    assert_eq!(files.lines().count(), 13, "{files}");
+    for name in files.lines() {
+        let original = std::fs::read(home.path(name)).unwrap();
+        let mut changed = original.clone();
+        match changed.last_mut() {
+            Some(last) => *last ^= 1,
+            None => changed.push(0),
+        }
+        home.writes(name, changed);
+        let said = home.fails(VERIFY);
+        let refusals: Vec<&str> = said.lines().filter(|line| line.contains("REFUSED")).collect();
+        assert!(refusals.len() == 1 && refusals[0].contains(&format!("`{name}` differs")), "{name}: {said}");
+        home.writes(name, original);
+    }
+    home.writes("text/new.txt", "");
+    assert_has(&home.fails(VERIFY), &["`text/new.txt` is not among"]);
+    home.runs("rm text/new.txt; cp job.toml kept.toml");
+    for (change, refusal) in [
+        ("s/\"sh\", \"sum.sh\"/\"bash\", \"sum.sh\"/", "`sum` ran with the command `sh sum.sh`"),
+        ("s/to = \"counts\"/to = \"other\"/", "`sum` got files of other tasks"),
+        ("/name = \"sum\"/a env = { A = \"1\" }", "another value of `A`"),
+        ("$a [[task]]\\ncommand = [\"true\"]", "the bundle has no task"),
+    ] {
+        assert_has(&home.fails(&format!("sed '{change}' kept.toml > job.toml; {VERIFY}")), &[refusal]);
+    }
+}
+
+#[test]
+fn verify_says_holds_only_of_what_it_compared() {
+    let home = exported("");
+    assert!(!home.runs("zcat job.bundle").contains("\"command\""));
+    let said = home.runs(VERIFY);
+    assert!(!said.contains("holds    commands"), "{said}");
+    assert_has(&said, &["holds    inputs", "without --commands"]);
+    let said = home.runs("grey verify --root root.json job.bundle");
+    assert!(!said.contains("holds    inputs") && !said.contains("holds    results"), "{said}");
+    assert_has(&home.fails(&format!("rm -r results/*; {VERIFY}")), &["has no files"]);
+    assert_has(&home.fails("head -c 900 job.bundle > cut; grey verify --root root.json cut"), &["cut short"]);
+    let forged = "zcat job.bundle | sed 's/\"network\":\"[a-z]*\"/\"network\":\"other\"/' > forged";
+    assert_has(
+        &home.fails(&format!("{forged}; grey verify --root root.json forged")),
+        &["signed other inputs"],
+    );
+}
+
+#[test]
+fn chain_holds_for_more_files_than_a_result_or_a_manifest_lists() {
+    let home = Home::new();
+    home.writes_job(
+        r#"cache = true
+        [[task]]
+        name = "make"
+        count = 2
+        outputs = ["**"]
+        command = ["sh", "-c", 'cd $GREY_OUT; mkdir $GREY_INDEX; seq 4200 | split -l 1 -a 4 - $GREY_INDEX/']
+        [[task]]
+        name = "some"
+        count = 10
+        outputs = ["**"]
+        command = ["sh", "-c", 'cd $GREY_OUT; seq 900 | split -l 1 -a 4 - $GREY_INDEX']
+        [[task]]
+        inputs = [{ from = "make", to = "a" }, { from = "some", to = "b" }]
+        command = ["sh", "-c", 'find a/ b/ -type f | wc -l']"#,
+    );
+    home.submits("");
+    assert_eq!(home.submits("--results results")["cached"], 13);
+    assert_eq!(home.runs("grey job logs j2"), "17400\n");
+    home.runs(&format!("grey cluster root > root.json; grey job proof j2 --bundle job.bundle; {VERIFY}"));
+    assert_has(
+        &home.fails(&format!("echo >> results/t14/out/0/aaab; {VERIFY}")),
+        &["`results/t14/out/0/aaab` differs"],
+    );
+}
+
+#[test]
+fn cosign_verifies_slsa_provenance_offline_and_refuses_changed_file() {
+    let Some(cosign) = conda_program("cosign", "3.0.4", "cosign") else { return };
+    let home = Home::new();
+    home.writes_pipeline();
+    home.submits("");
+    home.submits("--results results");
+    let task = home.tasks("j2").pop().unwrap()["id"].as_str().unwrap().to_owned();
+    home.runs(&format!(
+        "grey task proof {task} --slsa > total.intoto.json; grey cluster export-key > grey.pub"
+    ));
+    home.runs(&format!("cp results/{task}/out/total .; grey down"));
+    let example = grey_testkit::manual::code("docs/guides/provenance.md", "bash").concat();
+    // A proxy on a closed port keeps cosign from the network.
+    let verify = format!(
+        "export HOME=$PWD HTTPS_PROXY=http://127.0.0.1:9; {}",
+        example.replace("cosign ", &format!("{cosign} "))
+    );
+    assert_has(&home.runs(&format!("exec 2>&1; {verify}")), &["Verified OK"]);
+    home.fails(&format!("echo 6 > total; {verify}"));
+}
