@@ -13,6 +13,7 @@ use grey_testkit::{Home, Ran, require, wait_until};
 use serde_json::Value;
 
 const VERIFIER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/verifier.py");
+const BUNDLE_VERIFIER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/bundle_verifier.py");
 /// A file name for the proof of a task with outputs, and one for the proof of a task between others.
 const PROOFS: [&str; 2] = ["single.json", "array.json"];
 
@@ -32,8 +33,12 @@ impl Verifiers {
 
     /// The refusals of the Python program, `None` for each file that holds.
     fn python(&self, options: &[&str], files: &[PathBuf]) -> Vec<Option<String>> {
+        self.python_program(VERIFIER, options, files)
+    }
+
+    fn python_program(&self, program: &str, options: &[&str], files: &[PathBuf]) -> Vec<Option<String>> {
         let mut command = Command::new("python3");
-        command.arg(VERIFIER).arg("--root").arg(self.home.path("root.json")).args(options).args(files);
+        command.arg(program).arg("--root").arg(self.home.path("root.json")).args(options).args(files);
         let ran = Ran::of(command.env("PYTHONDONTWRITEBYTECODE", "1").output().unwrap());
         assert!(ran.status <= 1 && ran.errors.is_empty(), "{}", ran.errors);
         let lines: Vec<Value> = ran.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
@@ -148,6 +153,46 @@ fn python_verifier_and_grey_verify_agree_on_altered_published_proofs_of_both_ver
             return;
         };
         verifiers.assert_agreement(&directory.join("proof.json"));
+    }
+}
+
+#[test]
+fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundle() {
+    let published = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/grey-proof/tests/published/bundle");
+    let Some(verifiers) = Verifiers::new(&std::fs::read(published.join("root.json")).unwrap()) else {
+        return;
+    };
+    let bundle = published.join("job.bundle");
+    assert!(verifiers.grey(&["verify"], &bundle));
+    assert_eq!(verifiers.python_program(BUNDLE_VERIFIER, &[], std::slice::from_ref(&bundle)), [None]);
+    let text = Ran::of(Command::new("zcat").arg(&bundle).output().unwrap()).text;
+    let lines: Vec<&str> = text.lines().collect();
+    // Other tests alter the parts that a bundle shares with proofs.
+    let is_new = |name: &str| {
+        let of_task = ["/manifest", "/predicateType", "/leaf/salt", "/program_salt", "/inputs/"];
+        ["/program/", "/given/", "/sources/"].iter().any(|line| name.starts_with(line))
+            || (name.starts_with("/task/") && of_task.iter().any(|part| name.contains(part)))
+    };
+    let (mut names, mut files) = (Vec::new(), Vec::new());
+    for at in lines.len() / 3..lines.len() {
+        for Altered { name, document } in alterations(&serde_json::from_str(lines[at]).unwrap()) {
+            // `grey verify` reads null as a missing member.
+            if is_new(&name) && !name.ends_with("becomes null") {
+                let (line, path) = (document.to_string(), verifiers.home.path(&files.len().to_string()));
+                std::fs::write(&path, [&lines[..at], &[&line], &lines[at + 1..]].concat().join("\n"))
+                    .unwrap();
+                names.push(format!("line {at}: {name}"));
+                files.push(path);
+            }
+        }
+    }
+    assert!(files.len() > 150, "only {} alterations", files.len());
+    let said = verifiers.python_program(BUNDLE_VERIFIER, &[], &files);
+    for ((name, file), refusal) in names.iter().zip(&files).zip(said) {
+        // Inputs are a set.
+        let is_harmless = ["/files repeats", "/tasks repeats"].iter().any(|part| name.contains(part));
+        assert_eq!(refusal.is_none(), is_harmless, "Python: {name}: {refusal:?}");
+        assert_eq!(verifiers.grey(&["verify"], file), is_harmless, "grey verify: {name}");
     }
 }
 

@@ -33,8 +33,8 @@ func compare(check, name string, signed Content, given io.Reader) error {
 	return nil
 }
 
-// VerifyExecKey compares the execution key, which covers the command, the environment and the inputs. Proofs of version
-// 2 need the secret salt of the attempt; those of version 1 have none.
+// VerifyExecKey compares the execution key, which covers the command, the environment and the inputs. It needs the
+// secret salt of the attempt, except in version 1, which has none.
 func (e *Execution) VerifyExecKey(key, salt []byte) error {
 	// Else a longer salt could contain the key, or a part of it.
 	if len(key) != len(e.execKey) {

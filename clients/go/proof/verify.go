@@ -1,5 +1,6 @@
 // Package proof verifies proofs of executions offline: which worker ran a task, what it ran, how the task ended, and
-// that the cluster accepted the result. It accepts proofs of versions 1 and 2.
+// that the cluster accepted the result. [Verify] accepts the proof of one attempt. [VerifyBundle] accepts the
+// bundle of a job, which also shows the inputs of each task.
 //
 //	root, err := proof.ParseRoot(rootFile)
 //	execution, err := proof.Verify(file, root, 2)
@@ -22,7 +23,7 @@ const (
 // Refusal is the error of a proof that does not hold.
 type Refusal struct {
 	// Check is the check that failed: format, cluster, issuers, certificate, validity, signature, statement,
-	// acceptance, inclusion, checkpoint, quorum, result, stdout, files or execution.
+	// acceptance, inclusion, checkpoint, quorum, result, stdout, files, execution, manifest or chain.
 	Check  string
 	Reason string
 }
@@ -35,7 +36,7 @@ func refuse(check, format string, arguments ...any) error {
 
 // Execution is the content of a proof that holds.
 type Execution struct {
-	// Version is that of the proof, 1 or 2.
+	// Version is that of the statement: 1, 2, or 3 in a bundle.
 	Version int
 	// JobID and TaskID are the numbers of the job and the task: 7 for j7.
 	JobID, TaskID uint64
@@ -96,6 +97,10 @@ func Verify(file []byte, root *Root, quorum int) (*Execution, error) {
 	if err != nil {
 		return nil, refuse("format", "%v", err)
 	}
+	return verifyDocument(document, root, quorum)
+}
+
+func verifyDocument(document any, root *Root, quorum int) (*Execution, error) {
 	r := &reader{}
 	members := r.object(document, "type", "statement", "result", "leaf", "report", "signature", "certificate", "log",
 		"issuers?")

@@ -120,6 +120,9 @@ func alterValue(value any, place string, set func(any), test func(string, bool))
 		try("becomes text", value.String())
 	case string:
 		try("gets one more character", value+"a")
+		if value == "" {
+			return
+		}
 		middle, other := len(value)/2, "1"
 		if value[middle:middle+1] == "1" {
 			other = "2"
