@@ -210,3 +210,21 @@ fn pages_show_items_cache_hits_and_the_sources_of_inputs() {
         parts.iter().for_each(|part| assert!(page.contains(part), "{part} is not in {page}"));
     }
 }
+
+#[test]
+fn jobs_with_one_name_and_group_share_a_row_that_leads_to_each() {
+    let home = Home::new();
+    for (name, group, program) in
+        [("fit", "a", "false"), ("fit", "b", "true"), ("plot", "a", "true"), ("fit", "a", "true")]
+    {
+        let job = json!({ "version": 1, "name": name, "labels": { "group": group }, "task": [{ "command": [program] }] });
+        std::fs::write(home.path("job.json"), job.to_string()).unwrap();
+        assert!(home.grey(&["submit", "job.json", "--wait"]).status <= 1);
+    }
+    let (address, session) = logged_in(&home);
+    let page = |path: &str| answered(&address, &format!("GET {path}"), &session, "");
+    let (all, group) = (page("/ui"), page("/ui?search=fit&label=group%3Da"));
+    assert_eq!([&all, &group].map(|page| page.matches("class=\"job\"").count()), [3, 2]);
+    assert!(all.contains("<span>2 jobs</span>") && all.contains("1 of 2 tasks, 1 failed"), "{all}");
+    assert!(group.contains("/ui/jobs/j1") && group.contains("/ui/jobs/j4"), "{group}");
+}

@@ -17,6 +17,8 @@ const JOBS_SHOWN: usize = 50;
 const LABELS_SHOWN: usize = 4;
 /// The most tenants to choose from.
 const MAX_TENANTS: usize = 200;
+/// Jobs with the same name and the same value of this label share a row.
+const GROUP_LABEL: &str = "group";
 
 /// The states to choose from, with their names.
 const STATES: [(&str, &str); 5] = [
@@ -93,8 +95,50 @@ pub(crate) fn title_of(job: &JobStatus) -> &str {
     if job.name.trim().is_empty() { &job.id } else { &job.name }
 }
 
+/// Adds an earlier job to the status of its group.
+fn add_to_group(group: &mut JobStatus, job: &JobStatus) {
+    let (sum, counts) = (&mut group.counts, &job.counts);
+    sum.pending += counts.pending;
+    sum.assigned += counts.assigned;
+    sum.running += counts.running;
+    sum.completed += counts.completed;
+    sum.failed += counts.failed;
+    sum.cancelled += counts.cancelled;
+    group.tasks = group.tasks.saturating_add(job.tasks);
+    group.created_at_ms = group.created_at_ms.min(job.created_at_ms);
+    group.ended_at_ms = group.ended_at_ms.zip(job.ended_at_ms).map(|(own, other)| own.max(other));
+    // A client cancels the jobs that its group no longer needs.
+    let rank = |job: &JobStatus| (!job.ended, job.state == "failed", job.state == "completed");
+    if rank(job) > rank(group) {
+        (group.state, group.ended) = (job.state.clone(), job.ended);
+    }
+}
+
+/// A row for each job, or for each group if `is_grouped`.
+fn rows(jobs: Vec<JobStatus>, is_grouped: bool) -> Vec<JobRow> {
+    fn key(job: &JobStatus) -> Option<(&String, &String, &String)> {
+        job.labels.get(GROUP_LABEL).map(|group| (&job.tenant, &job.name, group))
+    }
+    let mut groups: Vec<(JobStatus, u64)> = Vec::new();
+    for job in jobs {
+        let own = key(&job).filter(|_| is_grouped);
+        match groups.iter_mut().find(|(other, _)| own.is_some() && key(other) == own) {
+            Some((group, jobs)) => {
+                add_to_group(group, &job);
+                *jobs += 1;
+            }
+            None => groups.push((job, 1)),
+        }
+    }
+    groups.into_iter().map(|(job, jobs)| JobRow::new(job, jobs)).collect()
+}
+
 struct JobRow {
+    /// The job, or the newest one of a group with the sums of all.
     job: JobStatus,
+    address: String,
+    /// The id of the job, or the number of jobs.
+    which: String,
     icon: &'static str,
     state: &'static str,
     bar: Bar,
@@ -106,7 +150,17 @@ struct JobRow {
 }
 
 impl JobRow {
-    fn new(job: JobStatus) -> JobRow {
+    fn new(job: JobStatus, jobs: u64) -> JobRow {
+        let (address, which) = match job.labels.get(GROUP_LABEL).filter(|_| jobs > 1) {
+            Some(group) => {
+                let label = format!("{GROUP_LABEL}={group}");
+                (
+                    address("/ui", [("search", job.name.as_str()), ("label", label.as_str())].into_iter()),
+                    count(jobs, "job"),
+                )
+            }
+            None => (format!("/ui/jobs/{}", job.id), job.id.clone()),
+        };
         let (icon, state) = state_of(&job);
         let counts = &job.counts;
         let mut summary = match job.tasks {
@@ -118,6 +172,8 @@ impl JobRow {
         }
         let end_ms = job.ended_at_ms.unwrap_or_else(now_ms);
         JobRow {
+            address,
+            which,
             icon,
             state,
             bar: progress(counts, job.tasks.into()),
@@ -193,7 +249,7 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
     Ok(page(&JobsPage {
         states: STATES.map(|(state, name)| (query.with("state", state), name, state == query.state)).to_vec(),
         tenants: if tenants.len() > 1 { tenants } else { Vec::new() },
-        rows: list.jobs.into_iter().map(JobRow::new).collect(),
+        rows: rows(list.jobs, !query.label.starts_with(&format!("{GROUP_LABEL}="))),
         next,
         has_filter: !query.parameters().is_empty() || !query.before.is_empty(),
         command: query.command(),
