@@ -36,8 +36,8 @@ pub use suggest::closest_match;
 pub use types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
     LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
-    TenantRequest, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest,
-    WidestNetwork,
+    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
+    TransferRequest, WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
 pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};

@@ -9,8 +9,8 @@ use crate::rights::{Right, Role};
 use crate::types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
     LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
-    TenantRequest, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest,
-    WidestNetwork,
+    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
+    TransferRequest, WidestNetwork,
 };
 use crate::types::audit::{AuditEntry, AuditList};
 use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
@@ -696,6 +696,7 @@ impl Endpoint {
     SubmissionRate,
     TenantQuota,
     TenantRequest,
+    TenantRoom,
     TenantStatus,
     TokenCreated,
     TokenList,

@@ -144,6 +144,24 @@ pub struct TenantStatus {
     /// The default and the cap of the tolerance for lost contact, if one of them is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
+    /// The room on the workers, and who waits for it. Only the request for one tenant has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<TenantRoom>,
+}
+
+/// The facts by which a client sizes a pool of tasks that wait for its work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TenantRoom {
+    /// Processors of all workers that take tasks, in thousandths of a core.
+    pub cpu_millicores: u64,
+    /// Their memory in bytes.
+    pub memory_bytes: u64,
+    /// The tenant's own tasks that wait for room.
+    pub waiting_tasks: u64,
+    /// Whether tasks of other tenants wait for room.
+    pub others_wait: bool,
+    /// The part of the tenant's running tasks that exceeds its share and that those others need, in thousandths.
+    pub owed_milli: u32,
 }
 
 impl TenantStatus {

@@ -8,6 +8,7 @@ mod jobs;
 pub(crate) mod quota_caps;
 mod quota_wait;
 mod results;
+pub(crate) mod room;
 pub(crate) mod storage;
 mod task_end;
 mod task_facts;

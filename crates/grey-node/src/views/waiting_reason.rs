@@ -213,7 +213,7 @@ fn has_free_devices(worker: &Worker, spec: &TaskSpec) -> bool {
     })
 }
 
-fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
+pub(super) fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
     let needed = worker.charged.checked_add(&spec.resources);
     worker.held < worker.usable_slots()
         && needed.is_some_and(|needed| needed.fits(&worker.capacity))

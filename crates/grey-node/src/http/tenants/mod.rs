@@ -66,6 +66,7 @@ fn status(
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),
         disconnect: crate::views::disconnect::setting(state, Some(id)),
+        room: None,
     }
 }
 
@@ -101,7 +102,12 @@ pub(crate) async fn show(
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    json(&named(&node, &principal, &name).await?)
+    let status = named(&node, &principal, &name).await?;
+    let room = node.control.read_local(move |replica| {
+        let state = replica.state();
+        state.tenant_named(&name).map(|(id, _)| crate::views::room::of_tenant(state, id))
+    });
+    json(&TenantStatus { room: room.await?, ..status })
 }
 
 fn is_name(name: &str) -> bool {
