@@ -1,10 +1,13 @@
-"""Adds the binary `grey` to the wheel if the variable GREY_BINARY names it."""
+"""Adds the binary `grey` to the wheel if the variable GREY_BINARY names it, or is `build`."""
 
 from __future__ import annotations
 
+import json
 import os
 import platform
 import re
+import shutil
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -21,12 +24,26 @@ class GreyBinaryHook(BuildHookInterface):  # type: ignore[type-arg]
         named = os.environ.get("GREY_BINARY")
         if not named or version == "editable":
             return
-        binary = Path(named).absolute()
+        repository = Path(self.root).parent.parent
+        # pip builds in the package's directory, and the shell's variable still has the one of the user.
+        places = [Path(os.environ.get("PWD", repository), named), repository / named]
+        binary = built(repository) if named == "build" else next(filter(Path.is_file, places), places[0])
         if not binary.is_file():
             raise FileNotFoundError(f"GREY_BINARY names {binary}, which is no file")
         build_data["pure_python"] = False
         build_data["tag"] = f"py3-none-{platform_tag(binary)}"
         build_data["shared_scripts"] = {str(binary): "grey"}
+
+
+def built(repository: Path) -> Path:
+    """Build the binary from the repository's source."""
+    cargo = shutil.which("cargo")
+    if not cargo or not (repository / "Cargo.toml").is_file():
+        lacking = "a clone or a git URL of Grey" if cargo else "Rust's `cargo`, which https://rustup.rs installs"
+        raise FileNotFoundError(f"GREY_BINARY=build needs {lacking}")
+    command = [cargo, "build", "--release", "--locked", "--package", "grey", "--message-format=json-render-diagnostics"]
+    ran = subprocess.run(command, cwd=repository, stdout=subprocess.PIPE, check=True)  # noqa: S603
+    return Path(next(filter(None, (json.loads(line).get("executable") for line in reversed(ran.stdout.splitlines())))))
 
 
 def platform_tag(binary: Path) -> str:

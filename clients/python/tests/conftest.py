@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import socket
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,6 +34,42 @@ def run(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
     """Run the command line."""
     command = [str(find_binary()), *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **options)
+
+
+def require(capability: str, subject: str) -> None:
+    """Skip a test on a machine that lacks something. In CI, that fails unless `.ci/excused` names it."""
+    script = Path(__file__).parents[3] / ".ci/require"
+    path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+    status = subprocess.run([script, capability, subject], env=os.environ | {"PATH": path}, check=False).returncode
+    assert status in (0, 77)
+    if status:
+        pytest.skip(f"this machine lacks {capability}")
+
+
+@contextlib.contextmanager
+def founded(directory: Path) -> Iterator[dict[str, str]]:
+    """A cluster of a server and a worker. Yields the variables of its operator."""
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    server = ["--data-dir", str(directory / "server"), "--name", "server", "--listen", address, "--advertise", address]
+    assert (created := run("cluster", "init", *server)).returncode == 0, created.stderr
+    token = (directory / "server/operator.token").read_text().strip()
+    variables = os.environ | {"GREY_ADDR": f"https://{address}", "GREY_CA": f"{directory}/server/ca.pem"}
+    variables["GREY_TOKEN"] = token
+    nodes = [subprocess.Popen([find_binary(), "server", *server])]
+    try:
+        while (joining := run("cluster", "token", "--role", "worker", env=variables)).returncode:
+            assert nodes[0].poll() is None
+        (directory / "token").write_text(joining.stdout)
+        worker = ["--data-dir", directory / "worker", "--join", address, "--join-token-file", directory / "token"]
+        nodes.append(subprocess.Popen([find_binary(), "worker", *worker]))
+        assert run("run", "--", "true", env=variables).returncode == 0
+        yield variables
+    finally:
+        for node in reversed(nodes):
+            node.terminate()
+            node.wait()
 
 
 @pytest.fixture(scope="session")

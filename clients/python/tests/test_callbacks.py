@@ -8,7 +8,7 @@ import time
 
 import pytest
 from helper_module import fail_after, nap
-from test_sessions import warm
+from test_processes import warm
 
 import grey
 
@@ -55,9 +55,9 @@ def in_waiting_process(executor, tmp_path):
 def test_callback_reads_logs_and_proof_of_a_call_in_a_waiting_process(executor, tmp_path, is_dependent):
     call, seen = in_waiting_process(executor, tmp_path), queue.Queue()
     watched = executor.submit(abs, call) if is_dependent else call
-    watched.add_done_callback(lambda _: seen.put((call.is_from_session, call.logs(), "type" in call.proof())))
+    watched.add_done_callback(lambda _: seen.put((call.logs(), "type" in call.proof())))
     (tmp_path / "gate").touch()
-    assert seen.get(timeout=WAIT_SECONDS) == (True, "trying\n", True)
+    assert seen.get(timeout=WAIT_SECONDS) == ("trying\n", True)
     executor.shutdown()
 
 

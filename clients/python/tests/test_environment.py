@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import importlib.util
 import os
+import pickle
 import shutil
 import subprocess
 import sys
@@ -181,7 +182,7 @@ def test_files_of_an_environment_are_not_repeated_through_a_loop_of_links(tmp_pa
     assert sorted(dict(archives.files_below(tmp_path))) == ["a/file", "a/other/file", "b/file", "b/other/file"]
 
 
-def test_calls_share_a_task_where_python_lacks_mmap(client, tmp_path):
+def test_large_values_travel_where_python_lacks_mmap(client, tmp_path):
     python = tmp_path / "python"
     (tmp_path / "mmap.py").write_text("raise ImportError")
     python.write_text(f'#!/bin/sh\nPYTHONPATH={tmp_path} exec {sys.executable} "$@"\n')
@@ -191,7 +192,7 @@ def test_calls_share_a_task_where_python_lacks_mmap(client, tmp_path):
             pytest.skip("this Python has the module built in")
         calls = executor.map_futures(bytes, [1, 300_000, 2], chunksize=3)
         assert [len(call.result(60)) for call in calls] == [1, 300_000, 2]
-        assert len({call.task for call in calls}) == 1
+        assert executor.submit(lambda view: bytes(view[-1:]), pickle.PickleBuffer(b"ab" * 200_000)).result(60) == b"b"
 
 
 def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):

@@ -46,6 +46,7 @@ def test_exception_keeps_its_type_and_the_remote_traceback(executor):
     assert f'File "{helper_module.__file__}"' in shown
     assert "raise ValueError(reason)" in shown
     assert future.logs() == "trying\n"
+    assert future.logs("stderr").startswith("Traceback")
 
 
 def test_killed_process_fails_with_the_end_of_stderr(executor):
@@ -124,7 +125,6 @@ def test_calls_that_share_a_task_have_their_own_logs_and_exceptions(executor):
 
     calls = executor.map_futures(talk, range(6), chunksize=3)
     assert futures.wait(calls, 60).not_done == set()
-    assert calls[0].task == calls[2].task != calls[3].task
     assert [call.logs() for call in calls] == [f"call {number}\n" for number in range(6)]
     assert [type(call.exception()) for call in calls].count(ZeroDivisionError) == 1
 
@@ -145,15 +145,6 @@ def test_call_that_exits_with_0_says_so(executor):
     assert "it exited during the call" in str(executor.submit(os._exit, 0).exception(60))
 
 
-def test_slow_calls_of_a_short_estimate_are_given_back(executor):
-    def nap(seconds):
-        time.sleep(seconds)
-        return os.environ["GREY_TASK"]
-
-    tasks = list(executor.map(nap, [0, 0, 0, 0, *[0.7] * 8]))
-    assert len(set(tasks[4:])) >= 2
-
-
 def test_large_results_and_closures_work_and_stay_in_the_cluster_until_they_are_read(executor):
     table = os.urandom(5_000_000)
     copied = executor.submit(lambda: table)
@@ -161,13 +152,12 @@ def test_large_results_and_closures_work_and_stay_in_the_cluster_until_they_are_
     assert copied.result() == table
 
 
-def test_cancel_ends_a_running_call(client, executor):
-    future = executor.submit(time.sleep, 600)
-    while future.task is None:
+@pytest.mark.parametrize("retries", [0, 1])
+def test_cancel_ends_a_running_call(client, retries):
+    future = grey.Executor(client, options=grey.Options(retries=retries)).submit(time.sleep, 600)
+    while not future.running():
         time.sleep(0.01)
-    for event in client.events(client.task(future.task)["job"], after="1.1"):
-        if event["kind"] == "attempt_started":
-            assert future.cancel()
+    assert future.cancel()
     assert future.cancelled()
     assert not future.cancel()
     assert client.wait_task(future.task, 60)["state"] == "cancelled"
@@ -246,7 +236,7 @@ def test_functions_with_an_implementation_for_each_type_travel(executor):
 
 
 def test_executor_logs_why_its_calls_wait(client, caplog, monkeypatch):
-    monkeypatch.setattr("grey.scheduling.watch.LOG_WAIT_SECONDS", 0.1)
+    monkeypatch.setattr("grey.scheduling.waits.LOG_WAIT_SECONDS", 0.1)
     with grey.Executor(client, options=grey.Options(devices={"gpu": 9})) as executor:
         call = executor.submit(square, 1)
         deadline = time.monotonic() + 60
@@ -300,7 +290,7 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
 
 
 def test_error_while_tasks_are_made_ends_the_calls(client, monkeypatch):
-    monkeypatch.setattr("grey.scheduling.packing.Packing.take", lambda *_: 1 / 0)
+    monkeypatch.setattr("grey.scheduling.pool.Pool._grow", lambda *_: 1 / 0)
     with grey.Executor(client) as executor:
         assert isinstance(executor.submit(abs, 1).exception(60), ZeroDivisionError)
 
@@ -351,7 +341,7 @@ def test_ctrl_c_cancels_the_calls_of_a_program(client, tmp_path):
         """
         with grey.Executor(name="interrupted") as executor:
             calls = [executor.submit(time.sleep, 600) for _ in range(3)]
-            while not all(call.task for call in calls):
+            while not calls[0].running():
                 time.sleep(0.01)
             print("sent", flush=True)
             calls[0].result()
@@ -397,27 +387,33 @@ def test_map_takes_each_item_as_its_generator_yields_it(executor):
     ("method", "owner", "step"),
     [
         ("map", "executor", "forget"),
-        ("map", "executor.client", "cancel_job"),
+        ("map", "executor.client", "cancel"),
         ("map_futures", "futures.Future", "cancel"),
-        ("map_futures", "executor.client", "cancel_job"),
+        ("map_futures", "executor.client", "cancel"),
     ],
 )
-def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, method, owner, step):
-    name = f"twice-{method}-{step}"
+@pytest.mark.parametrize("retries", [0, 1])
+def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, method, owner, step, *, retries):
+    name = f"twice-{method}-{step}-{retries}"
+    if owner == "executor.client":
+        step = "cancel_job" if retries else "cancel_task"
     process = program(
         tmp_path,
         f"""
+        import threading
         from concurrent import futures
         def interrupt(owner, name):
             original = getattr(owner, name)
-            def once(*_):
+            def once(*arguments):
+                if threading.current_thread() is not threading.main_thread():
+                    return original(*arguments)
                 setattr(owner, name, original)
                 raise KeyboardInterrupt
             setattr(owner, name, once)
 
-        with grey.Executor(name="{name}") as executor:
-            results = executor.{method}(time.sleep, [600] * 4, chunksize=2)
-            while not all(call.task for call in executor._scheduler.state.open):
+        with grey.Executor(name="{name}", options=grey.Options(retries={retries})) as executor:
+            results = executor.{method}(time.sleep, [600] * 2)
+            while not all(map(executor.is_running, executor._scheduler.state.open)):
                 time.sleep(0.01)
             interrupt(grey.futures.mapped.MappedCall, "result")
             interrupt({owner}, "{step}")
@@ -439,10 +435,10 @@ def test_second_ctrl_c_ends_a_program_whose_cluster_hangs(client, tmp_path):
         tmp_path,
         """
         with grey.Executor(name="hanging") as executor:
-            call = executor.map_futures(time.sleep, [600] * 2, chunksize=2)[0]
-            while not call.task:
+            call = executor.submit(time.sleep, 600)
+            while not call.running():
                 time.sleep(0.01)
-            executor.client.cancel_job = lambda job: (print("hangs", flush=True), time.sleep(600))
+            executor.client.cancel_task = lambda task: (print("hangs", flush=True), time.sleep(600))
             raise KeyboardInterrupt
         """,
     )
@@ -502,7 +498,7 @@ def test_job_that_is_cancelled_during_its_submission_takes_one_request(client, m
 
     monkeypatch.setattr(client, "submit", cancelling)
     monkeypatch.setattr(client, "cancel_task", single.append)
-    with grey.Executor(client, name="cancelled-early") as executor:
-        executor.map(time.sleep, [600] * 6, chunksize=2)
+    with grey.Executor(client, name="cancelled-early", options=grey.Options(retries=1)) as executor:
+        executor.map(time.sleep, [600] * 6)
     assert not single
     assert [client.wait_job(job["id"], 60)["state"] for job in client.jobs(name="cancelled-early")] == ["cancelled"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import signal
 import time
@@ -65,15 +66,13 @@ def test_follow_logs_waits_longer_than_a_response_may_take(client, monkeypatch):
         first = executor.submit(nap, 3)
         while not first.running():
             time.sleep(0.05)
-        second = executor.submit(nap, 0)
-        while second.task is None:
-            time.sleep(0.01)
+        second = client.submit({"command": ["echo", "late"]})["first_task"]
         with grey.Client() as impatient:
             monkeypatch.setattr(transport, "ANSWER_TIMEOUT", 0.5)
             monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
-            followed = impatient.follow_logs(second.task)
+            followed = impatient.follow_logs(second)
             monkeypatch.undo()
-            assert b"".join(followed) == b"nap of 0 s\n"
+            assert b"".join(followed) == b"late\n"
 
 
 def test_follow_logs_ends_for_a_call_that_never_gets_a_task(client):
@@ -88,7 +87,8 @@ def test_running_is_true_from_start_to_end_of_a_call(client):
         while not call.running():
             assert time.monotonic() < deadline
             time.sleep(0.01)
-        assert client.task(call.task)["state"] == "running"
+        assert client.task(call.task)["state"] in ("assigned", "running")
+        assert repr(call) == f"<grey.Future of `nap`: running, task {call.task}>"
         assert not call.done()
         assert call.cancel()
         assert not call.running()
@@ -101,8 +101,8 @@ def test_running_is_true_from_start_to_end_of_a_call(client):
 
 
 def test_running_asks_the_cluster_rarely_for_many_calls(client, monkeypatch):
-    with grey.Executor(client, options=NOWHERE) as executor:
-        calls = executor.map_futures(nap, range(100), chunksize=2)
+    with grey.Executor(client, options=dataclasses.replace(NOWHERE, retries=1)) as executor:
+        calls = executor.map_futures(nap, range(100))
         while any(call.task is None for call in calls):
             time.sleep(0.01)
         asked, request = [], client.request
@@ -120,9 +120,7 @@ def test_running_asks_the_cluster_rarely_for_many_calls(client, monkeypatch):
 
 def test_running_is_true_for_a_call_in_a_waiting_process(client):
     with grey.Executor(client) as executor:
-        deadline = time.monotonic() + 60
-        while not (call := executor.submit(nap, 0)).result(60) and not call.is_from_session:
-            assert time.monotonic() < deadline
+        executor.submit(nap, 0).result(60)
         call = executor.submit(nap, 2)
         while not call.running():
             assert not call.done()
@@ -138,7 +136,7 @@ def test_followed_output_continues_with_the_attempt_after_a_restart(tmp_path):
         time.sleep(600 if attempt == "1" else 0)
 
     with grey.Client(data_dir=tmp_path / "data") as client, grey.Executor(client) as executor:
-        call = executor.submit(talk)
+        call = executor.submit(grey.function(retries=1)(talk))
         pieces = call.follow_logs()
         first = next(pieces)
         os.kill(client.cluster()["process_id"], signal.SIGKILL)

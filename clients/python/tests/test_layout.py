@@ -100,4 +100,6 @@ def test_launcher_imports_only_modules_that_are_written_in_c(tmp_path):
     of_pickle = "import os, sys; before = set(sys.modules); import _pickle; print(*set(sys.modules) - before)"
     needed = subprocess.run([sys.executable, "-IS", "-c", of_pickle], capture_output=True, check=True)
     assert b"_pickle" in ran.stdout.split()
-    assert set(ran.stdout.split()) - set(needed.stdout.split()) <= {b"_signal", b"binascii", b"errno", b"marshal"}
+    assert set(ran.stdout.split()) - set(needed.stdout.split()) <= {
+        *b"_signal _socket _struct binascii marshal select".split()
+    }

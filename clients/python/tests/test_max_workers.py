@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import time
-from concurrent import futures
 
 import pytest
 from helper_module import square
 
 import grey
-from grey.scheduling.packing import FIRST_TASKS
 
 
 def timed(seconds):
@@ -36,7 +34,7 @@ def test_max_workers_limits_the_calls_that_run_at_once(client, seconds):
         first = [executor.submit(timed, seconds) for _ in range(6)]
         other = executor.map_futures(lambda _: timed(seconds), range(6))
         most = most_at_once([call.result(60) for call in first + other])
-        # Short calls share a task if that takes less time.
+        # One process may end the short calls before a second one has started.
         assert most == 2 if seconds > 0.1 else most <= 2
 
 
@@ -52,18 +50,11 @@ def test_max_workers_of_1_runs_calls_that_use_others_and_survives_a_cancel(clien
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3])
-def test_process_that_waits_for_single_calls_counts_as_a_worker(client, limit):
-    with grey.Executor(client, max_workers=limit, options=grey.Options(cpu="100m")) as executor:
-        # A limit of 1 leaves no room for such a process.
-        deadline = time.monotonic() + (60 if limit > 1 else 2)
-        is_from_session = False
-        while not is_from_session and time.monotonic() < deadline:
-            call = executor.submit(timed, 0)
-            futures.wait([call])
-            is_from_session = call.is_from_session
-        assert is_from_session == (limit > 1)
-        calls = [executor.submit(timed, 0.2) for _ in range(8)]
-        assert most_at_once([call.result(60) for call in calls]) <= limit
+def test_processes_with_other_options_and_tasks_of_single_calls_count_as_workers(client, limit):
+    functions = [grey.function(cpu="100m", **more)(timed) for more in ({}, {"env": {"A": 1}}, {"retries": 1})]
+    with grey.Executor(client, max_workers=limit) as executor:
+        calls = [executor.submit(function, 0.2) for _ in range(3) for function in functions]
+        assert most_at_once([call.result(25) for call in calls]) <= limit
 
 
 def test_executor_refuses_wrong_arguments_at_once():
@@ -73,12 +64,3 @@ def test_executor_refuses_wrong_arguments_at_once():
         grey.Executor("unix:/run/grey.sock")
     with pytest.raises(ValueError, match="max_workers"):
         grey.Executor(max_workers=0)
-
-
-def test_cancelled_calls_leave_room_for_others(client):
-    with grey.Executor(client) as executor:
-        # The executor sends nothing before it has this lock.
-        with executor._scheduler.state.changed:
-            calls = [executor.submit(square, number) for number in range(FIRST_TASKS + 1)]
-            assert executor.cancel(calls[:-1]) == FIRST_TASKS
-        assert calls[-1].result(10) == FIRST_TASKS**2

@@ -15,22 +15,17 @@ from grey.task_options import TASK_MEMBERS
 WITHOUT_OPTION = {
     "after",
     "after_any",
-    "cache",
     "columns",
     "command",
     "count",
-    "directories",
     "executor",
     "first_item",
     "image_layers",
-    "inputs",
     "inputs_from",
     "items",
     "items_after",
     "items_from",
     "name",
-    "optional_outputs",
-    "outputs",
     "placeholders",
     "stdin",
     "verify",
@@ -39,14 +34,16 @@ WITHOUT_OPTION = {
 
 def test_each_member_of_a_task_has_an_option_or_is_excluded():
     assert set(TASK_MEMBERS) == set(types.TaskRequest.__annotations__)
-    left = set(TASK_MEMBERS) - {*options.MEMBERS.values(), *options.UPLOADED, "constraints"}
+    left = set(TASK_MEMBERS) - {*options.MEMBERS.values(), *options.UPLOADED, "constraints", "cache"}
+    # `project` and `outputs` set these.
+    left -= {"directories", "optional_outputs"}
     assert left == WITHOUT_OPTION, "add a field to `Options`, or the member to this list"
 
 
 def test_each_option_sets_a_member_of_a_task():
     names = {field.name for field in dataclasses.fields(grey.Options)}
     constraints = set(types.ConstraintsRequest.__annotations__)
-    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment"}
+    assert names - {*options.MEMBERS, *options.UPLOADED} == {*constraints, "environment", "cache"}
 
 
 def test_request_has_each_option_in_the_form_of_the_api():
@@ -99,6 +96,9 @@ def test_request_has_each_option_in_the_form_of_the_api():
         ("secrets", "KEY", "write a list"),
         ("secret_files", "KEY", "write a list"),
         ("mounts", "data", "write a list"),
+        ("inputs", "a.csv", "write a list"),
+        ("outputs", "*.png", "write a list"),
+        ("cache", "yes", "write True"),
         ("processes", 1.5, "write a whole number"),
         ("open_files", True, "write a whole number"),
         ("stop_grace", -1, "write 0 or more"),

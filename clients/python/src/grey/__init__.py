@@ -19,7 +19,11 @@ from .errors import (
 from .executor import Executor
 from .functions import Function, function
 from .futures.future import Future
+from .joblib_backend import register_when_imported
 from .options import Options
+from .shipping.packed import Handle
+
+register_when_imported()
 
 __all__ = [
     "AsyncClient",
@@ -31,6 +35,7 @@ __all__ = [
     "Function",
     "Future",
     "GreyError",
+    "Handle",
     "Options",
     "PickleError",
     "RefusedError",

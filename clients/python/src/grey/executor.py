@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
+import inspect
 import itertools
 import logging
+import math
 import os
 import sys
 import threading
@@ -23,6 +26,7 @@ from .errors import GreyError, PickleError
 from .futures.callbacks import Callbacks
 from .futures.future import Future
 from .futures.mapped import MappedCall, Mapping
+from .futures.progress import REDRAW_SECONDS, Progress
 from .options import Options, whole_number
 from .scheduling.calls import Call, Function
 from .scheduling.scheduler import Scheduler
@@ -30,6 +34,7 @@ from .scheduling.state import State
 from .scheduling.tasks import TaskBuilder
 from .shipping import pickling
 from .shipping.bundle import MODULES, Bundle
+from .shipping.packed import Handle, Packed
 from .worker.formats import NO_NESTED_CALLS
 
 if TYPE_CHECKING:
@@ -44,11 +49,13 @@ F = TypeVar("F", "Future[Any]", MappedCall)
 # How long a second Ctrl-C waits for the cluster to confirm the cancel.
 LAST_CANCEL_SECONDS = 3.0
 # The size of the first block of calls that `map` submits. Each further block is twice as large.
-FIRST_BLOCK = 2500
+FIRST_BLOCK = 256
 MAX_NAME_BYTES = 128
 # Calls import this package from the archive of their task.
 IS_IN_CALL = Path(__file__).parents[1].name == MODULES
 NESTED_HINT = "return values, and submit calls with them from your program; futures can be arguments of other calls"
+
+_chunks = itertools.count(1)
 
 
 class Executor(futures.Executor):
@@ -67,12 +74,17 @@ class Executor(futures.Executor):
         name: str = "",
         python: str | os.PathLike[str] | None = None,
         modules: Sequence[str] = (),
+        initializer: Callable[..., object] | None = None,
+        initargs: Sequence[Any] = (),
+        echo: bool | None = None,
     ) -> None:
         """Create an executor. The first call opens the connection, and starts a local cluster if necessary.
 
         `max_workers` is the most calls of this executor that run at once; by default the cluster decides. `options` are
         for functions without their own. `python` is the interpreter on the workers: by default this one if the cluster
         is on this machine, else `python3.X` of the same version. `modules` are sent although nothing has imported them.
+        Each process runs `initializer(*initargs)` before its first call. `echo` prints the output of calls here; it is
+        on in notebooks.
         """
         if isinstance(client, int):
             wrong = f"the first argument is a `Client`, and not {client}; write `Executor(max_workers={client})`"
@@ -84,52 +96,76 @@ class Executor(futures.Executor):
         if options is not None and not isinstance(options, Options):
             raise TypeError(f"`options` is {options!r}; write `grey.Options(...)`")
         if max_workers is not None and whole_number("max_workers", max_workers) < 1:
-            raise ValueError(f"`max_workers` is {max_workers}; write at least 1, or leave it out")
+            raise ValueError(f"max_workers must be greater than 0, and is {max_workers}; leave it out for no limit")
+        if initializer is not None and not callable(initializer):
+            raise TypeError(f"`initializer` is {initializer!r}; write a function")
         self.client = client or Client()
-        # All jobs of the executor have them.
-        self.labels = {"client": "python", "executor": uuid.uuid4().hex[:12]}
+        self.echo = "ipykernel" in sys.modules if echo is None else echo
+        # All jobs of the executor have them. The web page shows those of one function as one row.
+        self.labels = {"client": "python", **dict.fromkeys(("executor", "group"), uuid.uuid4().hex[:12])}
+        self._initializer = initializer and pickling.dump_value((initializer, tuple(initargs)), "the initializer")
+        self._limit = max_workers
         self._options = options or Options()
         self._name = name
         self._python, self._modules = os.fspath(python) if python else None, tuple(modules)
         # A task runs one call at a time.
-        self._begin_in_process(State(max_tasks=max_workers or sys.maxsize))
+        self._begin_in_process(State(max_workers or sys.maxsize))
         _executors.add(self)
 
     def _begin_in_process(self, state: State) -> None:
         """Start without calls and threads. A child of `fork` has none of its parent's threads."""
         self.callbacks = Callbacks()
-        self._scheduler = Scheduler(self, state, TaskBuilder(self.client, self._python, Bundle(self._modules)))
+        builder = TaskBuilder(self.client, self._python, Bundle(self._modules), self._initializer)
+        self._scheduler = Scheduler(self, state, builder)
+
+    @property
+    def _max_workers(self) -> int:
+        """How many calls can run at once. Dask asks each executor by this name."""
+        return self._limit or self._scheduler.size(self._options)
+
+    def put(self, value: T) -> Handle[T]:
+        """Pickle a value once, as it is now. The handle stands for it in calls, which saves comparing it each time."""
+        return Handle(pickling.dump_value(value, f"the `{type(value).__qualname__}`"), type(value).__qualname__)
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
-        """Run a call. Futures among the arguments stand for their results.
-
-        Short calls of the same function share tasks if they are submitted together.
-        """
+        """Run a call. Futures and handles among the arguments stand for their values."""
         function = self._function(fn)
-        arguments, dependencies = pickling.dump_arguments(function.name, args, kwargs, Future)
-        call = Call(Future(self, function.name), function, arguments, dependencies, bool(dependencies))
+        call = Call(Future(self, function.name), function, pickling.dump_arguments(function.name, args, kwargs, Future))
         self._scheduler.accept([call])
         return cast("Future[T]", call.future)
 
     def map(
-        self, fn: Callable[..., T], *iterables: Iterable[Any], timeout: float | None = None, chunksize: int = 1
+        self,
+        fn: Callable[..., T],
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        progress: bool = False,
     ) -> Iterator[T]:
         """Run `fn` for each item, and return the results in the order of the items.
 
-        Short calls share tasks of about 200 ms. A `chunksize` above 1 sets their number of calls instead.
+        A chunk runs in one process, with one copy of `fn`. `progress` shows on stderr how many calls have ended.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         mapping = Mapping()
         waiting = deque(self._run_each(fn, iterables, chunksize, lambda name: MappedCall(self, name, mapping)))
+        line = Progress(name_of(fn), len(waiting)) if progress else None
 
         def results() -> Iterator[T]:
             try:
                 while waiting:
+                    while line and not waiting[0].wait(REDRAW_SECONDS) and time.monotonic() < (deadline or math.inf):
+                        line.show(mapping.ended)
+                    if line:
+                        line.show(mapping.ended)
                     # A call that is not over at the deadline is cancelled with those after it.
-                    value = waiting[0].result(None if deadline is None else deadline - time.monotonic())
+                    value = [waiting[0].result(None if deadline is None else deadline - time.monotonic())]
                     waiting.popleft()
-                    yield value
+                    # This frame must not keep a large result.
+                    yield value.pop()
             finally:
+                if line:
+                    line.show(mapping.ended, is_last=True)
                 self.cancel(waiting)
 
         return results()
@@ -143,41 +179,54 @@ class Executor(futures.Executor):
     ) -> list[F]:
         """Run `fn` for each item. The first calls run while this pickles the others."""
         chunksize = max(1, whole_number("chunksize", chunksize))
-        function = self._function(fn, chunksize if chunksize > 1 else None)
-        # Each item is pickled before the next one is made, because a generator can reuse its object.
-        items = zip(*iterables)  # noqa: B905 - as `map` does
-        # A generator can run for long, and leave garbage.
-        is_listed = all(type(one) in (list, tuple, range) for one in iterables)
+        function = self._function(fn)._replace(chunksize=chunksize)
+        # Each item is pickled before the next one is made, because a generator can reuse its object. It can also run
+        # for long, and leave garbage.
+        is_listed = all(type(one) in (list, tuple, range, itertools.repeat) for one in iterables)
+        pickled = self._pickled(function.name, zip(*iterables), is_listed=is_listed)  # noqa: B905 - as `map` does
         accepted: list[F] = []
-        # A block has whole tasks, if the caller has chosen their size.
-        size = max(1, FIRST_BLOCK // chunksize) * chunksize
+        size, chunk = max(1, FIRST_BLOCK // chunksize) * chunksize, 0
         try:
             while True:
                 calls = []
                 with without_collection() if is_listed else contextlib.nullcontext():
-                    for item in itertools.islice(items, size):
-                        arguments, dependencies = pickling.dump_arguments(function.name, item, {}, Future)
-                        future = new(function.name)
-                        calls.append(Call(future, function, arguments, dependencies, bool(dependencies)))
-                        accepted.append(future)
+                    for number, arguments in enumerate(itertools.islice(pickled, size)):
+                        chunk = next(_chunks) if chunksize > 1 and number % chunksize == 0 else chunk
+                        accepted.append(future := new(function.name))
+                        calls.append(Call(future, function, arguments, chunk))
+                if calls:
+                    self._scheduler.accept(calls)
                 if len(calls) < size:
-                    if calls:
-                        self._scheduler.accept(calls)
                     return accepted
-                self._scheduler.accept_block(calls)
                 size *= 2
         except BaseException:
             self.cancel(accepted)
             raise
 
-    def _function(self, fn: Callable[..., Any], chunksize: int | None = None) -> Function:
+    def _pickled(self, name: str, items: Iterable[tuple[Any, ...]], *, is_listed: bool) -> Iterator[bytes | Packed]:
+        """The arguments of each call. No code of the program runs between the items of lists, so none can change."""
+        large: Sequence[Any] = ()
+        handles: dict[int, Handle[Any]] = {}
+        for item in items:
+            given: Sequence[Any] = item
+            if large:
+                repeated = {id(one): one for one, earlier in zip(item, large, strict=True) if one is earlier}
+                repeated = {key: one for key, one in repeated.items() if is_self_contained(one)}
+                handles = {key: handles.get(key) or self.put(one) for key, one in repeated.items()}
+                given = [handles.get(id(one), one) for one in item]
+            arguments = pickling.dump_arguments(name, given, {}, Future)
+            if is_listed and isinstance(arguments, Packed):
+                large = item if handles or arguments.buffers or len(arguments.parts) > 1 else ()
+            yield arguments
+
+    def _function(self, fn: Callable[..., Any]) -> Function:
         """The function as tasks get it."""
         if IS_IN_CALL:
             raise GreyError(NO_NESTED_CALLS, NESTED_HINT)
-        name = getattr(fn, "__qualname__", None) or type(fn).__qualname__
-        own = getattr(fn, "options", None)
-        options = own if isinstance(own, Options) else self._options
-        return self._scheduler.function(name, pickling.dump_function(fn, name), options, chunksize)
+        name, own = name_of(fn), getattr(fn, "options", None)
+        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
+            raise PickleError(f"`{name}` yields, and a generator cannot travel", "return a list of its values")
+        return Function(name, *pickling.dump_function(fn, name), own if isinstance(own, Options) else self._options)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, also while they run. Returns how many had not ended."""
@@ -185,17 +234,15 @@ class Executor(futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
         """Accept no further calls. `cancel_futures` cancels those that have not started; running ones end as usual."""
-        if cancel_futures:
-            # Calls that wait within a running task show only when they leave it.
-            self._scheduler.state.cancels_returned = True
-        self._shut_down(wait=wait, cancels=lambda call: cancel_futures and not self.is_running(call))
+        self._scheduler.shut_down(cancels_waiting=cancel_futures, cancels_running=False)
+        self._join(wait=wait)
 
     def abort(self, *, wait: bool = True) -> None:
         """Accept no further calls, and cancel all others, also while they run."""
-        self._shut_down(wait=wait, cancels=lambda _: True)
+        self._scheduler.shut_down(cancels_waiting=True, cancels_running=True)
+        self._join(wait=wait)
 
-    def _shut_down(self, *, wait: bool, cancels: Callable[[Future[Any] | MappedCall], bool]) -> None:
-        self._scheduler.shut_down(cancels)
+    def _join(self, *, wait: bool) -> None:
         # A callback would wait for its own future and thread.
         if wait and not self.callbacks.is_in_callback:
             self._scheduler.join()
@@ -236,25 +283,41 @@ class Executor(futures.Executor):
         return (self._name or function.name).encode()[:MAX_NAME_BYTES].decode(errors="ignore")
 
     def is_running(self, future: Future[Any] | MappedCall) -> bool:
-        """Whether a call runs in a session, or its task runs."""
+        """Whether a call runs."""
         return self._scheduler.is_running(future)
 
     def forget(self, future: Future[Any] | MappedCall) -> None:
         """Count a call that has ended."""
         self._scheduler.state.forget(future)
 
+    def awaited_task(self, future: Future[Any]) -> str | None:
+        """The task that has not started, and for which a call waits."""
+        return self._scheduler.awaited_task(future)
+
     def end_session(self, task: str) -> None:
-        """Let a task end that holds a process ready."""
-        self._scheduler.end_session(task)
+        """Let the process in a task end after its present call."""
+        self._scheduler.retire(task)
 
     @property
     def room(self) -> int:
         """How many further processes `max_workers` allows."""
-        return self._scheduler.room
+        return self._scheduler.state.room
 
     def session_ended(self) -> None:
-        """Let a task take the place of a session."""
-        self._scheduler.state.notify()
+        """Count the end of a process."""
+        self._scheduler.task_ended()
+
+
+def name_of(fn: Callable[..., Any]) -> str:
+    """The name of a function, or of the one in a `partial`."""
+    while isinstance(fn, functools.partial):
+        fn = fn.func
+    return getattr(fn, "__qualname__", None) or type(fn).__qualname__
+
+
+def is_self_contained(value: object) -> bool:
+    """Whether an argument is an array, a frame or bytes. Other arguments cannot refer to parts of those."""
+    return isinstance(value, (bytes, str)) or (hasattr(value, "__array__") and hasattr(value, "shape"))
 
 
 _executors: weakref.WeakSet[Executor] = weakref.WeakSet()
@@ -274,6 +337,7 @@ def _abort_quietly(executor: Executor, confirmed: threading.Event) -> None:
     with contextlib.suppress(GreyError):
         executor.abort(wait=False)
         confirmed.set()
+        executor._scheduler.let_processes_end(LAST_CANCEL_SECONDS)  # noqa: SLF001
 
 
 @atexit.register

@@ -27,9 +27,9 @@ def find_binary() -> Path:
     if found := shutil.which("grey"):
         return Path(found)
     raise ConfigurationError(
-        "the local cluster does not run, and there is no `grey` binary to start it",
-        "install the platform wheel, put `grey` on PATH, or name a cluster by GREY_ADDR or a context",
-    )
+        "this package is only a client: name a cluster by GREY_ADDR and GREY_TOKEN, or get the binary for a local one "
+        "by installing it again with GREY_BINARY=build"
+    ) from None
 
 
 def start(directory: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import math
+import os
 import re
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
@@ -85,6 +86,14 @@ class Options:
     """The time between `SIGTERM` and `SIGKILL` when the call is stopped."""
     disconnect: float | str | timedelta | None = None
     """The time for which the call goes on after its worker has lost contact with the cluster."""
+    project: str | PathLike[str] | None = None
+    """A directory whose files the call has as its working directory, except those that Git ignores."""
+    inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] = ()
+    """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`."""
+    outputs: Sequence[str] = ()
+    """Patterns of the files to keep, for `Future.save_files`."""
+    cache: bool | Literal["always"] = False
+    """Whether a call takes the result of an equal earlier one instead of running."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -109,9 +118,18 @@ class Options:
             raise ConfigurationError(f'`environment` is `{self.environment}`; write "local", or leave it out')
         if self.environment and self.image:
             raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
-        for place, source in self.archives().items():
+        if self.cache not in CACHE_POLICIES:
+            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False or "always"')
+        for what in ("inputs", "outputs"):
+            if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
+                raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
+        if self.project is not None and not Path(self.project).is_dir():
+            raise ConfigurationError(f"`project`: there is no directory {Path(self.project).absolute()}")
+        if len(self.files) < len(self.inputs):
+            raise ConfigurationError("2 of `inputs` have the same name", 'choose their places: {"a/x.csv": "a/x.csv"}')
+        archives = [("image" if place == "/" else "trees", source) for place, source in self.archives().items()]
+        for what, source in [*archives, *(("inputs", source) for source in self.files.values())]:
             if not source.exists():
-                what = "image" if place == "/" else "trees"
                 raise ConfigurationError(f"`{what}`: there is no file or directory {source.absolute()}")
 
     @functools.cached_property
@@ -122,7 +140,20 @@ class Options:
     @functools.cached_property
     def key(self) -> str:
         """Equal for equal options."""
-        return json.dumps([self.members, self.environment, {path: str(one) for path, one in self.archives().items()}])
+        uploaded = [self.environment, self.archives(), self.files, self.project, list(self.outputs)]
+        return json.dumps([self.members, *uploaded], default=str)
+
+    @functools.cached_property
+    def files(self) -> dict[str, Path]:
+        """The inputs, by their places in the working directory."""
+        if hasattr(self.inputs, "items"):
+            return {place: Path(source).absolute() for place, source in self.inputs.items()}
+        return {Path(os.path.abspath(one)).name: Path(one).absolute() for one in self.inputs}  # noqa: PTH100
+
+    @property
+    def needs_own_task(self) -> bool:
+        """Whether a call needs what the cluster does only for a whole task."""
+        return bool(self.retries or self.outputs or self.cache)
 
     def archives(self) -> dict[str, Path]:
         """The archives to upload, by the paths at which the call sees them."""
@@ -147,6 +178,8 @@ class Options:
             elif value is not None or getattr(Options, name) is not None:
                 unit = member.removeprefix(name)
                 task[member] = UNITS[unit](name, value) if unit else value
+        if self.cache:
+            task["cache"] = CACHE_POLICIES.get(self.cache)
         if task.get("timeout_ms", 1) < 1:
             raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
         constraints = {"labels": dict(self.labels), "sandbox": self.sandbox, "tier": self.tier}
@@ -206,14 +239,15 @@ SHORT_FORMS: dict[str, Callable[[Any], object]] = {
     "mounts": lambda mounts: [{"name": one} if isinstance(one, str) else one for one in mounts],
     "retries": lambda retries: {"failure": retries},
 }
-# Their members name uploaded archives, so `TaskBuilder` sets them.
-UPLOADED = ("image", "trees")
+CACHE_POLICIES = {False: "off", True: "on", "always": "always"}
+# `TaskBuilder` sets their members, which also name uploaded content and the files of the executor.
+UPLOADED = ("image", "trees", "inputs", "outputs", "project")
 # The member of each option that has one of its own.
 MEMBERS = {
     option.name: option.name + unit
     for option in fields(Options)
     for unit in ("", *UNITS)
-    if option.name + unit in TASK_MEMBERS and option.name not in UPLOADED
+    if option.name + unit in TASK_MEMBERS and option.name not in (*UPLOADED, "cache")
 }
 
 

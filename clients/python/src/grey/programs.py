@@ -41,45 +41,31 @@ def start(transport: Transport, task: str, command: Sequence[str]) -> Program:
 
 
 class Program:
-    """A program whose input and output alternate. One thread may use it."""
+    """A program with its input and output. One thread may write while another one reads."""
 
     def __init__(self, exchange: Exchange, task: str) -> None:
         self._exchange = exchange
         self._task = task
         self._output = bytearray()
-        self.has_exited = False
 
     def write(self, content: bytes) -> None:
         """Send input."""
         for begin in range(0, len(content), MAX_FRAME_BYTES):
             self._exchange.send(frame(b"i", content[begin : begin + MAX_FRAME_BYTES]))
 
-    def read(self, size: int) -> bytes:
+    def read(self, size: int) -> bytearray:
         """Return so many bytes of its output."""
         while len(self._output) < size:
-            if not self._next():
+            head = self._exchange.read(HEAD_BYTES)
+            content = self._exchange.read(int.from_bytes(head[1:], "big"))
+            if head[:1] == b"o":
+                self._output += content
+            elif head[:1] == b"x":
                 raise BrokenConnectionError(f"the program in task {self._task} has ended")
-        content = bytes(self._output[:size])
+        found = self._output[:size]
         del self._output[:size]
-        return content
-
-    def finish(self) -> None:
-        """End its input, and wait for its end."""
-        self._exchange.send(frame(b"z"))
-        while self._next():
-            pass
-        self.close()
+        return found
 
     def close(self) -> None:
         """End the program, if it still runs. Other threads may call this."""
         self._exchange.close()
-
-    def _next(self) -> bool:
-        """Receive a frame. Returns False after the last one."""
-        head = self._exchange.read(HEAD_BYTES)
-        content = self._exchange.read(int.from_bytes(head[1:], "big"))
-        if head[:1] == b"o":
-            self._output += content
-        elif head[:1] == b"x":
-            self.has_exited = not json.loads(content).get("problem")
-        return head[:1] != b"x"

@@ -83,3 +83,7 @@ if TYPE_CHECKING:
         open_files: int | None
         stop_grace: float | str | timedelta | None
         disconnect: float | str | timedelta | None
+        project: str | PathLike[str] | None
+        inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] | None
+        outputs: Sequence[str] | None
+        cache: bool | Literal["always"] | None

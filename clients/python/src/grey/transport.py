@@ -35,6 +35,8 @@ CONNECT_TIMEOUT_OF_SEVERAL = 4.0
 ANSWER_TIMEOUT = 150.0
 # The time for an answer after the deadline of its caller.
 LATE_ANSWER_TIMEOUT = 10.0
+# The programs of an exchange send heartbeats.
+SILENCE_TIMEOUT = 60.0
 # No retry begins later than this after the start of the request.
 RETRY_DEADLINE = 60.0
 # A long poll that fails later than this had been accepted.
@@ -186,7 +188,7 @@ class Exchange:
 
     def start(self, response: http.client.HTTPResponse) -> None:
         """Read from a response from now on."""
-        self._socket.settimeout(None)
+        self._socket.settimeout(SILENCE_TIMEOUT)
         self._response = response
 
     def send(self, content: bytes) -> None:

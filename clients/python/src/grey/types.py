@@ -1949,6 +1949,21 @@ class TenantRequest(_TenantRequest, total=False):
     weight_milli: int
 
 
+class TenantRoom(TypedDict):
+    """The facts by which a client sizes a pool of tasks that wait for its work."""
+
+    # Processors of all workers that take tasks, in thousandths of a core.
+    cpu_millicores: int
+    # Their memory in bytes.
+    memory_bytes: int
+    # Whether tasks of other tenants wait for room.
+    others_wait: bool
+    # The part of the tenant's running tasks that exceeds its share and that those others need, in thousandths.
+    owed_milli: int
+    # The tenant's own tasks that wait for room.
+    waiting_tasks: int
+
+
 class _TenantStatus(TypedDict):
     # Defaults for omitted fields of its tasks.
     defaults: TenantDefaults
@@ -1976,6 +1991,7 @@ class TenantStatus(_TenantStatus, total=False):
     # The tenant's quota.
     quota: TenantQuota
     quota_parts: QuotaParts | None
+    room: TenantRoom | None
     # Thousandths of processor cores of the running tasks.
     running_cpu_millicores: int | None
     # Memory in bytes of the running tasks.

@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
 from concurrent import futures
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast
 
-from grey.errors import AttemptEndedError, GreyError, RefusedError
+from grey.errors import GreyError, RefusedError
 
-from .results import ALL_OUTPUT, Place, Stored, load_outcome
+from .results import ALL_OUTPUT, NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
+    from os import PathLike
 
     from grey.client import Client, Stream
+    from grey.shipping.values import Value
     from grey.types import ExecutionProof
-    from grey.worker.formats import Outcome, Output
 
     from .callbacks import Callbacks
 
 T = TypeVar("T")
-# A result up to this size travels with the calls that use it.
-SMALL_BYTES = 4096
-# How often a future looks whether its call has got a task. This needs no request.
-TASK_INTERVAL = 0.02
-# For a moment after the end of a process, neither the worker nor the cluster has its output.
-REPORT_SECONDS = 2.0
+# How often `follow_logs` asks for the output of a call that shares its task.
+FOLLOW_INTERVAL = 0.1
+# For a moment after a process has written output, or has ended, neither its worker nor the cluster has all of it.
+REPORT_SECONDS = 5.0
 REPORT_INTERVAL = 0.02
 
 
@@ -41,6 +40,7 @@ class Owner(Protocol):
     def forget(self, future: Future[Any]) -> None: ...
     def is_running(self, future: Future[Any]) -> bool: ...
     def end_session(self, task: str) -> None: ...
+    def awaited_task(self, future: Future[Any]) -> str | None: ...
 
 
 class Future(futures.Future[T]):
@@ -51,17 +51,24 @@ class Future(futures.Future[T]):
         self._executor = executor
         self._name = name
         self.place: Place | None = None
-        self.is_from_session = False
-        self.pickled: bytes | None = None
-        self.output: Output = ALL_OUTPUT
+        self.pickled: bytes | Value | None = None
+        self.output: Output = NO_OUTPUT
         self._task: str | None = None
         # The first cancel takes it for good: only one may notify the waiters, and callbacks can cancel, too.
         self._first_cancel = threading.Lock()
 
+    def __repr__(self) -> str:
+        if self.done():
+            state = "cancelled" if self.cancelled() else "returned"
+            state = f"raised {type(error).__name__}" if not self.cancelled() and (error := self.exception()) else state
+        else:
+            state = "running" if self.running() else "waiting"
+        return f"<grey.Future of `{self._name}`: {state}" + (f", task {task}>" if (task := self.task) else ">")
+
     @property
     def task(self) -> str | None:
-        """The task that runs the call, such as `t42`; None until the cluster has accepted it."""
-        return self._task
+        """The task that runs the call, such as `t42`. While the call waits, the one that it waits for, if any."""
+        return self._task or (None if self.done() else self._executor.awaited_task(self))
 
     def result(self, timeout: float | None = None) -> T:
         """The value of the call. Raises its exception, with the remote traceback as `__cause__`."""
@@ -69,7 +76,7 @@ class Future(futures.Future[T]):
         return cast("T", value.value()) if isinstance(value, Stored) else value
 
     def running(self) -> bool:
-        """Whether the call runs, as far as the cluster knows. Calls that share a task run as long as it does."""
+        """Whether the call runs, as far as the cluster knows."""
         if self._task is None or self.done():
             return False
         return self._executor.is_running(self)
@@ -98,72 +105,83 @@ class Future(futures.Future[T]):
 
     def logs(self, stream: Stream = "stdout") -> str:
         """Return the output of the call so far. It is empty until the call writes something."""
-        if self._task is None:
-            return ""
-        if self.is_from_session and self.done():
-            self._executor.end_session(self._task)
-            self._executor.client.wait_task(self._task)
-        begin, end = self.output[stream == "stderr"]
-        content, client = self._output(self._task, stream, begin), self._executor.client
-        is_short = self.output is not ALL_OUTPUT and len(content) < (1 if end is None else end - begin)
-        if is_short and client.task(self._task)["state"] == "cancelled":
-            # A shared task writes its output when it stops, which is after its state has changed.
-            with contextlib.suppress(AttemptEndedError):
-                content = b"".join(client.follow_logs(self._task, stream, offset=begin))
-        return content[: None if end is None else end - begin].decode(errors="replace")
+        return self._output(stream, 0).decode(errors="replace")
 
-    def _output(self, task: str, stream: Stream, begin: int) -> bytes:
-        """The output of a task so far, also if it has not started."""
+    def _output(self, stream: Stream, offset: int) -> bytes:
+        """The output of the call from an offset on, also if its task has not started."""
+        task, (begin, end) = self._task, self.output[stream == "stderr"]
+        if task is None or (end is not None and begin + offset >= end):
+            return b""
         client, deadline = self._executor.client, time.monotonic() + REPORT_SECONDS
         while True:
+            is_late = time.monotonic() > deadline
             try:
-                return client.logs(task, stream, offset=begin)
+                content = client.logs(task, stream, offset=begin + offset)
             except RefusedError as error:
                 # The second one means a cancelled task, or one that the cluster does not know.
                 if error.code not in ("not_ended", "not_found"):
                     raise
-            status = client.task(task)
-            has_started = status["attempt"] > 0 and status["state"] not in ("pending", "assigned")
-            if not has_started or time.monotonic() > deadline:
-                return b""
+                status = client.task(task)
+                if is_late or status["attempt"] == 0 or status["state"] in ("pending", "assigned"):
+                    return b""
+            else:
+                # The call may have ended meanwhile, and another one may have written more.
+                end = self.output[stream == "stderr"][1]
+                if end is None or is_late or begin + offset + len(content) >= end:
+                    return content[: None if end is None else max(0, end - begin - offset)]
             time.sleep(REPORT_INTERVAL)
 
     def follow_logs(self, stream: Stream = "stdout") -> Iterator[bytes]:
-        """Return the output of the call's task as bytes while it runs, until its end. Waits for its start."""
-        while self._task is None:
-            if self.done():
-                return iter(())
-            futures.wait([self], TASK_INTERVAL)
-        return self._executor.client.follow_attempts(self._task, stream)
+        """Return the output of the call as bytes while it runs, until its end. Waits for its start."""
+        followed, offset = None, 0
+        while True:
+            is_done, task = self.done(), self._task
+            if task and self.output is ALL_OUTPUT:
+                yield from self._executor.client.follow_attempts(task, stream)
+                return
+            followed, offset = task, offset if task == followed else 0
+            if piece := self._output(stream, offset):
+                offset += len(piece)
+                yield piece
+            if is_done:
+                return
+            futures.wait([self], FOLLOW_INTERVAL)
+
+    def save_files(self, directory: str | PathLike[str] = ".") -> list[Path]:
+        """Wait for the call, and write the files that `Options(outputs=...)` has kept. Returns their paths."""
+        self.exception()
+        top, saved = Path(directory), []
+        for file in self.place.files if self.place else ():
+            saved.append(path := top / file["path"])
+            if not path.parent.resolve().is_relative_to(top.resolve()):
+                raise GreyError(f"`{path}` would lie outside of {top.absolute()}")
+            path.parent.mkdir(parents=True, exist_ok=True)
+            self._executor.client.save_output(cast("str", self._task), file["path"], path)
+        return saved
 
     def proof(self) -> ExecutionProof:
-        """The signed proof of the task that ran the call."""
+        """The signed proof of the task that ran the call. Its process ends for this, after its present call."""
         if self._task is None and self.done():
             raise GreyError(f"`{self._name}` did not run, so there is no proof")
         if self._task is None or not self.done():
             raise GreyError(f"`{self._name}` has not ended, so there is no proof")
-        if self.place and self.place.content is not None:
-            # The result came before the end of the task.
+        if self.output is not ALL_OUTPUT:
             self._executor.end_session(self._task)
             self._executor.client.wait_task(self._task)
         return self._executor.client.proof(self._task)
 
-    def accepted(self, task: str) -> None:
-        """Set the task of the call."""
-        self._task, self.output = task, ALL_OUTPUT
+    def accepted(self, task: str | None) -> None:
+        """Set the task of the call, or none if it waits again."""
+        self._task, self.output = task, NO_OUTPUT
 
-    def settle(self, outcome: Outcome, content: bytes | memoryview, place: Place) -> None:
+    def settle(self, outcome: Outcome, content: bytes | Value, place: Place) -> None:
         """Set the value or exception of an ended call."""
-        self.output, self.place = outcome.output, place
-        pickled = content[outcome.begin : outcome.begin + outcome.size]
-        value, error = load_outcome(self._name, outcome, pickled, place.task)
-        if error is None and outcome.size <= SMALL_BYTES:
-            self.pickled = bytes(pickled)
-        self.end(value, error)
+        self.output, self.place, self.pickled = outcome.output, place, content
+        self.end(*load_outcome(self._name, outcome.traceback, content, place.task))
 
     def settle_stored(self, stored: Stored, place: Place) -> None:
-        """Set a value that is downloaded when somebody asks for it."""
-        self.place = place
+        """Set a value that is loaded when somebody asks for it."""
+        self.output, self.place, self.pickled = stored.output, place, stored.pickled
         self.end(stored)
 
     def end(self, value: object = None, error: BaseException | None = None) -> None:

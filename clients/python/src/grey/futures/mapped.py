@@ -9,10 +9,10 @@ import threading
 from concurrent import futures
 from typing import TYPE_CHECKING, Any, Protocol
 
-from .results import ALL_OUTPUT, Place, Stored, load_outcome
+from .results import NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
 
 if TYPE_CHECKING:
-    from grey.worker.formats import Outcome, Output
+    from grey.shipping.values import Value
 
 
 class Owner(Protocol):
@@ -27,6 +27,7 @@ class Mapping:
     def __init__(self) -> None:
         self.lock = threading.Lock()
         self.changed = threading.Condition(self.lock)
+        self.ended = 0
         self.awaited: MappedCall | None = None
         """The call for which the program waits."""
 
@@ -42,7 +43,6 @@ class MappedCall:
         "_mapping",
         "_name",
         "_value",
-        "is_from_session",
         "output",
         "task",
     )
@@ -56,8 +56,7 @@ class MappedCall:
         self._value: Any = None
         self._error: BaseException | None = None
         self.task: str | None = None
-        self.is_from_session = False
-        self.output: Output = ALL_OUTPUT
+        self.output: Output = NO_OUTPUT
 
     def done(self) -> bool:
         """Whether the call has ended."""
@@ -67,33 +66,35 @@ class MappedCall:
         """Whether the call was cancelled."""
         return self._is_cancelled
 
+    def wait(self, timeout: float | None) -> bool:
+        """Wait for the end of the call. Returns whether it has ended."""
+        with self._mapping.changed:
+            self._mapping.awaited = self
+            return self._mapping.changed.wait_for(self.done, timeout)
+
     def result(self, timeout: float | None = None) -> Any:
-        """Wait for the value of the call."""
-        mapping = self._mapping
-        if not self._is_done:
-            with mapping.changed:
-                mapping.awaited = self
-                if not mapping.changed.wait_for(self.done, timeout):
-                    raise futures.TimeoutError
+        """Wait for the value of the call, and hand it over. A batch can hold the call for longer."""
+        if not self._is_done and not self.wait(timeout):
+            raise futures.TimeoutError
         if self._error is not None:
             raise self._error
-        return self._value.value() if isinstance(self._value, Stored) else self._value
+        value, self._value = self._value, None
+        return value.value() if isinstance(value, Stored) else value
 
     def cancel_here(self) -> bool:
         """Cancel the call alone. Returns whether this did it."""
         return self._end(None, futures.CancelledError(), is_cancelled=True)
 
-    def accepted(self, task: str) -> None:
-        """Set the task of the call."""
+    def accepted(self, task: str | None) -> None:
+        """Set the task of the call, or none if it waits again."""
         self.task = task
 
-    def settle(self, outcome: Outcome, content: bytes | memoryview, place: Place) -> None:
+    def settle(self, outcome: Outcome, content: bytes | Value, place: Place) -> None:
         """Set the value or exception of an ended call."""
-        pickled = content[outcome.begin : outcome.begin + outcome.size]
-        self._end(*load_outcome(self._name, outcome, pickled, place.task))
+        self._end(*load_outcome(self._name, outcome.traceback, content, place.task))
 
     def settle_stored(self, stored: Stored, _: Place) -> None:
-        """Set a value that is downloaded when its turn comes."""
+        """Set a value that is loaded when its turn comes."""
         self._end(stored, None)
 
     def end(self, value: object = None, error: BaseException | None = None) -> None:
@@ -106,6 +107,7 @@ class MappedCall:
             if self._is_done:
                 return False
             self._value, self._error, self._is_cancelled, self._is_done = value, error, is_cancelled, True
+            mapping.ended += 1
             if mapping.awaited is self:
                 mapping.changed.notify()
         self._executor.forget(self)

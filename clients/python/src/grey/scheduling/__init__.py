@@ -1,6 +1,5 @@
-"""Decides which calls share a process, sends their tasks, and collects their results.
+"""Gives the calls of an executor to processes on the cluster, and collects their results.
 
-`Executor` uses `scheduler`, which connects the parts. They share a `state`: `dispatch` moves calls from its queues into
-tasks, `watch` finds the tasks that have ended, `endings` gives their calls the results, and `cancels` ends them early.
-The rules by which calls share processes are in `packing`, `split` and `sessions`.
+`Executor` uses `scheduler`, which connects the parts. Most calls wait in `queues` for a `process`, and the `pool`
+decides their number. A call that needs a task of its own goes to `single`. Both read results with `records`.
 """

@@ -1,26 +1,22 @@
-"""Functions, their calls, and the tasks that run them."""
+"""Functions and their calls."""
 
 from __future__ import annotations
 
-import pickle
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from grey.futures.results import NO_OUTPUT, output_after
-from grey.worker.formats import PROTOCOL, WITH_RESULTS, Outcome
-
-from .packing import Packing
+from grey.shipping.packed import Packed
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from grey.client import Client
     from grey.futures.callbacks import Callbacks
     from grey.futures.future import Future
     from grey.futures.mapped import MappedCall
     from grey.options import Options
-
-MAX_SMALL_RESULTS = 16
+    from grey.shipping.bundle import BundleFile
+    from grey.shipping.values import Value
 
 
 class Origin(Protocol):
@@ -29,8 +25,10 @@ class Origin(Protocol):
     client: Client
     callbacks: Callbacks
     labels: dict[str, str]
+    echo: bool
 
     def job_name(self, function: Function) -> str: ...
+    def session_ended(self) -> None: ...
 
 
 class Surroundings(NamedTuple):
@@ -43,88 +41,63 @@ class Surroundings(NamedTuple):
     """`Bundle.partial` at their creation. Calls use the uploaded copy of such a package only while it is current."""
 
 
-@dataclass(eq=False)
-class Function:
-    """A pickled function with the members of its tasks."""
+class Workplace(NamedTuple):
+    """The modules and the surroundings with which a task starts."""
+
+    files: list[BundleFile]
+    surroundings: Surroundings
+
+
+class Function(NamedTuple):
+    """A pickled function with the options of its calls."""
 
     name: str
-    content: bytes
-    request: dict[str, Any]
-    digest: str
+    packed: Packed
+    key: bytes
     options: Options
-    packing: Packing = field(default_factory=Packing)
-    surroundings: Surroundings | None = None
-    """What its tasks see, after the archives are uploaded."""
+    chunksize: int = 1
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class Call:
     """A call that has not ended."""
 
     future: Future[Any] | MappedCall
     function: Function
-    arguments: bytes
-    dependencies: list[Future[Any]]
-    is_alone: bool = False
-    """Whether the call gets its own task, because it has inputs of its own."""
-
-    def add_small_results(self) -> None:
-        """Put the results among the arguments beside them, if they are small. The call can then share a task."""
-        results = [dependency.pickled for dependency in self.dependencies]
-        if len(results) <= MAX_SMALL_RESULTS and None not in results:
-            self.arguments = WITH_RESULTS + pickle.dumps(results, PROTOCOL) + self.arguments
-            self.dependencies, self.is_alone = [], False
-
-
-@dataclass(eq=False)
-class Task:
-    """Calls that run in one process."""
-
-    function: Function
-    calls: list[Call]
-    is_packed: bool = False
-    """Whether the packing of the function has decided its size."""
-    job: str = ""
-    seconds: float = 0.0
-    is_asked: bool = False
-    """Whether a request waits for its end."""
-    sent_at: float = 0.0
-    split_at: float = 0.0
-    """The time of the next attempt to get results before its end."""
-    is_split: bool = False
-    """Whether only one call is left, because the others have ended or left the task."""
+    arguments: bytes | Packed
+    chunk: int = 0
+    """Calls with the same number, other than 0, share a copy of their function."""
 
     @property
-    def dependencies(self) -> list[Future[Any]]:
-        """The calls whose results are inputs of the task. A call with such inputs has a task of its own."""
-        return self.calls[0].dependencies if self.calls else []
+    def dependencies(self) -> list[Any]:
+        """The futures among its arguments."""
+        references = () if isinstance(self.arguments, bytes) else self.arguments.references
+        return [one for one in references if not isinstance(one, Packed)]
+
+    def values(self) -> Iterator[Value]:
+        """The large values of its function and its arguments."""
+        yield from self.function.packed.values()
+        if isinstance(self.arguments, Packed):
+            yield from self.arguments.values()
 
 
-def is_awaited(task: Task) -> bool:
-    """Whether a call of a task has not ended."""
-    return not all(call.future.done() for call in task.calls)
+def batch_of(
+    calls: Sequence[Call], number_of: Callable[[Value], int]
+) -> tuple[dict[bytes, object], list[tuple[bytes, int, object]]]:
+    """The functions and the calls of a batch, as a runner gets them."""
+    functions: dict[bytes, object] = {}
+    sent: list[tuple[bytes, int, object]] = []
+    for call in calls:
+        function, arguments = call.function, call.arguments
+        if function.key not in functions:
+            numbers = [number_of(value) for value in function.packed.values()]
+            functions[function.key] = function.name, function.packed.sent(number_of), numbers
+        sent.append(
+            (function.key, call.chunk, arguments if isinstance(arguments, bytes) else arguments.sent(number_of))
+        )
+    return functions, sent
 
 
-def is_cancelled(task: Task) -> bool:
-    """Whether nobody waits for a task any more, because its last calls were cancelled."""
-    return all(call.future.done() for call in task.calls) and has_cancelled_call(task)
-
-
-def has_cancelled_call(task: Task) -> bool:
-    """Whether a call of a task was cancelled."""
-    return any(call.future.cancelled() for call in task.calls)
-
-
-def number_of(task: str) -> int:
+def number_of_task(task: str) -> int:
     """The number of a task such as `t42`."""
     return int(task.removeprefix("t"))
-
-
-def divide_output(calls: Sequence[Call], outcomes: Sequence[Outcome]) -> None:
-    """Set the output of a task's calls: the first one without an outcome has the rest, and later ones have none."""
-    parts = [outcome.output for outcome in outcomes]
-    parts.append(output_after(parts[-1] if parts else NO_OUTPUT))
-    for number, call in enumerate(calls):
-        # A later response may have ended the call already.
-        if call.future.cancelled() or not call.future.done():
-            call.future.output = parts[number] if number < len(parts) else NO_OUTPUT

@@ -3,158 +3,125 @@
 from __future__ import annotations
 
 import functools
-import threading
-from collections import OrderedDict
-from concurrent import futures
+import os
+from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from .calls import Call, Function, Origin, number_of
-from .cancels import Cancels
+from grey.futures.future import Future
+from grey.futures.mapped import MappedCall
+
 from .dependencies import when_ready
-from .dispatch import Dispatcher
-from .endings import Endings
-from .packing import Packing
-from .running import RunningTasks
-from .sessions import MAX_SINGLE_CALLS, Sessions
+from .pool import Pool
+from .room import Room
+from .single import SingleCalls
 from .submission import Submitter
-from .watch import POLLS, Watcher
+from .waits import WaitLog
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
+    from concurrent import futures
 
-    from grey.futures.future import Future
-    from grey.futures.mapped import MappedCall
     from grey.options import Options
-    from grey.shipping.pickling import PickledFunction
+    from grey.shipping.values import Value
 
+    from .calls import Call, Origin
     from .state import State
     from .tasks import TaskBuilder
 
-# How long `map` lets the submission of a block of calls go first.
-SUBMIT_SECONDS = 0.02
-# Functions whose durations an executor remembers.
-MAX_FUNCTIONS = 64
+# The large values of so many calls stay after their end, because a loop would submit them again.
+RECENT_CALLS = 2
 
 
 class Scheduler:
     """Runs the calls of one executor in one process. Its threads start with the first call."""
 
     def __init__(self, executor: Origin, state: State, builder: TaskBuilder) -> None:
-        client = executor.client
         self.state = state
         self._callbacks = executor.callbacks
-        self._functions: OrderedDict[tuple[str, str], Function] = OrderedDict()
-        self._threads: list[threading.Thread] = []
-        self._running = RunningTasks(client, state.first_task)
-        self._transfers = transfers = futures.ThreadPoolExecutor(4, "grey-transfer")
-        submitter = Submitter(builder, transfers)
-        self._sessions = sessions = Sessions(executor, state, builder, submitter)
-        self._cancels = Cancels(client, state, sessions)
-        self._dispatcher = Dispatcher(executor, state, submitter, sessions, self._cancels)
-        endings = Endings(state, builder, submitter, transfers)
-        self._watcher = Watcher(
-            client, state, submitter=submitter, sessions=sessions, endings=endings, transfers=transfers
-        )
-
-    def function(self, name: str, pickled: PickledFunction, options: Options, chunksize: int | None) -> Function:
-        """The function as tasks get it. The scheduler remembers how long its calls took."""
-        # A retry repeats a whole task.
-        fixed = 1 if options.retries else chunksize
-        key = pickled.digest, options.key
-        with self.state.changed:
-            function = None if fixed else self._functions.get(key)
-            if function is None:
-                function = Function(name, pickled.content, options.members, pickled.digest, options, Packing(fixed))
-                if fixed:
-                    return function
-                self._functions[key] = function
-                if len(self._functions) > MAX_FUNCTIONS:
-                    self._functions.popitem(last=False)
-            self._functions.move_to_end(key)
-            return function
+        submitter, log = Submitter(builder), WaitLog(executor.client)
+        self._room = room = Room(executor.client, submitter)
+        self._single = single = SingleCalls(executor, state, builder, submitter, log)
+        self._pool = Pool(executor, state, builder=builder, submitter=submitter, room=room, single=single, log=log)
+        self._recent: deque[list[Value]] = deque(maxlen=RECENT_CALLS)
 
     def accept(self, calls: list[Call]) -> None:
-        """Run calls, each as soon as the calls among its arguments have ended."""
+        """Run calls of one function, each as soon as the calls among its arguments have ended."""
+        dependent = [call for call in calls if not isinstance(call.arguments, bytes) and call.dependencies]
+        others = set(dependent)
         with self.state.changed:
+            if self.state.broken:
+                raise self.state.broken_error()
             if self.state.is_shut:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            if not self._threads:
-                for target in (self._dispatcher.dispatch, *[self._watcher.watch] * POLLS):
-                    self._threads.append(threading.Thread(target=target, name=f"grey_{target.__name__}", daemon=True))
-                    self._threads[-1].start()
-            is_single = len(calls) == 1 and len(self.state.open) < MAX_SINGLE_CALLS and not calls[0].dependencies
             self.state.open.update(call.future for call in calls)
-            if not is_single or not self._sessions.take(calls[0], self.state.ended_calls):
-                self.state.queue([call for call in calls if not call.dependencies])
-            elif self._sessions.is_busy:
-                self.state.sent.notify()
-        for call in calls:
-            if call.dependencies:
-                when_ready(call, functools.partial(self._queue_dependent, call))
+            self.state.submissions += 1
+            if ready := [call for call in calls if call not in others] if others else calls:
+                self._pool.accept(ready)
+                if values := list(ready[-1].values()):
+                    self._recent.append(values)
+        for call in dependent:
+            when_ready(call, functools.partial(self._pool.accept, [call], has_results=True))
 
-    def _queue_dependent(self, call: Call) -> None:
-        """Start a call whose arguments are complete. The calls of a chain come singly, like those of a loop."""
-        with self.state.changed:
-            is_single = not (call.dependencies or self.state.waiting or self._sessions.is_busy)
-            if not is_single or not self._sessions.take(call, self.state.ended_calls):
-                self.state.queue([call])
-            elif self._sessions.is_busy:
-                self.state.sent.notify()
+    def task_ended(self) -> None:
+        """Count the end of a process."""
+        self.state.count_tasks(-1)
+        if not self.state.tasks:
+            self._recent.clear()
+
+    def size(self, options: Options) -> int:
+        """How many calls the cluster can run at once. If it does not say, the processors of this machine."""
+        self._room.refresh()
+        return self._room.size(options) or os.cpu_count() or 1
 
     def is_running(self, future: Future[Any] | MappedCall) -> bool:
-        """Whether a call runs in a session, or its task runs."""
-        if future.is_from_session:
-            return True
-        number = number_of(future.task or "t0")
-        with self.state.changed:
-            task = self.state.tasks.get(number)
-            # The other calls of a split task wait for another one.
-            if task is None or (task.is_split and task.calls[-1].future is not future):
-                return False
-        return number in self._running
+        """Whether a call runs in a process, or its own task runs."""
+        if (task := future.task) is None:
+            return False
+        process = self._pool.process_of(task)
+        return process.runs(future) if process else self._single.is_running(task)
 
-    def accept_block(self, calls: list[Call]) -> None:
-        """Run calls that further ones will follow, and wait a moment for their submission."""
-        before = self.state.submissions
-        self.accept(calls)
-        # Python changes threads every 5 ms, so that the submission would take longer than making the next block.
-        with self.state.changed:
-            self.state.changed.wait_for(lambda: self.state.submissions != before, SUBMIT_SECONDS)
-
-    @property
-    def room(self) -> int:
-        """How many further processes `max_workers` allows."""
-        return self._sessions.room
+    def awaited_task(self, future: Future[Any]) -> str | None:
+        """The task that has not started, and for which a call waits."""
+        return self._pool.awaited_task(future)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls, also while they run. Returns how many had not ended."""
-        return self._cancels.cancel(calls)
+        cancelled = [call for call in calls if isinstance(call, (Future, MappedCall)) and call.cancel_here()]
+        if cancelled:
+            self._pool.end_cancelled({call.task for call in cancelled})
+            self._single.end_cancelled()
+        return len(cancelled)
 
-    def end_session(self, task: str) -> None:
-        """Let a task end that holds a process ready."""
-        self._sessions.retire(task)
+    def retire(self, task: str) -> None:
+        """Let a process end after its present call."""
+        if process := self._pool.process_of(task):
+            process.retire()
 
-    def shut_down(self, cancels: Callable[[Future[Any] | MappedCall], bool]) -> None:
-        """Accept no further calls, and cancel those for which `cancels` returns True."""
+    def shut_down(self, *, cancels_waiting: bool, cancels_running: bool) -> None:
+        """Accept no further calls. This also completes a `cancel` that Ctrl-C has interrupted."""
         with self.state.changed:
             self.state.is_shut = True
+            # Only a process knows which calls of its batch have started.
+            self.state.cancels_returned |= cancels_waiting
             self.state.changed.notify_all()
-            self.state.sent.notify_all()
-            waiting = list(self.state.open)
-        self._sessions.retire()
-        cancelled = [call for call in waiting if cancels(call)]
-        for call in cancelled:
-            call.cancel_here()
-        self._cancels.finish()
+            calls, in_processes = list(self.state.open), self._pool.futures_in_processes()
+        for call in calls:
+            if cancels_running or (cancels_waiting and call not in in_processes and not self.is_running(call)):
+                call.cancel_here()
+            if call.cancelled():
+                self.state.forget(call)
+        self._pool.end_cancelled()
+        self._single.end_cancelled()
+
+    def let_processes_end(self, timeout: float) -> None:
+        """Give the processes a moment to hear of the end of the program. They would hold their room for a while."""
+        self._pool.join(timeout)
 
     def join(self) -> None:
         """Wait for all calls, callbacks and threads, after `shut_down`."""
         with self.state.changed:
-            while self.state.open:
-                self.state.changed.wait()
-        self._sessions.retire()
-        self._sessions.join()
+            self.state.changed.wait_for(lambda: not self.state.open)
+        self._pool.join()
+        self._single.join()
         self._callbacks.join()
-        for thread in self._threads:
-            thread.join()
-        self._transfers.shutdown()
+        self._recent.clear()

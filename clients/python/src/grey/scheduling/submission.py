@@ -10,11 +10,8 @@ from typing import TYPE_CHECKING, TypeVar
 from grey.errors import BrokenConnectionError, RefusedError, UnreachableError
 from grey.transport import retried_by_caller
 
-from .calls import Task, is_awaited
-
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-    from concurrent import futures
+    from collections.abc import Callable, Mapping
 
     from grey.types import JobCreated, TaskRequest
 
@@ -35,10 +32,9 @@ QUOTA_CODES = frozenset({"queue_full", "rate_exceeded"})
 class Submitter:
     """The submissions of one executor, and the retries of its other requests."""
 
-    def __init__(self, builder: TaskBuilder, transfers: futures.Executor) -> None:
+    def __init__(self, builder: TaskBuilder) -> None:
         self._builder = builder
         self._client = builder.client
-        self._transfers = transfers
         self._was_reached = False
 
     def patiently(self, request: Callable[[], T], is_wanted: Callable[[], bool] | None = None) -> T:
@@ -70,14 +66,20 @@ class Submitter:
                 self._was_reached = True
                 return response
 
-    def submit(self, tasks: Sequence[Task], name: str, labels: Mapping[str, str]) -> JobCreated:
-        """Submit tasks as one job."""
+    def submit(
+        self,
+        requests: Callable[[], list[TaskRequest]],
+        name: str,
+        labels: Mapping[str, str],
+        is_wanted: Callable[[], bool],
+    ) -> JobCreated:
+        """Submit tasks as one job. `requests` uploads their content."""
         key, resends_left = uuid.uuid4().hex, MAX_RESENDS
         while True:
-            submit = functools.partial(self._client.submit, self.requests(tasks), name=name, labels=labels, key=key)
+            submit = functools.partial(self._client.submit, self.patiently(requests), name=name, labels=labels, key=key)
             try:
                 with retried_by_caller(QUOTA_CODES):
-                    return self.patiently(submit, lambda: any(map(is_awaited, tasks)))
+                    return self.patiently(submit, is_wanted)
             except RefusedError as error:
                 if error.code == "quota_exceeded" and (error.problem.get("field") or "").endswith("output_limit_bytes"):
                     fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
@@ -85,18 +87,7 @@ class Submitter:
                 if not (resends_left and error.message.endswith("was not sent")):
                     raise
             resends_left -= 1
-            self.patiently(lambda: self._builder.forget_uploads(tasks))
-
-    def requests(self, tasks: Sequence[Task]) -> list[TaskRequest]:
-        """The requests of tasks, after their content was uploaded."""
-        requests, blobs = self.patiently(lambda: self._builder.requests(tasks))
-        if blobs:
-            missing = self.patiently(lambda: self._builder.missing(blobs))
-            upload = self._client.upload
-            for _ in self._transfers.map(lambda digest: self.patiently(lambda: upload(blobs[digest])), missing):
-                pass
-            self._builder.uploaded(blobs)
-        return requests
+            self._builder.forget_uploads()
 
 
 def fitting_output_limit(quota_bytes: int) -> str:

@@ -1,87 +1,103 @@
-"""Makes tasks of calls, and uploads their content."""
+"""Makes the requests of tasks, and uploads their content."""
 
 from __future__ import annotations
 
 import base64
 import json
+import logging
 import os
+import pickle
+import stat
 import sys
+import threading
 import time
 import warnings
-from collections import Counter
+import weakref
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from grey.client import Client, digest_of
 from grey.errors import RefusedError
 from grey.shipping import environment
-from grey.shipping.archives import Archives
-from grey.shipping.bundle import LAUNCHER, PACKAGES, Bundle
-from grey.worker.formats import CALLS, FUNCTION, INLINE, RESULT, TIMEOUT, Calls
+from grey.shipping.archives import Archives, Reference
+from grey.shipping.bundle import LAUNCHER, PACKAGES, PROJECT, Bundle
+from grey.shipping.directories import Directories
+from grey.shipping.values import InCluster, Value
+from grey.worker.formats import BATCH_FILE, BATCH_VARIABLE, PROTOCOL, RESULT, SERVE, SINGLE, VALUE_FILE
 
-from .calls import Surroundings, Task
-from .dependencies import earlier_results, file_reader
+from .calls import Call, Function, Surroundings, Workplace, batch_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from grey.options import Options
+    from grey.shipping.packed import Packed
     from grey.types import TaskRequest
 
 # The default interpreter of workers on other machines.
 VERSION = "python{}.{}".format(*sys.version_info)
-# Content up to this size travels in the submission, longer content as a blob.
-INLINE_BYTES = 2048
+# A call up to this size travels in the submission, a larger one as a blob.
+INLINE_BYTES = 4096
 MAX_JOB_TASKS = 1000
 # The cluster accepts 6 MiB.
 MAX_JOB_BYTES = 5 << 20
-# The most that a task has besides its own variables: both parts inline in Base64, and the inputs.
-TASK_BYTES = 3 * INLINE_BYTES
-MAX_DIGESTS = 1000
+# The most that a task has besides its own variables: its call in Base64, and the inputs.
+TASK_BYTES = 2 * INLINE_BYTES
 # Larger uploads are worth the question whether the cluster has the content already.
-QUESTION_BYTES = 1 << 20
+QUESTION_BYTES = 256 << 10
 # A blob is uploaded again after this time. The cluster keeps it for at least a day.
 UPLOAD_SECONDS = 12 * 3600
-# A task whose calls take so many times longer than intended gives the others back.
-BUDGET = 5
+# A larger result stays in the cluster. A process must end for that, and a task with a single call ends anyway.
+MAX_RESULT_BYTES = 256 << 20
+MAX_SINGLE_RESULT_BYTES = 1 << 20
+# A process takes calls for this time, and its task has that much more time than a call.
+MAX_AGE_SECONDS = 600.0
+SPARE_TIMEOUT_MS = 2 * round(1000 * MAX_AGE_SECONDS)
+MAX_TIMEOUT_MS = 30 * 86_400_000
 
 
 @dataclass
 class TaskBuilder:
-    """Makes the requests of tasks for one executor."""
+    """Makes the requests of tasks for one executor. Several threads may use it."""
 
     client: Client
     python: str | None
     """The interpreter on the workers, if the caller has named it."""
     bundle: Bundle
+    initializer: Packed | None = None
     _uploaded: dict[str, float] = field(default_factory=dict)
+    _values: weakref.WeakKeyDictionary[Value, Reference] = field(default_factory=weakref.WeakKeyDictionary)
+    _lock: threading.RLock = field(default_factory=threading.RLock)
     _archives: Archives = field(init=False)
+    _directories: Directories = field(init=False)
     _environment: Surroundings | None = None
 
     def __post_init__(self) -> None:
         """Prepare the uploads."""
-        self._archives = Archives(self.client)
+        self._archives, self._directories = Archives(self.client), Directories(self.client)
 
     @property
     def is_here(self) -> bool:
         """Whether the cluster is on this machine."""
         return not self.client.address.startswith("https:")
 
-    def forget_uploads(self, tasks: Iterable[Task]) -> None:
+    def forget_uploads(self) -> None:
         """Prepare a further attempt after the cluster has forgotten content, for example because it is a new one."""
-        self._uploaded.clear()
-        self._archives.forget()
-        self._environment = None
-        for task in tasks:
-            task.function.surroundings = None
-            places = (dependency.place for dependency in task.dependencies)
-            for earlier in {place.task for place in places if place and place.content is None}:
-                # Only files that a result has shown can be inputs.
-                self.client.result(earlier)
+        with self._lock:
+            self._uploaded.clear()
+            self._values.clear()
+            self._archives.forget()
+            self._directories.forget()
+            self._environment = None
 
     def surroundings(self, options: Options) -> Surroundings:
-        """Upload the archives of a function."""
-        members: dict[str, Any] = {}
+        """Upload the files of a function, as far as they have changed."""
+        with self._lock:
+            return self._surroundings(options)
+
+    def _surroundings(self, options: Options) -> Surroundings:
+        members = self._files(options)
         trees = []
         for path, source in options.archives().items():
             reference = self._archives.upload_path(source)._asdict()
@@ -96,7 +112,24 @@ class TaskBuilder:
         elif self.is_here and not options.is_isolated and "PYTHONPATH" in os.environ:
             # Packages that this process finds there are on the same machine.
             variables = {"PYTHONPATH": os.environ["PYTHONPATH"]}
+        variables = variables | ({PROJECT: "1"} if options.project else {})
         return Surroundings(python, members | ({"trees": trees} if trees else {}), variables, self.bundle.partial)
+
+    def _files(self, options: Options) -> dict[str, Any]:
+        """The members with the inputs and the project."""
+        inputs, directories = [], []
+        # Only with a project does a pattern match in the working directory and in `GREY_OUT`, which has the result.
+        if options.project or options.outputs:
+            project = Path(options.project) if options.project else None
+            directories.append({"path": "", **self._directories.upload(project, is_project=True)})
+        for place, source in options.files.items():
+            if source.is_dir():
+                directories.append({"path": place, **self._directories.upload(source, is_project=False)})
+            else:
+                is_executable = bool(source.stat().st_mode & stat.S_IXUSR)
+                inputs.append({**entry(place, self._archives.upload_path(source)), "executable": is_executable})
+        found = {"inputs": inputs, "directories": directories, "optional_outputs": list(options.outputs)}
+        return {name: value for name, value in found.items() if value}
 
     def advice(self, options: Options, python: str) -> str:
         """How to give a Python to calls that did not find `python`."""
@@ -154,88 +187,123 @@ class TaskBuilder:
             warnings.warn(text, stacklevel=2)
         return is_possible
 
-    def requests(self, tasks: Sequence[Task]) -> tuple[list[TaskRequest], dict[str, bytes]]:
-        """The requests of tasks, and the content that may have to be uploaded first, by its digest."""
-        files = self.bundle.files()
-        blobs = {file.digest: file.content for file in files}
-        uses = Counter(task.function.digest for task in tasks)
-        requests, read = [], file_reader(self.client)
-        for task in tasks:
-            earlier = earlier_results(task.dependencies, read)
-            function, calls = task.function, packed(task, earlier.places)
-            if function.surroundings is None or not self._is_current(function.surroundings):
-                function.surroundings = self.surroundings(function.options)
-            python, members, variables, _ = function.surroundings
-            variables = variables | function.request.get("env", {})
-            inputs = [entry(file.path, file.digest, len(file.content)) for file in files]
-            for path, content, may_be_inline in (
-                (FUNCTION, function.content, uses[function.digest] == 1),
-                (CALLS, calls, True),
-            ):
-                if may_be_inline and len(content) <= INLINE_BYTES:
-                    variables[INLINE[path]] = base64.b64encode(content).decode()
-                    continue
-                digest = function.digest if path == FUNCTION else digest_of(content)
-                blobs[digest] = content
-                inputs.append(entry(path, digest, len(content)))
-            for number, place in enumerate(earlier.files):
-                inputs.append(entry(f"result-{number}", place.digest, place.size_bytes))
-            own = {
-                "command": [python, LAUNCHER, function.name],
-                "env": variables,
-                "inputs": inputs,
-                "outputs": [RESULT],
+    def _upload(self, content: bytes, digest: str) -> Reference:
+        with self._lock:
+            if time.monotonic() - self._uploaded.get(digest, -UPLOAD_SECONDS - 1) > UPLOAD_SECONDS:
+                if len(content) < QUESTION_BYTES or self.client.missing_blobs([digest]):
+                    self.client.upload(content)
+                self._uploaded[digest] = time.monotonic()
+        return Reference(digest, len(content))
+
+    def has_stored(self, value: Value) -> bool:
+        """Whether the cluster has a value."""
+        return value.stored is not None or value in self._values
+
+    def _store(self, value: Value) -> Reference:
+        """Upload a value once. The cluster computes its digest."""
+        with self._lock:
+            known = self._values.get(value)
+            if known and time.monotonic() - self._uploaded.get(known.digest, 0) < UPLOAD_SECONDS:
+                return known
+            if isinstance(value, InCluster):
+                # Only files that a result has shown can be inputs.
+                self.client.result(value.task)
+                known = cast("Reference", value.stored)
+            else:
+                with value.open() as file:
+                    known = Reference(**self.client.upload(file))
+            self._values[value], self._uploaded[known.digest] = known, time.monotonic()
+            return known
+
+    def settings(self, options: Options, number_of: Callable[[Value], int], *, is_single: bool) -> dict[str, Any]:
+        """What a runner needs before its first call."""
+        return {
+            "initializer": self.initializer and self.initializer.sent(number_of),
+            # They would make equal calls differ for the cache.
+            "log_levels": {} if options.cache else log_levels(),
+            "keeps_files": bool(options.outputs),
+            "max_result_bytes": MAX_SINGLE_RESULT_BYTES if is_single else MAX_RESULT_BYTES,
+            "output_limit": options.members["output_limit_bytes"],
+        }
+
+    def _request(
+        self, options: Options, place: Workplace, arguments: Iterable[object], inputs: list[dict[str, Any]]
+    ) -> dict[str, Any]:
+        python, members, variables, _ = place.surroundings
+        own = [entry(file.path, self._upload(file.content, file.digest)) for file in place.files]
+        return (
+            options.members
+            | members
+            | {
+                "command": [python, LAUNCHER, *map(str, arguments)],
+                "env": variables | options.members.get("env", {}),
+                "inputs": [*members.get("inputs", ()), *own, *inputs],
+                "outputs": [f"{RESULT}*"],
             }
-            if timeout := function.request.get("timeout_ms"):
-                own["timeout_ms"] = timeout_of(task, timeout)
-                if len(task.calls) > 1:
-                    variables[TIMEOUT] = str(timeout / 1000)
-            requests.append(cast("TaskRequest", {**function.request, **members, **own}))
-        now = time.monotonic()
-        known = {digest for digest, uploaded in self._uploaded.items() if now - uploaded < UPLOAD_SECONDS}
-        return requests, {digest: content for digest, content in blobs.items() if digest not in known}
+        )
 
-    def missing(self, blobs: dict[str, bytes]) -> Iterable[str]:
-        """The digests of the content to upload."""
-        if sum(map(len, blobs.values())) > QUESTION_BYTES and len(blobs) <= MAX_DIGESTS:
-            return self.client.missing_blobs(blobs)
-        return blobs
+    def workplace(self, options: Options) -> Workplace:
+        """What a task would see if it started now."""
+        files = self.bundle.files()
+        return Workplace(files, self.surroundings(options))
 
-    def uploaded(self, digests: Iterable[str]) -> None:
-        """Remember content that the cluster has."""
-        self._uploaded |= dict.fromkeys(digests, time.monotonic())
+    def process(self, function: Function, place: Workplace, values: Iterable[Value], timeout_ms: int) -> TaskRequest:
+        """The task of a process that starts with these values, and whose calls have this timeout."""
+        options, members = function.options, function.options.members
+        limits = timeout_ms / 1000, members.get("stop_grace_ms", 0) / 1000, members["output_limit_bytes"]
+        inputs = [entry(VALUE_FILE.format(value.number), self._store(value)) for value in values]
+        request = self._request(options, place, [SERVE, function.name, *limits], inputs)
+        request["timeout_ms"] = min(timeout_ms + SPARE_TIMEOUT_MS, MAX_TIMEOUT_MS)
+        # A further attempt would have none of the calls.
+        request["retries"] = {"failure": 0, "infrastructure": 0}
+        return cast("TaskRequest", request)
+
+    def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:
+        """A task for each of these calls, which have the same options."""
+        place = self.workplace(calls[0].function.options)
+        return [self._single_call(call, place) for call in calls]
+
+    def _single_call(self, call: Call, place: Workplace) -> TaskRequest:
+        # Equal calls of other programs get equal numbers, so that the cache finds them.
+        numbers: dict[Value, int] = {}
+
+        def number_of(value: Value) -> int:
+            return numbers.setdefault(value, len(numbers))
+
+        function = call.function
+        settings = self.settings(function.options, number_of, is_single=True)
+        functions, [(key, _, arguments)] = batch_of([call], number_of)
+        batch = pickle.dumps((settings, [], {0: functions[key]}, [(0, 0, arguments)]), PROTOCOL)
+        inputs = [entry(VALUE_FILE.format(number), self._store(value)) for value, number in numbers.items()]
+        if len(batch) > INLINE_BYTES:
+            inputs.append(entry(BATCH_FILE, self._upload(batch, digest_of(batch))))
+        request = self._request(function.options, place, [SINGLE, function.name], inputs)
+        if len(batch) <= INLINE_BYTES:
+            request["env"][BATCH_VARIABLE] = base64.b64encode(batch).decode()
+        return cast("TaskRequest", request)
 
 
-def entry(path: str, digest: str, size_bytes: int) -> dict[str, Any]:
+def entry(path: str, content: Reference) -> dict[str, Any]:
     """An input file of a task."""
-    return {"path": path, "digest": digest, "size_bytes": size_bytes}
+    return {"path": path, **content._asdict()}
+
+
+def log_levels() -> dict[str, int]:
+    """The levels of this program's loggers, if it has a handler for their records."""
+    named = {
+        name: one for name, one in logging.root.manager.loggerDict.copy().items() if isinstance(one, logging.Logger)
+    }
+    loggers = {"": logging.root} | named
+    handlers = (handler for logger in loggers.values() for handler in logger.handlers)
+    if all(isinstance(handler, logging.NullHandler) for handler in handlers):
+        return {}
+    return {name: logger.level for name, logger in loggers.items() if logger.level or not name}
 
 
 def job_size(request: dict[str, Any]) -> int:
     """How many tasks with these options fit into a job."""
     own = len(json.dumps(request))
     return max(1, min(MAX_JOB_TASKS, MAX_JOB_BYTES // (TASK_BYTES + own)))
-
-
-def budget_of(task: Task) -> float | None:
-    """The time after which a task starts no further call, in seconds."""
-    packing = task.function.packing
-    return BUDGET * packing.target if packing.fixed is None else None
-
-
-def timeout_of(task: Task, timeout_ms: int) -> int:
-    """The timeout of a task, so that none of its calls ends before its own."""
-    count, budget = len(task.calls), budget_of(task)
-    if count == 1 or budget is None:
-        return count * timeout_ms
-    return 2 * timeout_ms + round(1000 * budget)
-
-
-def packed(task: Task, places: list[bytes | tuple[int, int]]) -> bytes:
-    """The file with the calls of a task."""
-    sizes = [len(call.arguments) for call in task.calls]
-    head = Calls(task.function.name, sizes, budget_of(task), places)
-    return b"".join([head.dump(), *(call.arguments for call in task.calls)])
 
 
 def ranges(numbers: Sequence[int]) -> list[str]:

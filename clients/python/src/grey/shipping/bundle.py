@@ -5,6 +5,7 @@ import __future__
 
 import ast
 import contextlib
+import functools
 import importlib
 import io
 import marshal
@@ -14,6 +15,7 @@ import site
 import sys
 import sysconfig
 import threading
+import warnings
 import zipfile
 import zipimport
 from importlib.util import MAGIC_NUMBER, source_hash
@@ -24,21 +26,27 @@ import cloudpickle
 
 from grey.client import digest_of
 from grey.errors import ConfigurationError
-from grey.worker.formats import CANNOT_START
+from grey.worker.formats import CANNOT_START, DIRECTORY
+
+from .edits import has_changed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from types import CodeType
 
 PACKAGE = Path(__file__).parents[1]
-LAUNCHER = "calls.py"
+LAUNCHER = f"{DIRECTORY}/calls.py"
 MODULES = "calls.zip"
 # The variable with the directory of the caller's packages, if the task has them.
 PACKAGES = "CALLS_PACKAGES"
+# The variable that is set if the working directory is a project.
+PROJECT = "CALLS_PROJECT"
 # These are the caller's, or are sent anyway.
 NEVER_SENT = {"__main__", "__mp_main__", "grey", "cloudpickle"}
 # Bytecode that is never compared with its source (PEP 552).
 UNCHECKED_HASH = 1
+# The compiled modules that a program keeps for its further executors.
+MAX_COMPILED = 512
 # A package needs no other files than these to run from the archive.
 CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".typed"}
 
@@ -104,14 +112,16 @@ def set_path(archive):
         os.environ["PATH"] = commands + ":" + search
     # Modules of Python itself are found sooner if the archive comes after them.
     is_last = installed and not {is_first} and (packages or "PYTHONPATH" not in os.environ)
-    path.insert(path.index(installed[0]) if is_last else 0, archive)
+    place = path.index(installed[0]) if is_last else 0
+    path[place:place] = [archive, os.getcwd()] if os.environ.pop("{project}", None) else [archive]
 
 
 archive = os.path.join(os.path.dirname(os.path.abspath(__file__)), "{modules}")
 # Processes of `multiprocessing` import this file under another name, and get the path from their parent.
 if __name__ == "__main__":
     set_path(archive)
-    sys.exit(load(archive)())
+    os.environ["CALLS_WORK"] = os.getcwd()
+    load(archive)()
 load(archive)
 """
 
@@ -138,9 +148,12 @@ def note_imported(modules: dict[str, Path]) -> None:
     """Read the sources of modules that are new or were reloaded."""
     # This extension can change functions without a reload.
     follows_files = "IPython.extensions.autoreload" in sys.modules
-    for path, spec in zip(modules.values(), specs_of(modules), strict=True):
+    for (name, path), spec in zip(modules.items(), specs_of(modules), strict=True):
         if follows_files or spec is None or path not in _imported or _imported[path][0] is not spec:
             _imported[path] = spec, path.read_bytes()
+            if not follows_files and name in sys.modules and has_changed(sys.modules[name], path):
+                text = f"{path} has changed since its import, and calls run the new version; `importlib.reload` it"
+                warnings.warn(text, stacklevel=1)
 
 
 def source_of(file: Path) -> bytes:
@@ -189,7 +202,10 @@ class Bundle:
                 directories = {file.parent for name, file in sources.items() if "/" in name}
                 state = modification_times(map(str, {*sources.values(), *directories}))
                 self.partial = partial_packages(self._found)
-                contents = {LAUNCHER: launcher(self._found, self.partial), MODULES: archive(sources, self._zipped)}
+                contents = {
+                    LAUNCHER: launcher(self._found, self.partial),
+                    f"{DIRECTORY}/{MODULES}": archive(sources, self._zipped),
+                }
                 self._files = [BundleFile(path, content, digest_of(content)) for path, content in contents.items()]
                 self._state = state
             return self._files
@@ -286,6 +302,7 @@ def worker_code(name: str, compiled: dict[str, CodeType]) -> None:
     compiled[name] = compile(tree, str(path), "exec", flags, dont_inherit=True, optimize=2)
 
 
+@functools.cache
 def embedded(name: str) -> bytes:
     """The bytecode of a module of `grey.worker` and of those that it imports, for the launcher."""
     compiled: dict[str, CodeType] = {}
@@ -304,6 +321,7 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]]) -> 
         status=CANNOT_START,
         modules=MODULES,
         packages=PACKAGES,
+        project=PROJECT,
         is_first=is_first,
         partial=partial,
         code=embedded("main").hex(),
@@ -336,20 +354,27 @@ def archive(sources: dict[str, Path], zipped: dict[str, bytes]) -> bytes:
         for directory in sorted(directories):
             add(writer, directory, b"")
         for name, source in sorted(contents.items()):
-            add(writer, name, source)
-            if not name.endswith(".py"):
-                continue
-            try:
-                code = compile(source, str(files.get(name, name)), "exec", dont_inherit=True)
-            except (SyntaxError, ValueError):
-                continue  # Such a file cannot be imported here either.
-            head = MAGIC_NUMBER + UNCHECKED_HASH.to_bytes(4, "little") + source_hash(source)
-            add(writer, f"{name}c", head + marshal.dumps(code))
+            # Few calls import this package. It needs no source, and `types` is large and only for type checkers.
+            is_own, is_types = name.startswith("grey/"), name == "grey/types.py"
+            if is_types or not is_own:
+                add(writer, name, source)
+            if name.endswith(".py") and not is_types and (code := compiled_file(source, str(files.get(name, name)))):
+                add(writer, f"{name}c", code)
     return buffer.getvalue()
+
+
+@functools.lru_cache(maxsize=MAX_COMPILED)
+def compiled_file(source: bytes, path: str) -> bytes | None:
+    """The `.pyc` file of a source; None if it cannot be imported here either."""
+    try:
+        code = compile(source, path, "exec", dont_inherit=True)
+    except (SyntaxError, ValueError):
+        return None
+    return MAGIC_NUMBER + UNCHECKED_HASH.to_bytes(4, "little") + source_hash(source) + marshal.dumps(code)
 
 
 def add(writer: zipfile.ZipFile, name: str, content: bytes) -> None:
     """Add a file without its time, so that equal modules make equal archives."""
-    # Each job counts the archive against a quota of storage. Only the files that every task loads stay uncompressed.
+    # The archive counts against a quota of storage. Only the files that every task loads stay uncompressed.
     is_hot = name.startswith("cloudpickle/") and name.endswith(".pyc")
     writer.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_STORED if is_hot else zipfile.ZIP_DEFLATED)

@@ -2,49 +2,52 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import functools
+import hashlib
 import io
 import operator
 import pickle
 import sys
+import warnings
 import weakref
 from concurrent import futures
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import cloudpickle
 
-from grey.client import digest_of
 from grey.errors import PickleError
-from grey.worker.formats import LENGTH_BYTES, PLAIN, PROTOCOL, Outcome, Reduced
-from grey.worker.loading import ResultLoader
+from grey.worker.formats import LARGE_BYTES, PLAIN, PROTOCOL, Pieces, Reduced
+from grey.worker.loading import reference
+from grey.worker.results import WITH_BUFFERS, load_stored
+
+from .generators import global_generator, is_generator, random_module
+from .packed import Handle, Packed, parts_of_stream
+from .values import Value, value_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 # `functools` has no public names for the type of functions with a cache, and for what they say about it.
 CACHED: Any = type(functools.cache(len))
 CACHE_INFO: Any = type(functools.cache(len).cache_info())
 # All functions that `functools.singledispatch` returns share this code.
 DISPATCHING: CodeType = functools.singledispatch(len).__code__  # type: ignore[attr-defined]
-# The functions of these modules are methods of a global generator. A copy of its state would repeat its numbers.
-RANDOM_MODULES = ("random", "numpy.random")
 FUTURE_HINT = "pass the future as an argument, for example `executor.map(function, itertools.repeat(future), items)`"
 
 # The classes that this program has sent by value.
 _sent_classes: weakref.WeakSet[type] = weakref.WeakSet()
 
 
-def read_index(content: bytes | memoryview) -> list[Outcome]:
-    """The index of a result file."""
-    size = int.from_bytes(content[-LENGTH_BYTES:], "little")
-    return [Outcome(*one) for one in pickle.loads(content[-LENGTH_BYTES - size : -LENGTH_BYTES])]
-
-
-def load_result(pickled: bytes | memoryview) -> Any:
+def load_result(pickled: bytes | Value) -> Any:
     """Load a value or an exception, and leave the classes of this program as they are."""
-    if not _sent_classes:
+    if isinstance(pickled, bytes) and not _sent_classes and not pickled.startswith(WITH_BUFFERS):
         return pickle.loads(pickled)
-    return ResultLoader(io.BytesIO(pickled), _sent_classes).load()
+    with io.BytesIO(pickled) if isinstance(pickled, bytes) else pickled.open() as file:
+        return load_stored(file, _sent_classes)
 
 
 def travels_by_value(function: Any) -> bool:
@@ -55,12 +58,6 @@ def travels_by_value(function: Any) -> bool:
     for name in getattr(function, "__qualname__", "").split("."):
         found = getattr(found, name, None)
     return function.__module__ in by_value or found is not function
-
-
-def random_module(method: object) -> ModuleType | None:
-    """The module that has this method of its global generator as a function."""
-    name = getattr(method, "__name__", "")
-    return next((one for one in map(sys.modules.get, RANDOM_MODULES) if getattr(one, name, None) is method), None)
 
 
 class FutureInFunctionError(TypeError):
@@ -83,22 +80,66 @@ def with_whole_members(kind: Any, reduced: tuple[Any, ...]) -> tuple[Any, ...]:
     return make, arguments, (attributes, (unused, setting)), *rest
 
 
-class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
+class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Keeps the file names of functions, which `cloudpickle` replaces, for remote tracebacks.
 
     Functions with a cache or with `singledispatch` travel by value if their module does not travel as a file. Their
     caches begin empty.
     """
 
+    def __init__(self, future: type[futures.Future[Any]] | None = None) -> None:
+        """Futures of the class `future` stand for their results, and others are refused."""
+        self._stream, buffers = Pieces(), list[Value]()
+
+        def is_in_band(buffer: pickle.PickleBuffer) -> bool:
+            if (view := buffer.raw()).nbytes >= LARGE_BYTES:
+                buffers.append(value_of(view))
+            return view.nbytes < LARGE_BYTES
+
+        super().__init__(self._stream, PROTOCOL, is_in_band)
+        self._future = future
+        self.packed = Packed(0, [], buffers, [])
+        self.has_generator = False
+
+    def pack(self, objects: Sequence[object]) -> Packed:
+        """Pickle objects one after the other. They stay shared, and each has the same bytes beside most others."""
+        small = b""
+        for one in objects:
+            self.dump(one)
+            for part in parts_of_stream(self._stream):
+                if isinstance(part, bytes):
+                    small += part
+                else:
+                    self.packed.parts += [small, part]
+                    small = b""
+            self._stream.clear()
+        self.packed.count = len(objects)
+        self.packed.parts.append(small)
+        return self.packed
+
+    def _reference(self, target: Any) -> tuple[Any, ...]:
+        self.packed.references.append(target)
+        return reference, (len(self.packed.references) - 1,)
+
     def reducer_override(self, value: object) -> Any:
         """Pickle a value in another way than by default."""
         if isinstance(value, (BuiltinFunctionType, MethodType)) and (module := random_module(value)):
             return getattr, (module, value.__name__)
+        if is_generator(value):
+            if place := global_generator(value):
+                return getattr, place
+            self.has_generator = True
         if value is dataclasses.MISSING:
             # A copy would be the default of each field without one.
             return getattr, (dataclasses, "MISSING")
+        if isinstance(value, Handle):
+            return self._reference(value._packed)  # noqa: SLF001
         if isinstance(value, futures.Future):
-            raise FutureInFunctionError("it contains a future")
+            if self._future is None:
+                raise FutureInFunctionError("it contains a future")
+            if not isinstance(value, self._future):
+                raise PickleError("a future of another executor is among the arguments", "pass its `result()`")
+            return self._reference(value)
         if isinstance(value, CACHED) and travels_by_value(value):
             parameters = value.cache_parameters()
             arguments = value.__wrapped__, parameters["maxsize"], parameters["typed"], CACHE_INFO
@@ -129,23 +170,6 @@ class FunctionPickler(cloudpickle.Pickler):  # type: ignore[misc]
         return operator.methodcaller("replace", co_filename=value.co_filename), (nameless,)
 
 
-class Pickler(FunctionPickler):
-    """Replaces futures by their position in `found`."""
-
-    def __init__(self, file: io.BytesIO, future: type[futures.Future[Any]]) -> None:
-        super().__init__(file, PROTOCOL)
-        self.future = future
-        self.found: dict[Any, int] = {}
-
-    def persistent_id(self, value: object) -> int | None:
-        """The position of a future."""
-        if not isinstance(value, futures.Future):
-            return None
-        if not isinstance(value, self.future):
-            raise PickleError("a future of another executor is among the arguments", "pass its `result()`")
-        return self.found.setdefault(value, len(self.found))
-
-
 # The value of a name that a module does not have. The program can define it later.
 ABSENT = object()
 
@@ -162,8 +186,8 @@ class Uses(NamedTuple):
 
     def is_current(self) -> bool:
         """Whether the function would be pickled in the same way now."""
-        for reference, parts in self.functions:
-            function = reference()
+        for weak, parts in self.functions:
+            function = weak()
             if function is None or function.__dict__ or any(map(operator.is_not, parts_of(function), parts)):
                 return False
         is_same = all(module.get(name, ABSENT) is value for module, name, value in self.variables)
@@ -176,10 +200,10 @@ def parts_of(function: FunctionType) -> tuple[object, ...]:
 
 
 class PickledFunction(NamedTuple):
-    """A pickled function with its digest."""
+    """A pickled function. Equal ones have the same key."""
 
-    content: bytes
-    digest: str
+    packed: Packed
+    key: bytes
 
 
 # Programs submit the same function many times, and pickling it takes longer than everything else.
@@ -191,17 +215,20 @@ def dump_function(function: object, name: str) -> PickledFunction:
     is_kept = isinstance(function, FunctionType) and not cloudpickle.list_registry_pickle_by_value()
     if is_kept and (known := _pickled.get(function)) and known[1].is_current():
         return known[0]
-    file = io.BytesIO()
+    pickler = Pickler()
     try:
-        FunctionPickler(file, PROTOCOL).dump(function)
+        packed = pickler.pack([function])
     except PickleError:
         raise
     except Exception as error:
         advice = hint(function, name) or (FUTURE_HINT if isinstance(error, FutureInFunctionError) else None)
         raise PickleError(f"the function `{name}` cannot be pickled: {error}", advice) from error
-    content = file.getvalue()
-    pickled = PickledFunction(content, digest_of(content))
-    if isinstance(function, FunctionType) and is_kept and (uses := uses_of(function)):
+    if pickler.has_generator:
+        warn_of_generator(function, name)
+    content = pickle.dumps(packed.sent(operator.attrgetter("number")), PROTOCOL)
+    pickled = PickledFunction(packed, hashlib.blake2b(content, digest_size=16).digest())
+    # The cache would keep large values for as long as the function lives.
+    if isinstance(function, FunctionType) and is_kept and not any(packed.values()) and (uses := uses_of(function)):
         _pickled[function] = pickled, uses
     return pickled
 
@@ -245,16 +272,25 @@ def uses_of(function: FunctionType) -> Uses | None:
     return Uses(found, [(weakref.ref(one), parts_of(one)) for one in seen], len(sys.modules))
 
 
-def dump_arguments(
-    name: str, arguments: tuple[Any, ...], keywords: dict[str, Any], future: type[futures.Future[Any]]
-) -> tuple[bytes, list[Any]]:
-    """Pickle the arguments of a call. Returns the futures among them, too."""
-    if not keywords and PLAIN.issuperset(map(type, arguments)):
-        return pickle.dumps((arguments, keywords), PROTOCOL), []
-    file = io.BytesIO()
-    pickler = Pickler(file, future)
+def dump_value(value: object, what: str) -> Packed:
+    """Pickle a value that many calls use."""
     try:
-        pickler.dump((arguments, keywords))
+        return Pickler().pack([value])
+    except PickleError:
+        raise
+    except Exception as error:
+        raise PickleError(f"{what} cannot be pickled: {error}") from error
+
+
+def dump_arguments(
+    name: str, arguments: Sequence[Any], keywords: dict[str, Any], future: type[futures.Future[Any]]
+) -> bytes | Packed:
+    """Pickle the arguments of a call."""
+    is_plain = not keywords and PLAIN.issuperset(map(type, arguments))
+    if is_plain and sum(map(sys.getsizeof, arguments)) < LARGE_BYTES:
+        return pickle.dumps(arguments, PROTOCOL)
+    try:
+        return Pickler(future).pack([tuple(keywords), *arguments, *keywords.values()])
     except PickleError:
         raise
     except Exception as error:
@@ -263,29 +299,61 @@ def dump_arguments(
         kind = type(named.get(wrong)).__qualname__
         message = f"argument {wrong} of `{name}`, a `{kind}`, cannot be pickled: {error}"
         raise PickleError(message, "create such an object within the function") from error
-    return file.getvalue(), list(pickler.found)
 
 
 def can_be_pickled(value: object) -> bool:
     """Whether a value can be pickled by itself."""
     try:
-        cloudpickle.dumps(value, PROTOCOL)
+        Pickler().pack([value])
     except Exception:  # noqa: BLE001 - objects raise anything when they are pickled
         return isinstance(value, futures.Future)
     return True
 
 
+def variables_of(function: Any) -> dict[str, object]:
+    """The values that a function carries, by their names."""
+    if isinstance(function, functools.partial):
+        own = {f"args[{number}]": value for number, value in enumerate(function.args)} | function.keywords
+        return variables_of(function.func) | own
+    if isinstance(function, MethodType):
+        return {"self": function.__self__}
+    if not isinstance(function, FunctionType):
+        return variables_of(function.__wrapped__) if hasattr(function, "__wrapped__") else {}
+    code = function.__code__
+    used = {key: function.__globals__[key] for key in code.co_names if key in function.__globals__}
+    for key, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # The variable has no value yet.
+            used[key] = cell.cell_contents
+    return used
+
+
 def hint(function: object, name: str) -> str | None:
     """Name the variable of a function that cannot be pickled."""
-    code = getattr(function, "__code__", None)
-    if code is None:
+    if not isinstance(function, FunctionType):
         return None
-    used = {key: function.__globals__[key] for key in code.co_names if key in function.__globals__}  # type: ignore[attr-defined]
-    cells = getattr(function, "__closure__", None) or ()
-    used |= {key: cell.cell_contents for key, cell in zip(code.co_freevars, cells, strict=True)}
-    for key, value in used.items():
+    for key, value in variables_of(function).items():
         if isinstance(value, futures.Future):
             return f"`{name}` uses the future `{key}`; pass it as an argument"
         if not can_be_pickled(value):
             return f"`{name}` uses the variable `{key}`; create its value within the function"
     return None
+
+
+_warned: set[str] = set()
+
+
+def warn_of_generator(function: object, name: str) -> None:
+    """Say once that a function carries the state of a random generator."""
+
+    def has_generator(value: object) -> bool:
+        (pickler := Pickler()).pack([value])
+        return pickler.has_generator
+
+    if name not in _warned:
+        _warned.add(name)
+        found = (f" in `{key}`" for key, value in variables_of(function).items() if has_generator(value))
+        warnings.warn(
+            f"`{name}` carries a random generator{next(found, '')}, and each copy of it repeats the same numbers; "
+            "pass a seed to each call, and create the generator there",
+            stacklevel=5,
+        )

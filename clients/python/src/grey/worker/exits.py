@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _signal  # type: ignore[import-not-found]
 import os
 import sys
 
@@ -11,7 +12,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, NoReturn
 
-# The longest wait for a pool that calls have left. A busy one would hold back their results.
+# The longest wait for a pool that calls have left.
 POOL_SECONDS = 0.3
 
 
@@ -25,32 +26,30 @@ def exit_of_child(value: object, text: str) -> NoReturn:
 
 
 def exit_now(status: int, *, has_run_calls: bool) -> NoReturn:
-    """End the process without Python's own cleanup."""
-    if has_run_calls:
-        import atexit  # noqa: PLC0415
-
-        # Pools of `concurrent.futures` end their processes there, and the handler of `multiprocessing` waits for these.
-        threading: Any = sys.modules.get("threading")
-        for handler in reversed(getattr(threading, "_threading_atexits", [])):
-            (ending := threading.Thread(target=handler, daemon=True)).start()
-            ending.join(POOL_SECONDS)
-        for child in children():
-            child.kill()
-        atexit._run_exitfuncs()  # noqa: SLF001
-        c_flusher()()
-    flush()
-    os._exit(status)
+    """End the process without Python's own cleanup, which would wait for threads. No error changes the status."""
+    try:
+        if has_run_calls:
+            clean_up()
+    finally:
+        flush()
+        os._exit(status)
 
 
-def children() -> list[Any]:
-    """The processes of `multiprocessing` that calls have left."""
+def clean_up() -> None:
+    """End the pools and processes that calls have left, and run their handlers of `atexit`."""
+    import atexit  # noqa: PLC0415
+
+    # Pools of `concurrent.futures` end their processes there, and the handler of `multiprocessing` waits for these.
+    threading: Any = sys.modules.get("threading")
+    for handler in reversed(getattr(threading, "_threading_atexits", [])):
+        (ending := threading.Thread(target=handler, daemon=True)).start()
+        ending.join(POOL_SECONDS)
     module = sys.modules.get("multiprocessing")
-    return [child for child in module.active_children() if not child.daemon] if module else []
-
-
-def without_threads(status: int) -> int:
-    """End the process if calls have left threads or processes. Python would wait for them, and the results with it."""
-    threading = sys.modules.get("threading")
-    if children() or (threading and sum(not thread.daemon for thread in threading.enumerate()) > 1):
-        exit_now(status, has_run_calls=True)
-    return status
+    for child in module.active_children() if module else ():
+        try:
+            # The processes of joblib have no method `kill`.
+            os.kill(child.pid, _signal.SIGKILL)
+        except OSError:
+            continue
+    atexit._run_exitfuncs()  # noqa: SLF001
+    c_flusher()()

@@ -1,103 +1,71 @@
-"""The files, arguments and exit statuses that a program and its tasks agree on."""
+"""The files, messages and exit statuses that a program and its tasks agree on."""
 
 from __future__ import annotations
 
-import _pickle
+from _struct import Struct
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Sequence
     from typing import Any, TypeAlias
 
-    Part: TypeAlias = tuple[int, int | None]
-    # The parts of a task's stdout and stderr that a call wrote.
-    Output: TypeAlias = tuple[Part, Part]
+    # Bytes, or the number of a large value, which is a file of the task.
+    Part: TypeAlias = bytes | int
+    # The number of pickled objects, the parts of their stream, their out-of-band buffers, and what their references
+    # stand for: other packed objects, or the part with a result.
+    Packed: TypeAlias = tuple[int, list[Part], list[Part], list["Packed | Part"]]
+    # The bytes of a task's stdout and stderr so far.
+    Ends: TypeAlias = tuple[int, int]
 
-FUNCTION = "function.pickle"
-CALLS = "calls.pickle"
+# The directory of a task with its launcher, its modules and its large values.
+DIRECTORY = ".grey"
+VALUE_FILE = DIRECTORY + "/value-{}"
+# The batch of a task that has a single call: a file, or a variable if it is small.
+BATCH_FILE = f"{DIRECTORY}/batch"
+BATCH_VARIABLE = "CALLS_BATCH"
+# The output files: the records of all calls, and a result that stays in the cluster.
 RESULT = "calls.result"
-# Arguments of the launcher that return the results so far. The first one also keeps the task from starting further
-# calls, if the present one is slow. The next argument is the time that the first call may take for its imports.
-SPLIT = "--split"
-PEEK = "--peek"
-# Arguments of the launcher that hold a process ready: `HOLD` is the task, which ends when the program `SERVE` inside of
-# it ends. This one runs the calls that it receives.
-HOLD = "--hold"
+KEPT_RESULT = f"{RESULT}.large"
+
+# Arguments of the launcher. `SERVE` is a task that takes calls, and `CONNECT` the program that connects it to a client.
 SERVE = "--serve"
-# The exit status if the task will start further calls.
-CONTINUES = 3
-# Calls begin with it if small results of earlier calls come before their arguments. Pickles begin with another byte.
-WITH_RESULTS = b"r"
+CONNECT = "--connect"
+SINGLE = "--call"
+
+PROTOCOL = 5
 # Values of these types need no `cloudpickle`.
 PLAIN = frozenset((int, float, str, bytes, bool, type(None)))
-# Variables with the content of small files.
-INLINE = {FUNCTION: "CALLS_FUNCTION", CALLS: "CALLS_ARGUMENTS"}
-# The length of the index at the end of a result file, in bytes.
-LENGTH_BYTES = 8
-PROTOCOL = 5
+# Content of this size travels by itself, and arrays in it are mapped.
+LARGE_BYTES = 256 << 10
+PIECE_BYTES = 1 << 19
+# A pipe holds a byte for each call of a batch.
+MAX_BATCH_CALLS = 4096
+# A process takes no further call once it has used this part of its output limit.
+OUTPUT_PARTS = 4
+
+# The head of a record: its kind, the length of its body, and the ends of the task's streams.
+RECORD = Struct("<cQQQ")
+# Each call ends with one of these records. The process ends after the last 4.
+VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED = b"v", b"x", b"k", b"d", b"t", b"s"
+ENDINGS = frozenset((VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED))
+# The traceback of the next exception, a record of `logging`, the names of new files, and a failed initializer.
+TRACEBACK, LOG, WRITTEN, BROKEN = b"T", b"L", b"W", b"B"
+
+# The head of a message: its kind and the length of its content.
+MESSAGE = Struct("<cI")
+# To a process: the bytes of its records that the client has, a piece of a large value, a batch, one that stays whole
+# however long it takes, calls to stop, and the end.
+HELLO, PIECE, BATCH, CHUNK, STOP, FINISH = b"h", b"p", b"b", b"c", b"s", b"f"
+# From a process: bytes of its records, output, and the state of its latest batch.
+RECORDS, STDOUT, STDERR, STATE = b"r", b"1", b"2", b"n"
+# A piece begins with the number of its value and its offset, and a batch with its number and that of its calls.
+NUMBERS = Struct("<QQ")
+# The number of the batch, how many of its calls may start, and whether the process waits for the next batch.
+PROGRESS = Struct("<QQ?")
+
 # Tasks have neither the address nor a token of the cluster.
 NO_NESTED_CALLS = "calls cannot submit calls"
 # The exit status if the worker has another version of Python. All calls would fail.
 CANNOT_START = 78
-# The exit status if a call has ended the process. It is the first one without a result.
-CRASHED = 70
-# The variable with the timeout of each call of a shared task, in seconds, and the exit status if one has exceeded it.
-TIMEOUT = "CALLS_TIMEOUT"
-TIMED_OUT = 124
-# The exit status after SIGTERM.
-TERMINATED = 143
-
-
-class Calls:
-    """The head of a file with calls. The pickled arguments of each call follow it."""
-
-    __slots__ = ("budget", "name", "places", "sizes")
-
-    def __init__(
-        self, name: str, sizes: list[int], budget: float | None, places: list[bytes | tuple[int, int]]
-    ) -> None:
-        """`budget`: no call starts later than this after the end of the first one, in seconds.
-
-        `places` has each result of an earlier call: pickled, or as the number of its file and its position there. The
-        files are the task's inputs `result-0` and so on.
-        """
-        self.name = name
-        self.sizes = sizes
-        self.budget = budget
-        self.places = places
-
-    def dump(self) -> bytes:
-        """The pickled head."""
-        return _pickle.dumps((self.name, self.sizes, self.budget, self.places), PROTOCOL)
-
-
-class Outcome:
-    """The result of one call in a result file."""
-
-    __slots__ = ("begin", "is_value", "output", "seconds", "size", "traceback")
-
-    def __init__(  # noqa: PLR0917 - an index has their values in this order
-        self,
-        is_value: bool,  # noqa: FBT001
-        begin: int,
-        size: int,
-        seconds: float,
-        traceback: str,
-        output: Output,
-    ) -> None:
-        """`size` is the length of the pickled value or exception; 0 when an exception cannot be pickled."""
-        self.is_value = is_value
-        self.begin = begin
-        self.size = size
-        self.seconds = seconds
-        self.traceback = traceback
-        self.output = output
-
-
-def index_of(outcomes: Sequence[tuple[Any, ...]]) -> bytes:
-    """The end of a result file."""
-    content = _pickle.dumps(outcomes, PROTOCOL)
-    return content + len(content).to_bytes(LENGTH_BYTES, "little")
 
 
 class Reduced:
@@ -108,3 +76,14 @@ class Reduced:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self.reduced
+
+
+class Pieces(list["Any"]):
+    """A file for a pickler that keeps what it gets without a copy."""
+
+    write = list.append
+
+
+def message(kind: bytes, content: bytes = b"") -> bytes:
+    """A message with its head."""
+    return MESSAGE.pack(kind, len(content)) + content

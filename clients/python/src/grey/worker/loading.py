@@ -7,12 +7,20 @@ import io
 import os
 import sys
 
-from .formats import LENGTH_BYTES, PLAIN, WITH_RESULTS, Calls, Outcome
+from .formats import PLAIN, VALUE_FILE
+from .results import SET_CLASS, load_stored, read_buffer
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Sequence
+    from collections.abc import Callable
     from typing import IO, Any
+
+    from .formats import Packed, Part
+
+# The task's working directory, which a call can leave. Programs that import this module do not use it.
+WORK = os.environ.get("CALLS_WORK", "")
+# The variables that the initializer has used or set, for each module that travels by value.
+initialized: dict[object, dict[str, Any]] = {}
 
 
 # `cloudpickle` needs much longer to import than Python to start. Most functions need only these parts of it.
@@ -31,6 +39,7 @@ def set_state(function: Any, state: tuple[dict[str, Any], dict[str, Any]]) -> No
     function.__dict__.update(attributes)
     slots.pop("_cloudpickle_submodules", None)
     function.__globals__.update(slots.pop("__globals__"))
+    function.__globals__.update(initialized.get(function.__globals__.get("__name__"), ()))
     function.__globals__["__builtins__"] = __builtins__
     for number, cell in enumerate(slots.pop("__closure__") or ()):
         try:
@@ -69,69 +78,98 @@ LIGHT = {
     "_builtin_type": builtin_type,
     "subimport": module_of,
 }
-# `cloudpickle` calls this function to write the methods and attributes of a pickle into a class, also into one that the
-# process has already.
-SET_CLASS = "_class_setstate"
 # The classes that the present function has defined.
 function_classes: list[type] = []
 
 
-def without_members(kind: type, attributes: dict[str, Any], rest: object) -> tuple[dict[str, Any], object]:
-    """The state of a class without the members that it has as an enum."""
-    members = getattr(kind, "__members__", ())
-    return {name: value for name, value in attributes.items() if name not in members}, rest
+def reference(number: int) -> object:
+    """Stands in a pickle for the result of a future, or for a value of `put`. `Loader` replaces it."""
+    raise NotImplementedError(number)
 
 
-class ResultLoader(_pickle.Unpickler):
-    """Loads a result. Its copy of a class must not replace the methods and attributes of the newer ones in `kept`."""
+def open_part(part: Part) -> IO[bytes]:
+    """The bytes of a part."""
+    if isinstance(part, bytes):
+        return io.BytesIO(part)
+    return open(f"{WORK}/{VALUE_FILE.format(part)}", "rb")  # noqa: PTH123 - the import of `pathlib` takes longer
 
-    def __init__(self, file: IO[bytes], kept: Container[type]) -> None:
-        super().__init__(file)
-        self.kept = kept
 
-    def find_class(self, module: str, name: str) -> Any:
-        """The object of this name."""
-        found, kept = super().find_class(module, name), self.kept
-        if name != SET_CLASS:
-            return found
-        # An enum refuses to set its aliases again.
-        return lambda kind, state: kind if kind in kept else found(kind, without_members(kind, *state))
+def mapped(file: IO[bytes], place: int = 0, size: int | None = None) -> Any:
+    """A part of a file in memory. A call that writes to it gets its own copy of those pages."""
+    size = file.seek(0, os.SEEK_END) if size is None else size
+    try:
+        import mmap  # noqa: PLC0415 - Debian's `python3-minimal` lacks it
+
+        return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))[place : place + size]
+    except (ImportError, OSError):  # Each mapping takes a file descriptor.
+        return read_buffer(file, place, size)
+
+
+class Joined(io.RawIOBase):
+    """Reads parts one after the other."""
+
+    def __init__(self, parts: list[Part]) -> None:
+        self.rest = iter(parts)
+        self.file = open_part(b"")
+
+    def readable(self) -> bool:
+        """It is."""
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        """Read from the present part."""
+        while not (size := self.file.readinto(buffer)) and (part := next(self.rest, None)) is not None:  # type: ignore[attr-defined]
+            self.file.close()
+            self.file = open_part(part)
+        return int(size)
+
+    def close(self) -> None:
+        """Close the present part."""
+        self.file.close()
+        super().close()
 
 
 class Loader(_pickle.Unpickler):
-    """Loads functions and arguments. Futures among the arguments become the results of earlier calls."""
+    """Loads functions and arguments."""
 
-    def __init__(self, file: IO[bytes], places: Sequence[bytes | tuple[int, int]] = ()) -> None:
-        super().__init__(file)
-        self.places = places
-        self.indexes: dict[int, Any] = {}
-        self.classes: list[type] = []
+    def __init__(self, file: Any, buffers: list[Any], references: list[Packed | Part], classes: list[type]) -> None:
+        """`classes` gets those that the pickles define."""
+        super().__init__(file, buffers=buffers)
+        self.references = references
+        self.classes = classes
 
     def find_class(self, module: str, name: str) -> Any:
         """The object of this name, without an import of `cloudpickle` if possible."""
         if module == "cloudpickle.cloudpickle" and name in LIGHT:
             return LIGHT[name]
-        found, classes = super().find_class(module, name), self.classes
+        # A reference to the loader would keep large arguments until the garbage collector runs.
+        references, classes = self.references, self.classes
+        if (module, name) == ("grey.worker.loading", "reference"):
+            return lambda number: load_reference(references[number], classes)
+        found = super().find_class(module, name)
         if name != SET_CLASS:
             return found
         return lambda kind, state: classes.append(found(kind, state))
 
-    def persistent_load(self, number: int) -> object:
-        """The result of an earlier call."""
-        place = self.places[number]
-        kept = function_classes + self.classes
-        if isinstance(place, bytes):
-            return ResultLoader(io.BytesIO(place), kept).load()
-        name, position = place
-        with open(f"result-{name}", "rb") as file:  # noqa: PTH123 - the import of `pathlib` takes longer
-            if name not in self.indexes:
-                file.seek(-LENGTH_BYTES, os.SEEK_END)
-                size = int.from_bytes(file.read(), "little")
-                file.seek(-LENGTH_BYTES - size, os.SEEK_END)
-                self.indexes[name] = _pickle.load(file)
-            outcome = Outcome(*self.indexes[name][position])
-            file.seek(outcome.begin)
-            return ResultLoader(file, kept).load()
+
+def load_reference(target: Packed | Part, classes: list[type]) -> Any:
+    """Load a value of `put`, or the result of an earlier call."""
+    if isinstance(target, tuple):
+        return load_packed(target, classes)[0]
+    with open_part(target) as file:
+        return load_stored(file, function_classes + classes, mapped)
+
+
+def load_packed(packed: Packed, classes: list[type]) -> list[Any]:
+    """Load objects that were pickled one after the other."""
+    count, parts, buffers, references = packed
+    views = []
+    for buffer in buffers:
+        with open_part(buffer) as file:
+            views.append(mapped(file))
+    with open_part(parts[0]) if len(parts) == 1 else io.BufferedReader(Joined(parts)) as stream:
+        loader = Loader(stream, views, references, classes)
+        return [loader.load() for _ in range(count)]
 
 
 class Failing:
@@ -145,21 +183,20 @@ class Failing:
         raise self.error
 
 
-def load_function(file: IO[bytes]) -> Callable[..., Any]:
+def load_function(packed: Packed) -> Callable[..., Any]:
     """Load the function of calls. If that fails, each of them raises the reason."""
-    loader = Loader(file)
+    function_classes.clear()
     try:
-        function: Callable[..., Any] = loader.load()
+        function: Callable[..., Any] = load_packed(packed, function_classes)[0]
     except BaseException as error:  # noqa: BLE001 - the caller gets all of them
         return Failing(error)
-    function_classes[:] = loader.classes
     return function
 
 
 def is_constant(value: Any, depth: int = 8) -> bool:
     """Whether a call cannot change a value. Variables of modules do not count: the calls of a process share them."""
     kind = type(value)
-    if kind in PLAIN or isinstance(value, (type, type(sys), Failing)):
+    if kind in PLAIN or isinstance(value, (type, type(sys))):
         return True
     if kind is type(is_constant):
         try:
@@ -179,35 +216,53 @@ def is_constant(value: Any, depth: int = 8) -> bool:
 
 
 class SentFunction:
-    """Gives each call its own copy of a function with state, such as a method or a `partial` with a list."""
+    """Gives each chunk of calls its own copy of a function with state, such as a method or a `partial` with a list."""
 
-    def __init__(self, content: bytes) -> None:
-        self.content = content
-        self.shared: Callable[..., Any] | None = None
+    def __init__(self, name: str, packed: Packed, values: list[int]) -> None:
+        self.name = name
+        self.packed = packed
+        self.values = values
+        self.loaded: Callable[..., Any] | None = None
+        self.is_shared = False
+        self.has_classes = False
+        self.chunk = 0
 
-    def __call__(self) -> Callable[..., Any]:
-        """The function for the next call."""
-        if self.shared is not None:
-            return self.shared
-        function = load_function(io.BytesIO(self.content))
-        if is_constant(function):
-            self.shared, self.content = function, self.content if function_classes else b""
-        return function
+    def for_chunk(self, chunk: int) -> Callable[..., Any]:
+        """The function for the next call. A call outside of a chunk has the number 0."""
+        if self.loaded is None or not (self.is_shared or (chunk and chunk == self.chunk)):
+            self.leave()
+            self.loaded, self.chunk = load_function(self.packed), chunk
+            self.is_shared, self.has_classes = is_constant(self.loaded), bool(function_classes)
+        return self.loaded
 
-    def resume(self) -> None:
-        """Prepare for a call after that of another function, which may have redefined the classes of this one."""
+    def leave(self) -> None:
+        """Prepare for a call of another function, which may redefine the classes of this one."""
         function_classes.clear()
-        if self.content:
-            self.shared = None
+        if self.has_classes or not self.is_shared:
+            self.loaded = None
 
 
-def load_arguments(call: bytes, head: Calls) -> Any:
-    """Load the arguments of a call."""
-    if call.startswith(WITH_RESULTS):
-        file = io.BytesIO(call)
-        file.seek(len(WITH_RESULTS))
-        results = _pickle.load(file)
-        return Loader(file, results).load()
-    if head.places or b"cloudpickle" in call:
-        return Loader(io.BytesIO(call), head.places).load()
-    return _pickle.loads(call)
+def load_arguments(arguments: bytes | Packed) -> tuple[Any, dict[str, Any]]:
+    """Load the arguments of a call. Bytes have only plain positional ones."""
+    if isinstance(arguments, bytes):
+        return _pickle.loads(arguments), {}
+    names, *values = load_packed(arguments, [])
+    positional = len(values) - len(names)
+    return values[:positional], dict(zip(names, values[positional:], strict=True))
+
+
+def initialize(packed: Packed) -> None:
+    """Run the initializer. Functions that travel by value then see its variables instead of the program's."""
+    namespaces: list[dict[str, Any]] = []
+
+    def noting(code: Any, variables: dict[str, Any], *rest: Any) -> Any:
+        namespaces.append(variables)
+        return make_function(code, variables, *rest)
+
+    LIGHT["_make_function"] = noting
+    try:
+        initializer, arguments = load_packed(packed, [])[0]
+    finally:
+        LIGHT["_make_function"] = make_function
+    initializer(*arguments)
+    initialized.update({variables.get("__name__"): variables for variables in namespaces})

@@ -2,34 +2,37 @@
 
 from __future__ import annotations
 
-import _pickle
 import os
 import sys
+from binascii import a2b_base64
 
-from .batch import opened, results_so_far, run_all, wait_for
-from .exits import exit_now, without_threads
-from .formats import CALLS, HOLD, PEEK, SERVE, SPLIT, Calls
-from .session import hold, serve
+from .connection import connect
+from .exits import exit_now
+from .formats import BATCH_FILE, BATCH_VARIABLE, CONNECT, SERVE
+from .runner import Runner
 from .streams import Streams
+from .supervisor import Supervisor
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import NoReturn
 
 
-def main() -> int:
-    """Run the calls of the task. Returns the exit status."""
-    out = os.environ["GREY_OUT"] + "/"
-    if sys.argv[1] in (SPLIT, PEEK):
-        return results_so_far(out, float(sys.argv[2]), may_stop=sys.argv[1] == SPLIT)
-    if sys.argv[1] == HOLD:
-        return hold(out)
+def own_batch() -> bytes:
+    """The batch of a task with a single call."""
+    if inline := os.environ.pop(BATCH_VARIABLE, None):
+        return a2b_base64(inline)
+    with open(BATCH_FILE, "rb") as file:  # noqa: PTH123
+        return file.read()
+
+
+def main() -> NoReturn:
+    """Run the task. Python's own end takes longer than many calls, so this ends it as `multiprocessing` does."""
+    if sys.argv[1] == CONNECT:
+        exit_now(connect(), has_run_calls=False)
+    out = os.environ["GREY_OUT"]
     if sys.argv[1] == SERVE:
-        serve(out)
-        return without_threads(0)
-    with opened(CALLS) as calls:
-        head = Calls(*_pickle.load(calls))
-        streams = Streams(len(head.sizes))
-        # Calls that share a task have a process of their own, so that its end loses no results.
-        if len(head.sizes) == 1:
-            return without_threads(run_all(head, calls, out, streams))
-        process = os.fork()
-        status = wait_for(process, out, streams) if process else run_all(head, calls, out, streams)
-    # Python's own end takes longer than many calls. `multiprocessing` ends its processes in the same way.
-    return exit_now(status, has_run_calls=not process)
+        exit_now(Supervisor(out, *map(float, sys.argv[3:])).run(), has_run_calls=False)
+    runner = Runner(out, Streams())
+    runner.run_batch(own_batch(), lambda: True)
+    exit_now(int(runner.has_failed), has_run_calls=True)

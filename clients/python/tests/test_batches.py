@@ -1,4 +1,4 @@
-"""Submitted calls that share tasks, on the tests' own cluster."""
+"""Calls that share a batch, and so a process, on the tests' own cluster."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ import grey
 
 
 def learn(executor, function, argument):
-    """Let the executor measure that calls of a function are short."""
-    assert list(executor.map(function, [argument] * 8)) == [function(argument)] * 8
+    """Let a process measure that calls of a function are short, so that it takes them in batches."""
+    assert list(executor.map(function, [argument] * 40)) == [function(argument)] * 40
 
 
 def test_1000_submitted_calls_share_a_few_tasks(executor):
@@ -43,7 +43,7 @@ def test_call_that_kills_its_process_fails_alone(client):
     assert errors[2].exit_code == 3
 
 
-def test_calls_before_one_that_ends_the_process_run_once(client, tmp_path):
+def test_calls_around_one_that_ends_the_process_run_once(client, tmp_path):
     def note(number):
         with open(tmp_path / str(number), "a") as file:
             file.write("x")
@@ -54,7 +54,7 @@ def test_calls_before_one_that_ends_the_process_run_once(client, tmp_path):
         calls = executor.map_futures(note, range(12), chunksize=12)
         errors = [call.exception(60) for call in calls]
     assert [number for number, error in enumerate(errors) if error] == [7]
-    assert [len((tmp_path / str(number)).read_text()) for number in range(12)] == [1] * 7 + [2] + [1] * 4
+    assert [len((tmp_path / str(number)).read_text()) for number in range(12)] == [1] * 12
 
 
 def test_slow_call_delays_no_other_and_can_be_cancelled_alone(client):
@@ -68,7 +68,8 @@ def test_slow_call_delays_no_other_and_can_be_cancelled_alone(client):
         # A result that came before the end of its task is an argument as any other.
         assert executor.submit(max, list(done)).result(60) == 0
         assert slow.cancel()
-        assert client.wait_task(slow.task, 60)["state"] == "cancelled"
+        client.wait_task(slow.task, 60)
+        assert all(call.proof()["result"]["files"] for call in calls)
 
 
 def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
@@ -77,7 +78,8 @@ def test_slow_call_can_be_cancelled_in_the_middle_of_a_chunk(client):
         first.result(60)
         assert slow.cancel()
         assert not futures.wait(rest, 60).not_done
-        assert client.wait_task(slow.task, 60)["state"] == "cancelled"
+        client.wait_task(slow.task, 60)
+        assert first.proof()["result"]["files"]
 
 
 @pytest.mark.parametrize("on_sigterm", [signal.SIG_DFL, signal.SIG_IGN])
@@ -88,13 +90,13 @@ def test_each_call_keeps_its_output_when_one_is_cancelled(client, on_sigterm, co
         print("call", number)
         time.sleep(600 if number == 2 else 0)
 
-    with grey.Executor(client) as executor:
+    with grey.Executor(client, options=grey.Options(stop_grace=0.2)) as executor:
         calls = executor.map_futures(say, range(count), chunksize=count)
         calls[1].result(60)
-        assert all(call.cancel() for call in [*calls[4:], calls[2]])
+        assert calls[2].cancel()
         assert not futures.wait(calls, 60).not_done
         client.wait_task(calls[2].task, 60)
-    assert [call.logs() for call in calls] == ["call 0\n", "call 1\n", "call 2\n", "call 3\n", ""][:count]
+    assert [call.logs() for call in calls] == [f"call {number}\n" for number in range(count)]
 
 
 def test_output_of_c_code_belongs_to_its_call(client):
@@ -108,10 +110,7 @@ def test_output_of_c_code_belongs_to_its_call(client):
     assert [call.logs() for call in calls] == [f"from C {number}\n" for number in range(3)]
 
 
-def test_call_that_timed_out_in_a_chunk_has_its_own_output(client, monkeypatch):
-    # Early results would divide the output, too.
-    monkeypatch.setattr("grey.scheduling.split.SPLIT_SECONDS", 600)
-
+def test_call_that_timed_out_in_a_chunk_has_its_own_output(client):
     def say(number):
         print("call", number, file=sys.stderr)
         time.sleep(600 if number == 2 else 0)
@@ -202,16 +201,6 @@ def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch
     client.cancel_task(task)
 
 
-def test_slow_call_lowers_the_size_of_tasks_once(client, monkeypatch):
-    lowered = []
-    monkeypatch.setattr("grey.scheduling.packing.Packing.slow", lambda _, seconds: lowered.append(seconds))
-    with grey.Executor(client) as executor:
-        learn(executor, nap, 0)
-        calls = executor.map_futures(nap, [0, 6])
-    assert len(lowered) <= 1
-    assert [task["id"] for task in client.ended_tasks(calls[1].task)["ended"]] == [calls[1].task]
-
-
 def test_calls_behind_a_slow_one_share_tasks_again(executor):
     def call(number):
         import time
@@ -234,33 +223,6 @@ def test_busy_pool_that_a_call_leaves_does_not_hold_back_its_result(executor, ki
         return number
 
     assert list(executor.map(abandon, [1, 2], chunksize=chunksize, timeout=60)) == [1, 2]
-
-
-def test_calls_share_tasks_after_a_slow_import(client):
-    def imports(number):
-        if not hasattr(sys, "has_imported"):
-            time.sleep(3)
-            sys.has_imported = True
-        return number
-
-    with grey.Executor(client, max_workers=1) as executor:
-        calls = executor.map_futures(imports, range(7))
-    assert [call.result() for call in calls] == list(range(7))
-    # One call, two that measure a second call, and the others.
-    assert len({call.task for call in calls}) <= 4
-
-
-def test_no_further_single_calls_are_sent_while_the_newest_task_waits(client, monkeypatch):
-    executor = grey.Executor(client)
-    function = executor._function(abs)
-    function.packing.take(100)
-    state, watcher = executor._scheduler.state, executor._scheduler._watcher
-    state.waiting[function] = []
-    # A poll moves its tasks to the end.
-    state.tasks = {number: grey.scheduling.calls.Task(function, [], sent_at=time.monotonic()) for number in (2, 1)}
-    monkeypatch.setattr(watcher, "_runs", lambda number: number == 1)
-    watcher._check()
-    assert not function.packing.has_room
 
 
 def test_shutdown_cancels_the_calls_that_wait_within_a_running_task(client, tmp_path):

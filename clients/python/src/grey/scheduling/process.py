@@ -1,0 +1,423 @@
+"""A task that serves calls, and the thread that talks to it."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import pickle
+import sys
+import threading
+import time
+import weakref
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+
+from grey import programs
+from grey.errors import BrokenConnectionError, CallError, GreyError, RefusedError, UnreachableError
+from grey.futures.results import Output, Place
+from grey.shipping.bundle import LAUNCHER
+from grey.worker import formats
+from grey.worker.formats import MESSAGE, NUMBERS, PROGRESS, PROTOCOL, message
+
+from .calls import Call, Origin, Workplace, batch_of
+from .records import EndedTaskReader, RecordReader, exit_reason, loaded, settle, without_result
+from .tasks import MAX_AGE_SECONDS, TaskBuilder
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from grey.shipping.values import Value
+
+    from .queues import Queue
+    from .state import State
+    from .submission import Submitter
+
+# The intended duration of a batch, and the most by which its size grows from one to the next.
+BATCH_SECONDS = 0.05
+BATCH_GROWTH = 16
+# The pauses between attempts to connect.
+FIRST_WAIT = 0.004
+MAX_WAIT = 0.5
+WAIT_GROWTH = 1.3
+# A running task that refuses so many first connections will take none, for example on a worker without namespaces.
+MAX_REFUSALS = 5
+ENDED_STATES = ("completed", "failed", "cancelled")
+# The exit codes of a supervisor whose last call has its record.
+ORDERLY = (0, 1, 70, 124)
+SIGNAL_EXIT_CODE = 128
+
+
+class Owner(Protocol):
+    """The part of the pool that its processes use."""
+
+    executor: Origin
+    state: State
+    builder: TaskBuilder
+    submitter: Submitter
+    owed: int
+
+    def give_back(self, queue: Queue, calls: Sequence[Call]) -> None: ...
+    def run_alone(self, calls: Sequence[Call]) -> None: ...
+    def without_processes(self, queue: Queue) -> None: ...
+    def remove(self, process: Process) -> None: ...
+
+
+class Start(NamedTuple):
+    """What the processes of one job start with."""
+
+    workplace: Workplace
+    values: Sequence[Value]
+    timeout_ms: int
+    submissions: int
+    """The executor's submissions before it has read the files."""
+
+
+class Process:
+    """Takes batches from a queue until it is retired, and reconnects for as long as its task runs."""
+
+    def __init__(self, pool: Owner, queue: Queue, task: str, start: Start) -> None:
+        self._pool = pool
+        self._state = pool.state
+        self._client = pool.executor.client
+        self.queue = queue
+        self.task = task
+        self._workplace, self._timeout_ms, self._checked = start.workplace, start.timeout_ms, start.submissions
+        self.created_at = time.monotonic()
+        self.connected_at: float | None = None
+        self.idle_since: float | None = None
+        self.is_retired = False
+        self._is_cancelled = False
+        self._attempt = 0
+        self._program: programs.Program | None = None
+        self._sending = threading.Lock()
+        # The large values that it has, and those of them that are inputs of its task.
+        self._values = {value.number: weakref.ref(value) for value in start.values}
+        self._inputs = set(self._values)
+        # The present batch, the last one that the process has, and how many of the calls have ended.
+        self.calls: list[Call] = []
+        self._batch = self._sent_batch = self._ended = self._ended_in_all = 0
+        self._is_ready = False
+        self._size = 1
+        self._reader = RecordReader(pool.state)
+        self._ends = (0, 0)
+        self._place = Place(task)
+        # A call that needs the end of the task, with the kind and the body of its record and with its output.
+        self._last: tuple[Call, bytes, Any, Output] | None = None
+        self._decoders = [codecs.getincrementaldecoder("utf-8")("replace") for _ in range(2)]
+        self.thread = threading.Thread(target=self._run, name="grey-process", daemon=True)
+
+    def retire(self) -> None:
+        """Let the process end after its present batch."""
+        with self._state.changed:
+            if self.connected_at is not None and not self.is_retired:
+                self.queue.processes -= 1
+            self.is_retired = True
+            self.queue.arrived.notify_all()
+
+    def runs(self, future: object) -> bool:
+        """Whether a call is the one that the process runs, as far as it has said."""
+        return any(call.future is future for call in self.calls[self._ended : self._ended + 1])
+
+    def end_cancelled(self) -> None:
+        """Stop the cancelled calls of the batch. Other threads may call this."""
+        with self._state.changed:
+            left = list(enumerate(self.calls))[self._ended :]
+            positions, batch = [position for position, call in left if call.future.done()], self._batch
+            is_unused = self.connected_at is None and (self.is_retired or self._state.is_over)
+            # Without other calls, the task has no proof to lose, and its state can say what has happened.
+            is_only_call = not self._ended_in_all and 0 < len(positions) == len(left)
+            if is_unused or is_only_call:
+                self.retire()
+                self._is_cancelled = True
+        if is_unused or is_only_call:
+            self._client.cancel_task(self.task)
+        elif positions:
+            # A new connection sends it again.
+            with contextlib.suppress(BrokenConnectionError):
+                self._send(message(formats.STOP, pickle.dumps((batch, positions), PROTOCOL)))
+
+    def _run(self) -> None:
+        # `logs` and `proof` can wait for the task, which needs this thread.
+        self._pool.executor.callbacks.defer_on_this_thread()
+        try:
+            while self._connect():
+                with contextlib.suppress(BrokenConnectionError):
+                    self._serve()
+                self._close()
+                if self.is_retired and not self.calls[self._ended :]:
+                    break
+            self._end()
+        except Exception as error:  # noqa: BLE001 - the callers get all of them
+            self._fail(error)
+        finally:
+            self._close()
+            self._pool.remove(self)
+
+    def _fail(self, error: Exception) -> None:
+        self.retire()
+        with self._state.changed:
+            # Another process would meet the same error.
+            waiting = [] if self.connected_at else self.queue.take_all()
+        for call in [*self.calls, *waiting, *(self._last or ())[:1]]:
+            call.future.end(error=error)
+        with contextlib.suppress(GreyError):
+            self._client.cancel_task(self.task)
+
+    def _ask(self, request: Callable[[], Any]) -> Any:
+        """The response to a request. A task outlasts an outage of any length, and so does the wait for it."""
+        while True:
+            try:
+                return self._pool.submitter.patiently(request)
+            except GreyError as error:
+                if not self._client.transport.is_outage(error) or self._state.is_over:
+                    raise
+
+    def _connect(self) -> bool:
+        """Connect to the process as soon as it runs. Returns False if its task has ended."""
+        wait, refusals = FIRST_WAIT, 0
+        while not self._is_cancelled:
+            if self.connected_at is None and self.is_retired:
+                self.end_cancelled()
+                break
+            status = self._ask(lambda: self._client.task(self.task))
+            if (state := status["state"]) in ENDED_STATES:
+                break
+            if self.connected_at is not None and (state == "pending" or status["attempt"] != self._attempt):
+                self._abandon()
+                break
+            self._attempt = status["attempt"]
+            try:
+                if state == "running":
+                    self._greet()
+                    return True
+            except (BrokenConnectionError, RefusedError, UnreachableError) as error:
+                self._close()
+                is_refusal = not isinstance(error, RefusedError) or error.retry_after is None
+                refusals += is_refusal and self.connected_at is None
+                if refusals == MAX_REFUSALS:
+                    self._pool.without_processes(self.queue)
+                    self.retire()
+            time.sleep(wait)
+            wait = min(WAIT_GROWTH * wait, MAX_WAIT)
+        return False
+
+    def _abandon(self) -> None:
+        """End a task that starts again, as after a drain of its worker. The new process has none of the calls."""
+        self._is_cancelled = True
+        lost = [*(self._last or ())[:1]] or self.calls[self._ended : self._ended + 1]
+        self._ended += bool(lost and not self._last)
+        if lost:
+            self._pool.run_alone(lost)
+        self._ask(lambda: self._client.cancel_task(self.task))
+
+    def _greet(self) -> None:
+        """Open a connection, and learn which batch the process has."""
+        command = [self._workplace.surroundings.python, "-S", LAUNCHER, formats.CONNECT]
+        self._program = programs.start(self._client.transport, self.task, command)
+        self._send(message(formats.HELLO, pickle.dumps((self._reader.offset, self._pool.executor.echo), PROTOCOL)))
+        while self._receive() != formats.STATE:
+            pass
+        if self._sent_batch < self._batch:
+            # Its values may have been lost with the batch.
+            self._values = {number: value for number, value in self._values.items() if number in self._inputs}
+        with self._state.changed:
+            if self.connected_at is None and not self._is_cancelled:
+                self.connected_at = time.monotonic()
+                self.queue.processes += not self.is_retired
+                self._state.changed.notify_all()
+
+    def _close(self) -> None:
+        program, self._program = self._program, None
+        if program:
+            program.close()
+
+    def _send(self, content: bytes) -> None:
+        with self._sending:
+            if not (program := self._program):
+                raise BrokenConnectionError(f"there is no connection to task {self.task}")
+            program.write(content)
+
+    def _serve(self) -> None:
+        """Run batches until the process ends, which breaks the connection."""
+        while self.calls or self._take():
+            begun = time.monotonic()
+            if self._sent_batch < self._batch:
+                self._send_batch()
+            if any(call.future.done() for call in self.calls[self._ended :]):
+                self.end_cancelled()
+            while not self._is_ready or self._sent_batch < self._batch:
+                self._receive()
+            calls_per_batch = self._ended * BATCH_SECONDS / (time.monotonic() - begun)
+            self._size = max(1, min(int(calls_per_batch), BATCH_GROWTH * max(self._size, self._ended)))
+            with self._state.changed:
+                self.calls, self._ended = [], 0
+        self._send(message(formats.FINISH))
+        while True:
+            self._receive()
+
+    def _is_spent(self) -> bool:
+        """Whether a further call would have too little of the task's time or output limit."""
+        limit = self.queue.function.options.members["output_limit_bytes"]
+        is_full = formats.OUTPUT_PARTS * (self._reader.offset + sum(self._ends)) >= limit
+        return bool(is_full) or time.monotonic() > (self.connected_at or 0) + MAX_AGE_SECONDS
+
+    def _is_outdated(self) -> bool:
+        """Whether the program has other modules or files than the process, after it has submitted further calls."""
+        if (submissions := self._state.submissions) == self._checked:
+            return False
+        self._checked, options = submissions, self.queue.function.options
+        try:
+            if options.files or options.project or options.trees or options.image:
+                return self._pool.builder.workplace(options) != self._workplace
+            return self._pool.builder.bundle.files() != self._workplace.files
+        except (GreyError, OSError):  # The calls get the reason from the start of the next process.
+            return True
+
+    def _take(self) -> bool:
+        """Wait for the next batch. Returns False if the process should end."""
+        with self._state.changed:
+            self.idle_since = time.monotonic()
+            while not (self.is_retired or self.calls):
+                # Each process runs a batch, or nothing would get done.
+                is_owed = self._batch > 0 and self._pool.owed > 0
+                if is_owed or self._state.is_over or self._is_spent():
+                    self._pool.owed -= is_owed
+                    self.retire()
+                elif calls := self.queue.take(self._size):
+                    self.calls = calls
+                else:
+                    self.queue.arrived.wait()
+            self.idle_since = None
+        if self.calls and self._is_outdated():
+            self.retire()
+            self._give_back(0)
+        if not self.calls:
+            return False
+        with self._state.changed:
+            self._batch += 1
+            for call in self.calls:
+                call.future.accepted(self.task)
+        self._note_output()
+        return True
+
+    def _note_output(self) -> None:
+        """Let the running call find its output so far."""
+        for call in self.calls[self._ended : self._ended + 1]:
+            call.future.output = ((self._ends[0], None), (self._ends[1], None))
+
+    def _give_back(self, kept: int) -> None:
+        """Let the calls of the batch after the first ones wait again."""
+        with self._state.changed:
+            self.calls, rest = self.calls[:kept], self.calls[kept:]
+        self._pool.give_back(self.queue, rest)
+
+    def _send_batch(self) -> None:
+        """Send the large values that the process lacks, and then the batch."""
+        needed: dict[int, Value] = {}
+
+        def number_of(value: Value) -> int:
+            needed[value.number] = value
+            return value.number
+
+        options = self.queue.function.options
+        settings = self._pool.builder.settings(options, number_of, is_single=False) if self._batch == 1 else None
+        functions, calls = batch_of(self.calls, number_of)
+        for number, value in needed.items():
+            if number not in self._values:
+                offset = 0
+                for piece in value.pieces():
+                    self._send(message(formats.PIECE, NUMBERS.pack(number, offset) + piece))
+                    offset += len(piece)
+                self._values[number] = weakref.ref(value)
+        dropped = [number for number, value in self._values.items() if value() is None]
+        for number in dropped:
+            del self._values[number]
+        batch = pickle.dumps((settings, dropped, functions, calls), PROTOCOL)
+        kind = formats.CHUNK if self.calls[0].chunk else formats.BATCH
+        self._send(message(kind, NUMBERS.pack(self._batch, len(calls)) + batch))
+
+    def _receive(self) -> bytes:
+        """Handle a message, and return its kind."""
+        if not (program := self._program):
+            raise BrokenConnectionError(f"there is no connection to task {self.task}")
+        kind, size = MESSAGE.unpack(program.read(MESSAGE.size))
+        content = bytes(program.read(size))
+        if kind == formats.RECORDS:
+            self._read_records(content)
+        elif kind == formats.STATE:
+            self._sent_batch, allowed, self._is_ready = PROGRESS.unpack(content)
+            if self._sent_batch == self._batch and allowed < len(self.calls):
+                self._give_back(allowed)
+        else:
+            is_error = kind == formats.STDERR
+            (sys.stderr if is_error else sys.stdout).write(self._decoders[is_error].decode(content))
+        return bytes(kind)
+
+    def _read_records(self, piece: bytes) -> None:
+        for kind, body, traceback, out, err in self._reader.feed(piece):
+            call, output = self.calls[self._ended], ((self._ends[0], out), (self._ends[1], err))
+            self._ended, self._ended_in_all, self._ends = self._ended + 1, self._ended_in_all + 1, (out, err)
+            if kind in (formats.VALUE, formats.EXCEPTION):
+                settle(call, body, traceback, output, self._place)
+                continue
+            self.retire()
+            call.future.output = output
+            if kind == formats.TIMED_OUT:
+                text = (
+                    f"the call of `{call.function.name}` ran longer than its timeout of {self._timeout_ms / 1000:g} s"
+                )
+                call.future.end(error=CallError(text, self.task, "timed_out", 124))
+            elif kind != formats.STOPPED:
+                self._last = call, kind, loaded(body) if kind == formats.DIED else None, output
+        self._note_output()
+
+    def _end(self) -> None:
+        """Wait for the end of the task, and deal with the calls that it has left."""
+        was_retired = self.is_retired
+        self.retire()
+        while not (self._is_cancelled or self._state.is_over):
+            found = self._ask(lambda: self._client.ended_tasks([self.task], wait=MAX_WAIT, with_content=True))
+            for entry in found["ended"]:
+                self._read_end(
+                    EndedTaskReader(self._pool.builder, self._pool.submitter, entry), was_retired=was_retired
+                )
+                return
+        self._give_back(self._ended)
+
+    def _read_end(self, ended: EndedTaskReader, *, was_retired: bool) -> None:
+        # The connection may have broken before the last records.
+        for piece in ended.records(self._reader.offset) if self.calls[self._ended :] else ():
+            self._read_records(piece)
+        python = self._workplace.surroundings.python
+        if ended.is_cancelled or ended.cannot_start:
+            with self._state.changed:
+                calls = [*self.calls, *(self._last or ())[:1], *self.queue.take_all()]
+            error = None if ended.is_cancelled else ended.error(self.queue.function, python)
+            for call in calls:
+                call.future.end(error=error) if error else call.future.cancel_here()
+            return
+        if self.connected_at is None and not was_retired and ended.outcome not in (None, "infrastructure"):
+            # A task of their own tells the calls why.
+            self._pool.without_processes(self.queue)
+        is_orderly = ended.outcome == "exited" and ended.exit_code in ORDERLY
+        if self._last:
+            call, _, data, output = self._last
+            if (kept := ended.kept()) is not None:
+                settle(call, kept, "", output, self._place)
+            elif is_orderly and data:
+                code, errors = data
+                outcome, exit_code = ("signaled", SIGNAL_EXIT_CODE - code) if code < 0 else ("exited", code)
+                text = without_result(call.function, exit_reason(code), errors)
+                call.future.end(error=CallError(text, self.task, outcome, exit_code))
+            else:
+                self._interrupted(call, ended, is_first=self._ended_in_all == 1)
+        elif not is_orderly and (running := self.calls[self._ended : self._ended + 1]):
+            self._ended += 1
+            self._interrupted(running[0], ended, is_first=not self._ended_in_all)
+        self._give_back(self._ended)
+
+    def _interrupted(self, call: Call, ended: EndedTaskReader, *, is_first: bool) -> None:
+        """The cluster has ended the task during a call. The earlier calls or the worker may be to blame."""
+        if is_first and ended.outcome in ("out_of_memory", "output_limit"):
+            call.future.end(error=ended.error(call.function, self._workplace.surroundings.python))
+        else:
+            self._pool.run_alone([call])

@@ -1,0 +1,209 @@
+"""Reads the records of a task, and explains a task that has ended without them."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import pickle
+import re
+from typing import TYPE_CHECKING, Any
+
+from grey.client import small_content
+from grey.errors import CallError, GreyError
+from grey.futures.results import Outcome, Output, Place, Stored
+from grey.shipping.archives import Reference
+from grey.shipping.values import InCluster, InFile, Value
+from grey.worker.formats import (
+    BROKEN,
+    CANNOT_START,
+    ENDINGS,
+    KEPT_RESULT,
+    LARGE_BYTES,
+    LOG,
+    RECORD,
+    RESULT,
+    TRACEBACK,
+    WRITTEN,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from grey.client import Client
+    from grey.types import EndedTask, FileStatus
+
+    from .calls import Call, Function
+    from .state import State
+    from .submission import Submitter
+    from .tasks import TaskBuilder
+
+LOGGER = logging.getLogger("grey")
+
+TAIL_BYTES = 2000
+NO_PYTHON = frozenset({"command_not_found", "command_not_executable"})
+
+
+def loaded(body: bytes | Value) -> Any:
+    """The plain data in a record."""
+    return pickle.loads(body if isinstance(body, bytes) else b"".join(body.pieces()))
+
+
+class RecordReader:
+    """Takes the bytes of a result file in pieces of any size. Large bodies go to files."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self.offset = 0
+        """The bytes so far."""
+        self._rest = b""
+        # The head and the file of a large record, and the bytes that it still lacks.
+        self._large: tuple[tuple[bytes, int, int], InFile] | None = None
+        self._missing = 0
+        self._traceback = ""
+
+    def feed(self, piece: bytes) -> Iterator[tuple[bytes, bytes | Value, str, int, int]]:
+        """For each call that ends in a piece: the kind and body of its record, its traceback, and its streams' ends."""
+        for kind, body, out, err in self._records(piece):
+            if kind in ENDINGS:
+                traceback, self._traceback = self._traceback, ""
+                yield kind, body, traceback, out, err
+            else:
+                self._note(kind, loaded(body))
+
+    def _records(self, piece: bytes) -> Iterator[tuple[bytes, bytes | Value, int, int]]:
+        self.offset += len(piece)
+        content, place = self._rest + piece, 0
+        while True:
+            if self._large:
+                (kind, out, err), file = self._large
+                written = file.writer.write(memoryview(content)[place : place + self._missing])
+                place, self._missing = place + written, self._missing - written
+                if self._missing:
+                    break
+                file.writer.close()
+                self._large = None
+                yield kind, file, out, err
+            if (begin := place + RECORD.size) > len(content):
+                break
+            kind, size, out, err = RECORD.unpack_from(content, place)
+            if size >= LARGE_BYTES:
+                self._large, self._missing, place = ((kind, out, err), InFile(size)), size, begin
+            elif begin + size <= len(content):
+                place = begin + size
+                yield kind, content[begin:place], out, err
+            else:
+                break
+        self._rest = content[place:]
+
+    def _note(self, kind: bytes, data: Any) -> None:
+        if kind == TRACEBACK:
+            self._traceback = data
+        elif kind == LOG:
+            logger = logging.getLogger(data["name"])
+            if logger.isEnabledFor(data["levelno"]):
+                logger.handle(logging.makeLogRecord(data))
+        elif kind == WRITTEN and data[0] not in self._state.writers:
+            self._state.writers.add(data[0])
+            text = "`%s` wrote %s, which its worker deletes; keep files with grey.Options(outputs=%r) and save_files()"
+            LOGGER.warning(text, data[0], ", ".join(data[1]), data[1][:1])
+        elif kind == BROKEN:
+            self._state.broken = data
+            self._state.fail_all(self._state.broken_error())
+
+
+def settle(call: Call, body: bytes | Value, traceback: str, output: Output, place: Place) -> None:
+    """Give a call its value or its exception."""
+    if traceback or isinstance(body, bytes):
+        call.future.settle(Outcome(output, traceback), body, place)
+    else:
+        call.future.settle_stored(Stored(body, output), place)
+
+
+class EndedTaskReader:
+    """Reads the result of a task that has ended."""
+
+    def __init__(self, builder: TaskBuilder, submitter: Submitter, entry: EndedTask) -> None:
+        self._client: Client = builder.client
+        self._builder = builder
+        self._submitter = submitter
+        self._entry = entry
+        result = entry.get("result")
+        self.task = entry["id"]
+        self.is_cancelled = entry["state"] == "cancelled"
+        self.outcome: str | None = result["outcome"] if result else None
+        self.exit_code: int | None = result["exit_code"] if result else None
+        self._files = {file["path"]: file for file in result["files"]} if result else {}
+
+    @property
+    def cannot_start(self) -> bool:
+        """Whether each further task of this kind would fail, too."""
+        return self.outcome in NO_PYTHON or self.outcome == "input_refused" or self.exit_code == CANNOT_START
+
+    @property
+    def is_small(self) -> bool:
+        """Whether `records` needs no download."""
+        return RESULT not in self._files or RESULT in (self._entry.get("content") or {}).get("files", {})
+
+    @property
+    def own_files(self) -> list[FileStatus]:
+        """The files that its call has kept."""
+        return [file for path, file in self._files.items() if path not in (RESULT, KEPT_RESULT)]
+
+    def records(self, offset: int = 0) -> Iterator[bytes]:
+        """The result file from an offset on."""
+        if RESULT not in self._files or self._files[RESULT]["size_bytes"] <= offset:
+            return
+        if self.is_small:
+            yield small_content((self._entry.get("content") or {})["files"][RESULT])[offset:]
+            return
+        for piece in self._in_cluster(RESULT).pieces():
+            yield piece[offset:]
+            offset = max(0, offset - len(piece))
+
+    def kept(self) -> Value | None:
+        """The result that stays in the cluster."""
+        return self._in_cluster(KEPT_RESULT) if KEPT_RESULT in self._files else None
+
+    def _in_cluster(self, name: str) -> InCluster:
+        task, file, client, submitter = self.task, self._files[name], self._client, self._submitter
+        stored = Reference(file["digest"], file["size_bytes"])
+        return InCluster(
+            task, stored, lambda path: submitter.patiently(lambda: client.save_output(task, file["number"], path))
+        )
+
+    def error(self, function: Function, python: str) -> CallError:
+        """The error of a call that has no record."""
+        entry, result = self._entry, self._entry.get("result")
+        reason = entry.get("reason") or self.outcome or entry["state"]
+        if result and result.get("directory"):
+            reason = "it kept more than 1,024 files; pack them into an archive"
+        elif (self.outcome, self.exit_code) == ("exited", 0):
+            reason = exit_reason(0)
+        if self.outcome == "out_of_memory":
+            reason = re.sub(r'`memory = ("[^"]*")` or `--memory [^`]*`', r"`grey.Options(memory=\1)`", reason)
+        if self.outcome in NO_PYTHON:
+            reason += f"; {self._builder.advice(function.options, python)}"
+        return CallError(without_result(function, reason, self._last_errors()), self.task, self.outcome, self.exit_code)
+
+    def _last_errors(self) -> bytes:
+        """The end of the task's stderr."""
+        content = small_content((self._entry.get("content") or {}).get("stderr") or "")
+        size = result["stderr"]["size_bytes"] if (result := self._entry.get("result")) else 0
+        if size and not content:
+            with contextlib.suppress(GreyError):
+                content = self._client.logs(self.task, "stderr", offset=max(0, size - TAIL_BYTES))
+        return content[-TAIL_BYTES:]
+
+
+def exit_reason(code: int) -> str:
+    """The end of a process in words. A negative code is a signal."""
+    if code < 0:
+        return f"it was killed by signal {-code}"
+    return f"it exited during the call, for example by `os._exit({code})`"
+
+
+def without_result(function: Function, reason: str, errors: bytes) -> str:
+    """The message for a call whose process has ended."""
+    tail = errors.decode(errors="replace").rstrip()
+    tail = f"; stderr ends with:\n{tail}\n" if tail else ""
+    return f"the process of `{function.name}` ended without a result: {reason}{tail}"

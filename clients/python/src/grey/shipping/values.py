@@ -1,0 +1,133 @@
+"""Large values: arguments and results that travel by themselves, each one once."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import itertools
+import os
+import tempfile
+import threading
+import weakref
+import zlib
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+from grey.worker.formats import PIECE_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from .archives import Reference
+
+# The windows of a buffer by which an equal one is looked up.
+SAMPLES = 64
+SAMPLE_BYTES = 256
+
+_numbers = itertools.count(1)
+
+
+class Value:
+    """Content that never changes. Its number names it in the processes that have it."""
+
+    stored: Reference | None = None
+    """Its blob, if it is a result that stays in the cluster."""
+
+    def __init__(self, size: int) -> None:
+        self.number = next(_numbers)
+        self.size = size
+
+    def open(self) -> IO[bytes]:
+        """The content as a file."""
+        raise NotImplementedError
+
+    def pieces(self) -> Iterator[bytes]:
+        """The content, piece by piece."""
+        with self.open() as file:
+            yield from iter(lambda: file.read(PIECE_BYTES), b"")
+
+
+class InMemory(Value):
+    """The bytes that an argument had at its submission."""
+
+    def __init__(self, content: bytes) -> None:
+        super().__init__(len(content))
+        self.content = content
+
+    def open(self) -> IO[bytes]:
+        """The content as a file, without a copy."""
+        return io.BytesIO(self.content)
+
+
+def _remove(path: Path, process: int) -> None:
+    # A child of `fork` has the objects of its parent.
+    if os.getpid() == process:
+        path.unlink(missing_ok=True)
+
+
+class InFile(Value):
+    """A result in a temporary file, so that it takes no memory until the program reads it."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(size)
+        descriptor, name = tempfile.mkstemp(prefix="grey-result-")
+        self.writer = os.fdopen(descriptor, "wb")
+        self._path = Path(name)
+        weakref.finalize(self, _remove, self._path, os.getpid())
+
+    def open(self) -> IO[bytes]:
+        """The file."""
+        return self._path.open("rb")
+
+
+class InCluster(Value):
+    """A result that is an output file of its task."""
+
+    def __init__(self, task: str, stored: Reference, save: Callable[[Path], None]) -> None:
+        super().__init__(stored.size_bytes)
+        self.task = task
+        self.stored = stored
+        self._save = save
+
+    def open(self) -> IO[bytes]:
+        """Download the content into a file without a name."""
+        with tempfile.TemporaryDirectory(prefix="grey-result-") as directory:
+            self._save(path := Path(directory, "result"))
+            return path.open("rb")
+
+
+_lock = threading.Lock()
+_known: weakref.WeakValueDictionary[tuple[int, ...], InMemory] = weakref.WeakValueDictionary()
+
+
+def _keys(view: memoryview) -> Iterator[tuple[int, ...]]:
+    """A quick key of a buffer, and one that also tells similar buffers apart."""
+    windows = (view[begin : begin + SAMPLE_BYTES] for begin in range(0, len(view), len(view) // SAMPLES or 1))
+    yield len(view), zlib.crc32(b"".join(windows))
+    yield len(view), zlib.crc32(view), 0
+
+
+def value_of(buffer: bytes | bytearray | memoryview) -> InMemory:
+    """The value with the present bytes of a buffer. Comparing them with a known one is much faster than a digest."""
+    with memoryview(buffer) as view:
+        for key in _keys(view):
+            with _lock:
+                known = _known.get(key)
+            if known is None:
+                break
+            # Unlike `==`, this takes any buffer, and compares whole words.
+            if known.content is buffer or known.content.startswith(view):
+                return known
+        value = InMemory(buffer if isinstance(buffer, bytes) else view.tobytes())
+    with _lock:
+        _known[key] = value
+    return value
+
+
+def _after_fork() -> None:
+    with contextlib.suppress(RuntimeError):
+        _lock.release()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
