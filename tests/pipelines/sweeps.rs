@@ -73,3 +73,15 @@ fn map_sends_named_files_and_changes_no_original() {
     assert_eq!(home.runs("grey map -- false < /dev/null"), "");
     assert_eq!(home.tries("seq 2 | grey map -- test {} = 1").status, 1);
 }
+
+#[test]
+fn placeholder_without_a_column_gets_a_note() {
+    let home = Home::new();
+    home.writes_job("[[task]]\neach = { csv = 'p.csv' }\ncommand = ['echo', '${other}', '{rate}']");
+    for (table, advice) in
+        [("RATE\n1", "did you mean `{RATE}`"), ("Plan for May\nrate\n1", "begin with `Plan for May`")]
+    {
+        home.writes("p.csv", table);
+        assert_has(&home.runs("grey submit job.toml --check 2>&1"), &["`{rate}` is no column", advice]);
+    }
+}

@@ -227,20 +227,28 @@ pub fn variable_in_output(pattern: &str) -> Option<String> {
     Some(format!("variables are not replaced in patterns, which start at $GREY_OUT; write \"{repaired}\""))
 }
 
-/// The note for braces around a name that is almost that of a column.
+/// The note for braces around a name that is no column. A table may begin with a title, or have lost a column.
 pub fn misspelt_column(command: &[String], columns: &[String]) -> Option<String> {
-    let names = command
-        .iter()
-        .flat_map(|word| word.split('{').skip(1))
-        .filter_map(|rest| Some(rest.split_once('}')?.0));
-    let mut unknown = names.filter(|name| !name.is_empty() && columns.iter().all(|column| column != name));
-    unknown.find_map(|name| {
-        let same_letters =
-            columns.iter().map(String::as_str).find(|column| column.eq_ignore_ascii_case(name.trim()));
-        let column = shown(same_letters.or_else(|| closest_match(name, columns.iter().map(String::as_str)))?);
-        Some(format!(
-            "`{{{}}}` is no column, so it stays as it is; did you mean `{{{column}}}`?",
-            shown(name)
-        ))
+    let is_name = |name: &str| {
+        name.starts_with(char::is_alphabetic)
+            && name.chars().all(|one| one.is_alphanumeric() || " _-".contains(one))
+    };
+    let braced = command.iter().flat_map(|word| word.split('{').zip(word.split('{').skip(1)));
+    let mut names = braced
+        .filter(|(before, _)| !before.ends_with('$'))
+        .filter_map(|(_, rest)| Some(rest.split_once('}')?.0));
+    let first = columns.first()?;
+    names.find_map(|name| {
+        let known = || columns.iter().map(String::as_str);
+        if name.is_empty() || known().any(|column| column == name) {
+            return None;
+        }
+        let meant = known().find(|column| column.eq_ignore_ascii_case(name.trim()));
+        let advice = match meant.or_else(|| closest_match(name, known())) {
+            Some(column) => format!("did you mean `{{{}}}`?", shown(column)),
+            None if is_name(name) => format!("the columns begin with `{}`", shown(first)),
+            None => return None,
+        };
+        Some(format!("`{{{}}}` is no column, so it stays as it is; {advice}", shown(name)))
     })
 }
