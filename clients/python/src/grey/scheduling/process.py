@@ -404,7 +404,9 @@ class Process:
             if (kept := ended.kept()) is not None:
                 settle(call, kept, "", output, self._place)
             elif is_orderly and data:
-                code, errors = data
+                # The end of the stream can have the output of earlier calls.
+                (code, tail), (begin, end) = data, output[1]
+                errors = tail[max(0, len(tail) - ((end or 0) - begin)) :]
                 outcome, exit_code = ("signaled", SIGNAL_EXIT_CODE - code) if code < 0 else ("exited", code)
                 text = without_result(call.function, exit_reason(code), errors)
                 call.future.end(error=CallError(text, self.task, outcome, exit_code))

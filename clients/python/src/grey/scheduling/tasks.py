@@ -195,10 +195,6 @@ class TaskBuilder:
                 self._uploaded[digest] = time.monotonic()
         return Reference(digest, len(content))
 
-    def has_stored(self, value: Value) -> bool:
-        """Whether the cluster has a value."""
-        return value.stored is not None or value in self._values
-
     def _store(self, value: Value) -> Reference:
         """Upload a value once. The cluster computes its digest."""
         with self._lock:
