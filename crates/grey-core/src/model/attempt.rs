@@ -5,7 +5,7 @@ use grey_proof::{Digest, ResultFile, ResultManifest};
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Epoch, TaskId, TaskRange};
-use super::tagged::tail::{self, Tail};
+use super::tagged::tail::Tail;
 use super::task::{BlobReference, DirectoryReference, SandboxLevel};
 
 /// How an attempt ended.
@@ -268,7 +268,7 @@ pub struct ListedManifests(Vec<Vec<ManifestDigests>>);
 
 /// The encoding of a value with runs: their manifests follow it, if there are any.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct WithManifests<T>(pub T, #[serde(with = "tail")] pub ListedManifests);
+pub struct WithManifests<T>(pub T, #[serde(with = "super::tagged::tail")] pub ListedManifests);
 
 impl ListedManifests {
     pub fn of<'a>(runs: impl Iterator<Item = &'a Finished> + Clone) -> ListedManifests {

@@ -241,7 +241,7 @@ static INPUT: Table = Table {
 
 static EACH: Table = Table {
     name: "Each",
-    about: "Items, each of which becomes a task: a list, or exactly one of `files`, `range`, `lines`, `items`, `csv`, `grid`, `from` and `after`.",
+    about: "A task for each item: a list, or exactly one of `files`, `range`, `lines`, `items`, `csv`, `grid`, `from` and `after`.",
     fields: &[&[
         field("files", "Pattern of files. Each becomes an input of its task.", Shape::Text(&ANY)),
         field("range", "Numbers, both ends included: `1..100`.", Shape::Text(&RANGE)),

@@ -467,9 +467,15 @@ impl Standing {
 }
 /// Generated client implementations.
 pub mod node_plane_client {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
-    use tonic::codegen::http::Uri;
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct NodePlaneClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -500,18 +506,22 @@ pub mod node_plane_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> NodePlaneClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NodePlaneClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             NodePlaneClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -554,75 +564,118 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Replicate");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Replicate",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Replicate"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Replicate"));
             self.inner.client_streaming(req, path, codec).await
         }
         /// Messages between a worker and the leader. Workers only.
         pub async fn work(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::WorkRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::WorkReply>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WorkReply>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Work");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Work",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Work"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Work"));
             self.inner.streaming(req, path, codec).await
         }
         /// Carries the streams of a program inside of an attempt. The worker calls after an ExecRequest. Workers only.
         pub async fn exec(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ExecPiece>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::ExecPiece>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ExecPiece>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Exec");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Exec",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Exec"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Exec"));
             self.inner.streaming(req, path, codec).await
         }
         /// Joins the cluster: hello, challenge, evidence, accept or reject. Needs no certificate.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::JoinMessage>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::JoinMessage>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::JoinMessage>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Join");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Join",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Join"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Join"));
             self.inner.streaming(req, path, codec).await
         }
         /// Renews the certificate of a node, with the same messages. Every node, also with an expired certificate.
         pub async fn renew(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::JoinMessage>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::JoinMessage>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::JoinMessage>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Renew");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Renew",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Renew"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Renew"));
             self.inner.streaming(req, path, codec).await
         }
         /// Lists the servers, and the leader as far as this server knows it. Every node.
@@ -633,11 +686,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Servers");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Servers",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Servers"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Servers"));
             self.inner.unary(req, path, codec).await
         }
         /// Tells whether a node belongs to the cluster, as of everything that was committed before. Needs no certificate,
@@ -650,11 +710,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Standing");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Standing",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Standing"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Standing"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the current issuing key, or none. Only for servers that are not being removed.
@@ -665,26 +732,43 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Authority");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Authority",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Authority"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Authority"));
             self.inner.unary(req, path, codec).await
         }
         /// Stores the next issuing key durably before the answer. Only for the leader.
         pub async fn keep_authority(
             &mut self,
             request: impl tonic::IntoRequest<super::KeepAuthorityRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeepAuthorityReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::KeepAuthorityReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/KeepAuthority");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/KeepAuthority",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "KeepAuthority"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "KeepAuthority"));
             self.inner.unary(req, path, codec).await
         }
         /// Signs a checkpoint of the cluster's log if the server's own log has the same root. Servers only. Earlier versions
@@ -696,42 +780,68 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Cosign");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Cosign",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Cosign"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Cosign"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns hashes of the server's state. They are equal at equal indexes. Servers only. Earlier versions lack this call.
         pub async fn state_hashes(
             &mut self,
             request: impl tonic::IntoRequest<super::StateHashesRequest>,
-        ) -> std::result::Result<tonic::Response<super::StateHashesReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::StateHashesReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/StateHashes");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/StateHashes",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "StateHashes"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "StateHashes"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the content of a blob. Every node.
         pub async fn fetch_blob(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchBlobRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::BlobPiece>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BlobPiece>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/FetchBlob");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/FetchBlob",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "FetchBlob"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "FetchBlob"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Stores a blob durably before the answer. Every node.
@@ -742,11 +852,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/StoreBlob");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/StoreBlob",
+            );
             let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "StoreBlob"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "StoreBlob"));
             self.inner.client_streaming(req, path, codec).await
         }
         /// Finds a copy of a blob in the bucket, or signs the address of one of its parts. Workers only. Earlier versions lack
@@ -758,11 +875,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/ReadPart");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/ReadPart",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "ReadPart"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "ReadPart"));
             self.inner.unary(req, path, codec).await
         }
         /// Signs the address for a part of an output in the bucket, or finishes the copy. Workers only. Earlier versions lack
@@ -774,27 +898,43 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/WritePart");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/WritePart",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "WritePart"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "WritePart"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns a snapshot without blobs: state, history and tree as of an entry. Servers only.
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::BlobPiece>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BlobPiece>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Snapshot");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Snapshot",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Snapshot"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Snapshot"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Returns the output files that the tasks of a stage get. Workers only.
@@ -805,11 +945,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Gather");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Gather",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Gather"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Gather"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the key that encrypts secrets, or none. Only for servers that are not being removed. Earlier versions lack
@@ -817,15 +964,25 @@ pub mod node_plane_client {
         pub async fn secrets_key(
             &mut self,
             request: impl tonic::IntoRequest<super::SecretsKeyRequest>,
-        ) -> std::result::Result<tonic::Response<super::SecretsKeyReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SecretsKeyReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/SecretsKey");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/SecretsKey",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "SecretsKey"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "SecretsKey"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the secrets of an attempt that the worker holds. Only the leader answers. Workers only. Earlier versions
@@ -837,11 +994,18 @@ pub mod node_plane_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/Secrets");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/Secrets",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "Secrets"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "Secrets"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the key with an id during a replacement of the key that encrypts secrets. Only for servers that are not
@@ -849,15 +1013,25 @@ pub mod node_plane_client {
         pub async fn named_secrets_key(
             &mut self,
             request: impl tonic::IntoRequest<super::NamedSecretsKeyRequest>,
-        ) -> std::result::Result<tonic::Response<super::SecretsKeyReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::SecretsKeyReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/NamedSecretsKey");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/NamedSecretsKey",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "NamedSecretsKey"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "NamedSecretsKey"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists the addresses from which workers are connected to this server. Only the leader has all of them. Workers only.
@@ -865,22 +1039,38 @@ pub mod node_plane_client {
         pub async fn worker_addresses(
             &mut self,
             request: impl tonic::IntoRequest<super::WorkerAddressesRequest>,
-        ) -> std::result::Result<tonic::Response<super::WorkerAddressesReply>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::WorkerAddressesReply>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/grey.node.v1.NodePlane/WorkerAddresses");
+            let path = http::uri::PathAndQuery::from_static(
+                "/grey.node.v1.NodePlane/WorkerAddresses",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("grey.node.v1.NodePlane", "WorkerAddresses"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("grey.node.v1.NodePlane", "WorkerAddresses"));
             self.inner.unary(req, path, codec).await
         }
     }
 }
 /// Generated server implementations.
 pub mod node_plane_server {
-    #![allow(unused_variables, dead_code, missing_docs, clippy::wildcard_imports, clippy::let_unit_value)]
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with NodePlaneServer.
     #[async_trait]
@@ -891,7 +1081,9 @@ pub mod node_plane_server {
             request: tonic::Request<tonic::Streaming<super::ReplicateRequest>>,
         ) -> std::result::Result<tonic::Response<super::ReplicateReply>, tonic::Status>;
         /// Server streaming response type for the Work method.
-        type WorkStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::WorkReply, tonic::Status>>
+        type WorkStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WorkReply, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Messages between a worker and the leader. Workers only.
@@ -900,7 +1092,9 @@ pub mod node_plane_server {
             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
         ) -> std::result::Result<tonic::Response<Self::WorkStream>, tonic::Status>;
         /// Server streaming response type for the Exec method.
-        type ExecStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::ExecPiece, tonic::Status>>
+        type ExecStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ExecPiece, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Carries the streams of a program inside of an attempt. The worker calls after an ExecRequest. Workers only.
@@ -911,7 +1105,8 @@ pub mod node_plane_server {
         /// Server streaming response type for the Join method.
         type JoinStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::JoinMessage, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Joins the cluster: hello, challenge, evidence, accept or reject. Needs no certificate.
         async fn join(
@@ -921,7 +1116,8 @@ pub mod node_plane_server {
         /// Server streaming response type for the Renew method.
         type RenewStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::JoinMessage, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Renews the certificate of a node, with the same messages. Every node, also with an expired certificate.
         async fn renew(
@@ -949,7 +1145,10 @@ pub mod node_plane_server {
         async fn keep_authority(
             &self,
             request: tonic::Request<super::KeepAuthorityRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeepAuthorityReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::KeepAuthorityReply>,
+            tonic::Status,
+        >;
         /// Signs a checkpoint of the cluster's log if the server's own log has the same root. Servers only. Earlier versions
         /// lack this call.
         async fn cosign(
@@ -960,9 +1159,14 @@ pub mod node_plane_server {
         async fn state_hashes(
             &self,
             request: tonic::Request<super::StateHashesRequest>,
-        ) -> std::result::Result<tonic::Response<super::StateHashesReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::StateHashesReply>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the FetchBlob method.
-        type FetchBlobStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::BlobPiece, tonic::Status>>
+        type FetchBlobStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BlobPiece, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Returns the content of a blob. Every node.
@@ -988,7 +1192,9 @@ pub mod node_plane_server {
             request: tonic::Request<super::WritePartRequest>,
         ) -> std::result::Result<tonic::Response<super::PartAddress>, tonic::Status>;
         /// Server streaming response type for the Snapshot method.
-        type SnapshotStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::BlobPiece, tonic::Status>>
+        type SnapshotStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BlobPiece, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Returns a snapshot without blobs: state, history and tree as of an entry. Servers only.
@@ -1024,7 +1230,10 @@ pub mod node_plane_server {
         async fn worker_addresses(
             &self,
             request: tonic::Request<super::WorkerAddressesRequest>,
-        ) -> std::result::Result<tonic::Response<super::WorkerAddressesReply>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::WorkerAddressesReply>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct NodePlaneServer<T> {
@@ -1047,7 +1256,10 @@ pub mod node_plane_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1091,7 +1303,10 @@ pub mod node_plane_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -1099,15 +1314,25 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Replicate" => {
                     #[allow(non_camel_case_types)]
                     struct ReplicateSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::ClientStreamingService<super::ReplicateRequest> for ReplicateSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<super::ReplicateRequest>
+                    for ReplicateSvc<T> {
                         type Response = super::ReplicateReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::ReplicateRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ReplicateRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::replicate(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::replicate(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1136,16 +1361,24 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Work" => {
                     #[allow(non_camel_case_types)]
                     struct WorkSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::StreamingService<super::WorkRequest> for WorkSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::StreamingService<super::WorkRequest>
+                    for WorkSvc<T> {
                         type Response = super::WorkReply;
                         type ResponseStream = T::WorkStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::WorkRequest>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::work(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::work(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1174,16 +1407,22 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Exec" => {
                     #[allow(non_camel_case_types)]
                     struct ExecSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::StreamingService<super::ExecPiece> for ExecSvc<T> {
+                    impl<T: NodePlane> tonic::server::StreamingService<super::ExecPiece>
+                    for ExecSvc<T> {
                         type Response = super::ExecPiece;
                         type ResponseStream = T::ExecStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::ExecPiece>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::exec(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::exec(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1212,16 +1451,24 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Join" => {
                     #[allow(non_camel_case_types)]
                     struct JoinSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::StreamingService<super::JoinMessage> for JoinSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::StreamingService<super::JoinMessage>
+                    for JoinSvc<T> {
                         type Response = super::JoinMessage;
                         type ResponseStream = T::JoinStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::JoinMessage>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::join(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::join(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1250,16 +1497,24 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Renew" => {
                     #[allow(non_camel_case_types)]
                     struct RenewSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::StreamingService<super::JoinMessage> for RenewSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::StreamingService<super::JoinMessage>
+                    for RenewSvc<T> {
                         type Response = super::JoinMessage;
                         type ResponseStream = T::RenewStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::JoinMessage>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::renew(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::renew(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1288,12 +1543,21 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Servers" => {
                     #[allow(non_camel_case_types)]
                     struct ServersSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::ServersRequest> for ServersSvc<T> {
+                    impl<T: NodePlane> tonic::server::UnaryService<super::ServersRequest>
+                    for ServersSvc<T> {
                         type Response = super::ServersReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ServersRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ServersRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::servers(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::servers(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1322,12 +1586,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Standing" => {
                     #[allow(non_camel_case_types)]
                     struct StandingSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::StandingRequest> for StandingSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::StandingRequest>
+                    for StandingSvc<T> {
                         type Response = super::StandingReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::StandingRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StandingRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::standing(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::standing(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1356,12 +1631,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Authority" => {
                     #[allow(non_camel_case_types)]
                     struct AuthoritySvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::AuthorityRequest> for AuthoritySvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::AuthorityRequest>
+                    for AuthoritySvc<T> {
                         type Response = super::AuthorityReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::AuthorityRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AuthorityRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::authority(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::authority(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1390,15 +1676,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/KeepAuthority" => {
                     #[allow(non_camel_case_types)]
                     struct KeepAuthoritySvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::KeepAuthorityRequest> for KeepAuthoritySvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::KeepAuthorityRequest>
+                    for KeepAuthoritySvc<T> {
                         type Response = super::KeepAuthorityReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::KeepAuthorityRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::keep_authority(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::keep_authority(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1427,12 +1721,21 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Cosign" => {
                     #[allow(non_camel_case_types)]
                     struct CosignSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::CosignRequest> for CosignSvc<T> {
+                    impl<T: NodePlane> tonic::server::UnaryService<super::CosignRequest>
+                    for CosignSvc<T> {
                         type Response = super::CosignReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::CosignRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CosignRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::cosign(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::cosign(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1461,15 +1764,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/StateHashes" => {
                     #[allow(non_camel_case_types)]
                     struct StateHashesSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::StateHashesRequest> for StateHashesSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::StateHashesRequest>
+                    for StateHashesSvc<T> {
                         type Response = super::StateHashesReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::StateHashesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::state_hashes(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::state_hashes(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1498,13 +1809,24 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/FetchBlob" => {
                     #[allow(non_camel_case_types)]
                     struct FetchBlobSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::ServerStreamingService<super::FetchBlobRequest> for FetchBlobSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ServerStreamingService<super::FetchBlobRequest>
+                    for FetchBlobSvc<T> {
                         type Response = super::BlobPiece;
                         type ResponseStream = T::FetchBlobStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::FetchBlobRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FetchBlobRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::fetch_blob(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::fetch_blob(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1533,15 +1855,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/StoreBlob" => {
                     #[allow(non_camel_case_types)]
                     struct StoreBlobSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::ClientStreamingService<super::BlobPiece> for StoreBlobSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ClientStreamingService<super::BlobPiece>
+                    for StoreBlobSvc<T> {
                         type Response = super::StoreBlobReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<tonic::Streaming<super::BlobPiece>>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::store_blob(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::store_blob(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1570,12 +1900,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/ReadPart" => {
                     #[allow(non_camel_case_types)]
                     struct ReadPartSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::ReadPartRequest> for ReadPartSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::ReadPartRequest>
+                    for ReadPartSvc<T> {
                         type Response = super::PartAddress;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadPartRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadPartRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::read_part(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::read_part(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1604,12 +1945,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/WritePart" => {
                     #[allow(non_camel_case_types)]
                     struct WritePartSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::WritePartRequest> for WritePartSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::WritePartRequest>
+                    for WritePartSvc<T> {
                         type Response = super::PartAddress;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WritePartRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WritePartRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::write_part(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::write_part(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1638,13 +1990,24 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Snapshot" => {
                     #[allow(non_camel_case_types)]
                     struct SnapshotSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::ServerStreamingService<super::SnapshotRequest> for SnapshotSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::ServerStreamingService<super::SnapshotRequest>
+                    for SnapshotSvc<T> {
                         type Response = super::BlobPiece;
                         type ResponseStream = T::SnapshotStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SnapshotRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SnapshotRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::snapshot(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::snapshot(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1673,12 +2036,21 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Gather" => {
                     #[allow(non_camel_case_types)]
                     struct GatherSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::GatherRequest> for GatherSvc<T> {
+                    impl<T: NodePlane> tonic::server::UnaryService<super::GatherRequest>
+                    for GatherSvc<T> {
                         type Response = super::GatherReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::GatherRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GatherRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::gather(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::gather(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1707,15 +2079,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/SecretsKey" => {
                     #[allow(non_camel_case_types)]
                     struct SecretsKeySvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::SecretsKeyRequest> for SecretsKeySvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::SecretsKeyRequest>
+                    for SecretsKeySvc<T> {
                         type Response = super::SecretsKeyReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SecretsKeyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::secrets_key(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::secrets_key(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1744,12 +2124,21 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/Secrets" => {
                     #[allow(non_camel_case_types)]
                     struct SecretsSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::SecretsRequest> for SecretsSvc<T> {
+                    impl<T: NodePlane> tonic::server::UnaryService<super::SecretsRequest>
+                    for SecretsSvc<T> {
                         type Response = super::SecretsReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SecretsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SecretsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as NodePlane>::secrets(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::secrets(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1778,16 +2167,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/NamedSecretsKey" => {
                     #[allow(non_camel_case_types)]
                     struct NamedSecretsKeySvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::NamedSecretsKeyRequest> for NamedSecretsKeySvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::NamedSecretsKeyRequest>
+                    for NamedSecretsKeySvc<T> {
                         type Response = super::SecretsKeyReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NamedSecretsKeyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as NodePlane>::named_secrets_key(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::named_secrets_key(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1816,16 +2212,23 @@ pub mod node_plane_server {
                 "/grey.node.v1.NodePlane/WorkerAddresses" => {
                     #[allow(non_camel_case_types)]
                     struct WorkerAddressesSvc<T: NodePlane>(pub Arc<T>);
-                    impl<T: NodePlane> tonic::server::UnaryService<super::WorkerAddressesRequest> for WorkerAddressesSvc<T> {
+                    impl<
+                        T: NodePlane,
+                    > tonic::server::UnaryService<super::WorkerAddressesRequest>
+                    for WorkerAddressesSvc<T> {
                         type Response = super::WorkerAddressesReply;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::WorkerAddressesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as NodePlane>::worker_addresses(&inner, request).await };
+                            let fut = async move {
+                                <T as NodePlane>::worker_addresses(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1851,13 +2254,25 @@ pub mod node_plane_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
