@@ -175,13 +175,15 @@ fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundl
     };
     let (mut names, mut files) = (Vec::new(), Vec::new());
     for at in lines.len() / 3..lines.len() {
+        let line_of_items = lines[at].starts_with(r#"{"sources":[{"path":"","#);
         for Altered { name, document } in alterations(&serde_json::from_str(lines[at]).unwrap()) {
             // `grey verify` reads null as a missing member.
             if is_new(&name) && !name.ends_with("becomes null") {
                 let (line, path) = (document.to_string(), verifiers.home.path(&files.len().to_string()));
                 std::fs::write(&path, [&lines[..at], &[&line], &lines[at + 1..]].concat().join("\n"))
                     .unwrap();
-                names.push(format!("line {at}: {name}"));
+                let of_items = if line_of_items { " of items" } else { "" };
+                names.push(format!("line {at}: {name}{of_items}"));
                 files.push(path);
             }
         }
@@ -189,8 +191,10 @@ fn python_verifier_and_grey_verify_agree_on_altered_manifests_of_published_bundl
     assert!(files.len() > 150, "only {} alterations", files.len());
     let said = verifiers.python_program(BUNDLE_VERIFIER, &[], &files);
     for ((name, file), refusal) in names.iter().zip(&files).zip(said) {
-        // Inputs are a set.
-        let is_harmless = ["/files repeats", "/tasks repeats"].iter().any(|part| name.contains(part));
+        // Inputs are a set, and an item is also among the files of more tasks.
+        let is_harmless = ["/files repeats", "/tasks repeats", "/0/1 is incremented of items"]
+            .iter()
+            .any(|part| name.contains(part));
         assert_eq!(refusal.is_none(), is_harmless, "Python: {name}: {refusal:?}");
         assert_eq!(verifiers.grey(&["verify"], file), is_harmless, "grey verify: {name}");
     }
