@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 /// The placeholders for parts of a path, as GNU parallel names them.
 const OF_PATHS: [&str; 5] = ["", ".", "/", "//", "/."];
 
-/// The most bytes of a command after its placeholders are replaced. Linux starts no longer one.
+/// The most bytes of a command after its placeholders are replaced. Linux refuses a longer one.
 const MAX_COMMAND_BYTES: usize = 2 << 20;
 
 /// Programs that take code as an argument, with the letters of the options that announce it. Versions may follow a name.
