@@ -88,7 +88,7 @@ impl CacheIndex {
         })
     }
 
-    /// Removes the keys of the entries before an index, whose records history no longer has.
+    /// Removes the keys of the entries before an index, because history drops their records.
     pub fn remove_before(&mut self, index: u64) -> Result<(), StoreError> {
         contained(CACHE_INDEX_FILE, || {
             let transaction = self.file.begin_write()?;

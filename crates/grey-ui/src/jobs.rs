@@ -107,7 +107,7 @@ fn add_to_group(group: &mut JobStatus, job: &JobStatus) {
     group.tasks = group.tasks.saturating_add(job.tasks);
     group.created_at_ms = group.created_at_ms.min(job.created_at_ms);
     group.ended_at_ms = group.ended_at_ms.zip(job.ended_at_ms).map(|(own, other)| own.max(other));
-    // A client cancels the jobs that its group no longer needs.
+    // A client cancels the jobs that its group does not need.
     let rank = |job: &JobStatus| (!job.ended, job.state == "failed", job.state == "completed");
     if rank(job) > rank(group) {
         (group.state, group.ended) = (job.state.clone(), job.ended);

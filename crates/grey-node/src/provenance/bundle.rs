@@ -120,7 +120,7 @@ pub(crate) fn page(
                 });
                 bundled.manifest = Some(salts.seal(&manifest));
                 bundled.program = selection.has_commands.then(|| (salts.program, program.clone()));
-                // Inputs that are no longer known stay sealed. A verifier names the task.
+                // Unknown inputs stay sealed. A verifier names the task.
                 let found = group.of(node, task, &mut of_sources).ok().filter(|_| !is_deleted);
                 bundled.inputs =
                     found.filter(|found| !spec.skips_failures() || found.manifest == manifest).map(|found| {
