@@ -509,7 +509,8 @@ def test_task_of_a_running_pipeline_offers_no_rerun(local: Cluster, page: Page) 
 
 def test_job_of_short_tasks_is_running(local: Cluster, page: Page) -> None:
     """Short tasks end before their worker reports their start."""
-    job = local.submit({"task": [{"command": ["true"], "count": 100_000}]})
+    # With a core each, few tasks run at once, and the browser is not starved.
+    job = local.submit({"task": [{"command": ["true"], "count": 100_000, "cpu": 1}]})
     try:
         page.goto(local.link(job))
         expect(page.locator(".legend")).to_contain_text("completed")
