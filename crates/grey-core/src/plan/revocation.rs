@@ -104,13 +104,14 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
         let live = state.live.get(task)?;
         let group = state.groups.get(&live.group)?;
         let job = state.jobs.get(&group.job)?;
-        let service = state.job_service(group.job);
+        let (service, spec) = (state.job_service(group.job), state.specs.get(&live.group)?);
         matches!(live.phase, Phase::Assigned { .. }).then_some(Prefetched {
             attempt: AttemptId { task: *task, epoch: live.epoch },
             assigned_index: live.assigned_index,
             group: live.group,
-            spec: state.specs.get(&live.group)?,
-            expected_us: expected_us(&service),
+            spec,
+            // The planner has prefetched the attempt with this estimate, and would do so again.
+            expected_us: expected_us(&service).min(spec.timeout_ms.saturating_mul(1_000)),
             tenant: job.info.tenant,
             charge: service.charged / u128::from(job.held().max(1)),
             rank: (group.rank(), *task),
