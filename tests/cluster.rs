@@ -29,6 +29,7 @@ mod rekey;
 mod schedules;
 mod secrets;
 mod servers;
+mod sharing;
 mod shortage;
 mod token_renewal;
 mod traces;

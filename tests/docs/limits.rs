@@ -53,6 +53,8 @@ fn tasks() -> Vec<Row> {
         ("`disconnect`", time(limits::DISCONNECT_MS)),
         ("tolerance for lost contact without `disconnect`", time(limits::GROWN_TOLERANCE_MS)),
         ("grace at the end of a tolerance", time(limits::DISCONNECT_GRACE_MS)),
+        ("members of a gang", count(limits::GANG_MEMBERS)),
+        ("smallest part of a card, in thousandths", count(limits::MIN_CARD_MILLI)),
         ("samples that an attempt keeps", count(limits::SERIES_SAMPLES)),
         ("secrets", count(limits::TASK_SECRETS)),
         ("`mounts`, also of a worker", count(limits::MOUNTS)),

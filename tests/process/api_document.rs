@@ -34,7 +34,12 @@ fn described_words_are_those_of_the_cluster() {
         Outcome::InputRefused,
         Outcome::Infrastructure,
     ];
-    let outcomes: Vec<&str> = outcomes.into_iter().map(Outcome::class).chain(["lost"]).collect();
+    let outcomes: Vec<&str> = outcomes
+        .into_iter()
+        .map(Outcome::class)
+        .chain(["lost"])
+        .chain([Outcome::Interrupted.class()])
+        .collect();
     let tiers = [Tier::Blocked, Tier::None].into_iter().chain(Tier::ASKED_FOR).map(Tier::name);
     let levels = [Level::Normal, Level::Warning, Level::Critical, Level::Blocked];
     let followers = ["leads"].into_iter().chain(FollowerState::ALL.into_iter().map(FollowerState::name));

@@ -51,7 +51,7 @@ fn wrong_command_line_names_the_right_one() {
         (&["submit", "echo hi"], "for one command: grey run -- echo hi"),
         (&["submit", "a.toml", "b.toml"], "submit each file by itself"),
         (&["submit", "--array", "1-10", "x.yaml"], "`count`, `each` and `parallel`"),
-        (&["run", "--gpus", "1", "--", "true"], "--device gpu=1"),
+        (&["run", "--gpus", "1", "--", "true"], "--gpu 1"),
         (&["run", "--rm", "true"], "leave it out"),
         (&["run", "--memory", "4G", "true"], "write 4GiB"),
         (&["run", "--timeout", "02:00:00", "true"], "write 2h"),

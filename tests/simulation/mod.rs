@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use grey_agent::{Agent, AgentOptions, Output as AgentOutput, Start, StopReason};
+use grey_agent::{Agent, AgentOptions, Output as AgentOutput, Start};
 use grey_core::{
     Answer, AttemptId, AttemptResult, Bootstrap, Command, Content, Counts, Effect, EventKind,
     GroupSubmission, HistoryRecord, JobId, JobRecord, Outcome, Phase, RateLimit, RateRefusal, Rejection,
@@ -393,6 +393,10 @@ impl Simulation {
             Effect::LogGrew { hashes, .. } => self.tree_hashes.extend(hashes),
             Effect::Assign(_)
             | Effect::Stop { .. }
+            | Effect::Interrupt { .. }
+            | Effect::Revoke { .. }
+            | Effect::StateSaved { .. }
+            | Effect::StateDropped(_)
             | Effect::ChangeTimeout { .. }
             | Effect::Tolerate { .. } => {}
             Effect::Event(event) => self.events.push((self.now_ms, event.job, event.kind)),
@@ -430,12 +434,7 @@ impl Simulation {
             AgentOutput::Stop(attempt, reason) => {
                 let worker = &mut self.workers[number];
                 let Some(one) = worker.running.remove(&attempt) else { return };
-                let outcome = match reason {
-                    StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
-                        Outcome::Infrastructure
-                    }
-                };
+                let outcome = reason.outcome();
                 worker.agent.finished(attempt, result(outcome), usage(&one, now_ms));
             }
             AgentOutput::ChangeTimeout(attempt, timeout_ms) => {

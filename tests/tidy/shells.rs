@@ -8,11 +8,12 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process. The first 2 start this binary again, the third the credential
-/// helper of the user's Docker, and the others the user's browser.
-const START_PROCESSES: [&str; 5] = [
+/// helper of the user's Docker, the fourth the tools that list graphics cards, and the others the user's browser.
+const START_PROCESSES: [&str; 6] = [
     "crates/grey-exec/src/shim_client/mod.rs",
     "src/cli/connection/start.rs",
     "src/cli/files/registry/credentials.rs",
+    "crates/grey-node/src/worker/devices/vendor_tools.rs",
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
 ];

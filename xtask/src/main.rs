@@ -42,6 +42,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask deploy gate COMMIT
        cargo xtask deploy rehearse [staging|faults|production]
        cargo xtask fuzz [TARGET] [--seconds N]
+       cargo xtask interop [torch]
        cargo xtask nightly [PART]
        cargo xtask package [--binary FILE] [--to DIR]
        cargo xtask release [--client] [--trial] [--as-task] [--key FILE] [--to DIR]
@@ -65,6 +66,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
   deploy    a version into an environment on Kubernetes, step by step; it goes back by itself if it does not work;
             gate waits until the other pipelines of a commit have passed; rehearse does all of it on containers here
   fuzz      every fuzz target for so many seconds (120), or one target
+  interop   foreign programs work on Grey; it installs them
   nightly   what takes too long for every change, or one part of it; each part ends within 90 minutes
   package   a Debian package of a release build, or of the given binary, in DIR (target/package)
   release   a static binary with its image, Debian package, bill of materials and provenance, in DIR
@@ -81,6 +83,9 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
             the large models instead, or the largest one by simulation; with --traces only the traces in DIR
 
 Logs, reports and spans are in target/ci.";
+
+/// The modules of `tests/interop`.
+const FOREIGN_PROGRAMS: [&str; 1] = ["torch"];
 
 type Work = Box<dyn FnOnce() -> Result<(), String>>;
 
@@ -186,6 +191,12 @@ fn parse(words: &[&str]) -> Option<Work> {
             let [seconds] = options(rest, ["--seconds"])?;
             let (target, seconds) = (owned(target), number(seconds, 120)?);
             Box::new(move || fuzz::fuzz(target.as_deref(), seconds))
+        }
+        "interop" => {
+            let (program, []) = split_word(rest) else { return None };
+            let program =
+                program.map_or(Some(""), |name| FOREIGN_PROGRAMS.into_iter().find(|known| *known == name))?;
+            Box::new(move || run_tests("e2e", &format!("interop::{program}"), "test", &[]))
         }
         "nightly" => {
             let (part, []) = split_word(rest) else { return None };

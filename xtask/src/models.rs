@@ -97,6 +97,14 @@ const ONE_WORKER: &[(&str, &str)] = &[
     ("Deliveries", "{TRUE}"),
 ];
 
+const SHARING: &[(&str, &str)] = &[
+    ("Jobs", "{j1, j2, j3, j4}"),
+    ("Tenants", "{a, b, c}"),
+    ("Slots", "4"),
+    ("Quota", "3"),
+    ("MaxFailures", "1"),
+];
+
 const fn safety(
     name: &'static str,
     module: &'static str,
@@ -167,6 +175,16 @@ const SHARES_MODEL: Model = Model {
     ..safety("shares", "GreyScheduler", SHARES, &["Fairness", "OneCompletion"])
 };
 
+/// Only a mistake lets a claim end.
+const GANGS_MODEL: Model = Model {
+    excluded: &["EndClaim"],
+    ..safety("gangs", "GreySharing", SHARING, &["NoQuotaViolation", "GangsRunWhole", "OneGeneration"])
+};
+const PREEMPTION_MODEL: Model = Model {
+    excluded: &["EndClaim"],
+    ..liveness("preemption", "GreySharing", SHARING, &["NoPreemptionLoop"])
+};
+
 /// This size has about 10¹² states. Random runs visit some of them.
 pub const LARGEST: Model = Model {
     reduction: "",
@@ -206,6 +224,13 @@ pub const MODELS: &[Model] = &[
     SHARES_MODEL.with("no shares", "ignore_the_shares", "Fairness"),
     STARVATION_MODEL,
     STARVATION_MODEL.with("missing attempts", "ignore_missing_attempts", "NoStarvation"),
+    GANGS_MODEL,
+    GANGS_MODEL.with("claim beyond the quota", "ignore_the_quota", "NoQuotaViolation"),
+    GANGS_MODEL.with("part of a gang", "start_a_gang_in_part", "GangsRunWhole"),
+    GANGS_MODEL.with("early generation", "queue_a_gang_early", "OneGeneration"),
+    PREEMPTION_MODEL,
+    PREEMPTION_MODEL.with("present shares", "compare_present_shares", "NoPreemptionLoop"),
+    PREEMPTION_MODEL.with("unbound room", "leave_the_room_unbound", "NoPreemptionLoop"),
 ];
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ const NEW_SEEDS: Step = Step {
     words: &["test", "--test", "sim", "seeds::", "--", "--nocapture"],
 };
 
-pub const PARTS: [Part; 14] = [
+pub const PARTS: [Part; 15] = [
     Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "chaos",
@@ -82,6 +82,7 @@ pub const PARTS: [Part; 14] = [
     Part { name: "models", steps: &[step(&["xtask", "verify", "--extended", "models"])] },
     Part { name: "simulation", steps: &[step(&["xtask", "verify", "--extended", "simulation"])] },
     Part { name: "install", steps: &[step(&[".ci/install"])] },
+    Part { name: "interop", steps: &[step(&["xtask", "interop"])] },
     Part { name: "fuzz", steps: &[step(&["xtask", "fuzz"])] },
     Part {
         name: "benchmarks",

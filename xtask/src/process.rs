@@ -66,7 +66,7 @@ pub fn run_suite(suite: &str, profile: &str, environment: &[(&str, &str)]) -> Re
 pub fn run_tests(suite: &str, name: &str, profile: &str, environment: &[(&str, &str)]) -> Result<(), String> {
     let mut command = cargo();
     command.args(["test", "--profile", profile, "--test", suite]);
-    command.args(["--", name, "--nocapture", "--test-threads", "1"]);
+    command.args(["--", name, "--include-ignored", "--nocapture", "--test-threads", "1"]);
     run(command.envs(environment.iter().copied()))
 }
 

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use contact::Age;
 use drain::Drain;
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Closure, Finished, FromWorker, JobId, Outcome,
-    RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG, SandboxLevel,
-    StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
+    Assignment, AttemptId, AttemptResult, BlobReference, Closure, DirectoryReference, Finished, FromWorker,
+    JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG,
+    SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
 pub use interface::{AgentOptions, Output, Start};
 use samples::Sampled;
-use starting::{OVERTAKEN, cancelled_before_start};
+use starting::OVERTAKEN;
+pub use starting::{stopped_before_start, unstarted};
 
 use crate::contexts::{Contexts, GroupContext, definition};
 use crate::devices::FreeDevices;
@@ -305,9 +306,9 @@ impl Agent {
         match message.message {
             WorkerMessage::Registered { worker, unknown } => self.registered(worker, &unknown),
             WorkerMessage::Assign(assignment) => self.assign(&assignment),
-            WorkerMessage::Stop(attempt) => {
-                let (result, usage) = cancelled_before_start(wall_ms);
-                self.stop(attempt, result, usage);
+            WorkerMessage::Stop(attempt) => self.stop(attempt, StopReason::Cancelled, wall_ms),
+            WorkerMessage::Interrupt(attempt, grace_ms) => {
+                self.stop(attempt, StopReason::Interrupted { grace_ms }, wall_ms);
             }
             WorkerMessage::ChangeTimeout(attempts, timeout_ms) => self.change_timeout(&attempts, timeout_ms),
             WorkerMessage::Revoke(attempts) => self.revoke(&attempts),
@@ -320,7 +321,8 @@ impl Agent {
                     drain.is_heard = true;
                 }
             }
-            WorkerMessage::Unavailable { .. } => {}
+            // The shell saves states, and reads the answers itself.
+            WorkerMessage::Unavailable { .. } | WorkerMessage::Saved(..) => {}
             WorkerMessage::SignVersion2 => self.statements = StatementVersion::V2,
             WorkerMessage::OfferTolerances => self.may_extend = true,
             WorkerMessage::OfferSamples => self.sampled.is_offered = true,
@@ -445,7 +447,7 @@ impl Agent {
     }
 
     fn context(&mut self, assignment: &Assignment) -> Arc<GroupContext> {
-        if let Some(context) = self.contexts.get(assignment.group) {
+        if let Some(context) = self.contexts.shared(assignment.group, &assignment.spec) {
             return context;
         }
         let context = Arc::new(GroupContext {
@@ -471,18 +473,17 @@ impl Agent {
         self.ended.contains_key(&attempt) || self.outbox.covers(attempt)
     }
 
-    /// Handles the committed cancel of an attempt.
-    pub fn stop(&mut self, attempt: AttemptId, result_if_unstarted: AttemptResult, usage: Usage) {
+    /// Handles the committed cancel or interruption of an attempt.
+    pub fn stop(&mut self, attempt: AttemptId, reason: StopReason, wall_ms: u64) {
         match self.held.get(&attempt).map(|held| held.phase) {
             Some(HeldPhase::Waiting) => {
                 // `start_what_fits` skips its entry in `waiting`.
                 if let Some(held) = self.held.remove(&attempt) {
-                    self.note_ended(attempt, held, result_if_unstarted, usage);
+                    let (result, usage) = stopped_before_start(reason, wall_ms);
+                    self.note_ended(attempt, held, result, usage);
                 }
             }
-            Some(HeldPhase::Running) => {
-                self.outputs.push_back(Output::Stop(attempt, StopReason::Cancelled));
-            }
+            Some(HeldPhase::Running) => self.outputs.push_back(Output::Stop(attempt, reason)),
             Some(HeldPhase::Unwanted | HeldPhase::GivenBack) | None => {}
         }
     }
@@ -522,6 +523,18 @@ impl Agent {
             let incarnation = self.options.incarnation;
             let body = Revoked { worker, incarnation, attempts: revoked };
             self.outputs.push_back(Output::Send(FromWorker::Revoked(body)));
+        }
+    }
+
+    /// Sends a durable state of an attempt. Call this again until it is answered, because the message can get lost.
+    pub fn save_state(&mut self, attempt: AttemptId, content: DirectoryReference, age_ms: u64) {
+        if let Link::Up(worker) = self.link {
+            self.outputs.push_back(Output::Send(FromWorker::Save(SaveState {
+                worker,
+                attempt,
+                content,
+                age_ms,
+            })));
         }
     }
 

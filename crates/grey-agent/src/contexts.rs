@@ -44,11 +44,19 @@ impl Default for Contexts {
 }
 
 impl Contexts {
-    pub(crate) fn get(&self, group: TaskId) -> Option<Arc<GroupContext>> {
+    /// The context that an attempt with this specification can share.
+    pub(crate) fn shared(&self, group: TaskId, spec: &TaskSpec) -> Option<Arc<GroupContext>> {
+        self.get(group).filter(|_| !spec.options.is_of_one_attempt())
+    }
+
+    fn get(&self, group: TaskId) -> Option<Arc<GroupContext>> {
         self.by_group.get(&group)?.upgrade()
     }
 
     pub(crate) fn insert(&mut self, context: &Arc<GroupContext>) {
+        if context.spec.options.is_of_one_attempt() {
+            return;
+        }
         self.looked_at += 1;
         if self.by_group.len() >= self.sweep_at {
             self.looked_at += self.by_group.len() as u64;

@@ -1,18 +1,19 @@
 //! The port through which the agent's shell runs attempts. Implementations live in `grey-exec`.
 
 use core::fmt;
+use core::time::Duration;
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptId, Outcome, Resources, Sample, SandboxLevel, TaskOptions, TaskSpec, Tolerance, Usage, UsageSource,
+    AttemptId, DirectoryReference, Outcome, Resources, Sample, SandboxLevel, TaskOptions, TaskSpec,
+    Tolerance, Usage, UsageSource,
 };
 use grey_proof::Digest;
 
 use crate::surroundings::Surroundings;
-use grey_core::DirectoryReference;
-use std::collections::BTreeMap;
 
 /// The values of a task's secrets, by name.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -95,6 +96,26 @@ pub struct CapturedFile {
     pub content: Captured,
 }
 
+/// A state that a task has completed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CompleteState {
+    pub content: DirectoryReference,
+    /// Its blobs, valid until [`Executor::drop_state`]. The task's user may be able to change them.
+    pub blobs: Vec<Captured>,
+    /// The time since the task has completed it.
+    pub age: Duration,
+}
+
+/// The reason why a complete state is not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum StateError {
+    /// The task is at fault.
+    #[error("its state cannot be saved: {0}")]
+    Refused(String),
+    #[error("its state cannot be read: {0}")]
+    Failed(#[from] std::io::Error),
+}
+
 /// How an attempt ended, with what it left.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Executed {
@@ -167,6 +188,21 @@ pub enum StopReason {
     LeaseEnded,
     /// The time of a drain is over. The attempt gets its stop grace, and ends as [`Outcome::Infrastructure`].
     Drained,
+    /// The cluster interrupts the attempt. It gets this grace, and ends as [`Outcome::Interrupted`].
+    Interrupted { grace_ms: u64 },
+}
+
+impl StopReason {
+    /// The outcome of the stopped attempt.
+    pub fn outcome(self) -> Outcome {
+        match self {
+            StopReason::Cancelled => Outcome::Cancelled,
+            StopReason::Interrupted { .. } => Outcome::Interrupted,
+            StopReason::Infrastructure | StopReason::LeaseEnded | StopReason::Drained => {
+                Outcome::Infrastructure
+            }
+        }
+    }
 }
 
 /// One of the two streams of an attempt.
@@ -211,6 +247,22 @@ pub trait Executor: Send + Sync {
 
     /// A stream of an attempt that has been started and has not finished.
     fn tail(&self, attempt: AttemptId, stream: OutputStream) -> Option<Arc<dyn Tail>>;
+
+    /// The newest complete state of an attempt that is not released, unless it was dropped. Takes time in proportion to
+    /// its size.
+    ///
+    /// # Errors
+    /// [`StateError`], also for a state above `limit_bytes`.
+    fn take_state(
+        &self,
+        _attempt: AttemptId,
+        _limit_bytes: u64,
+    ) -> Result<Option<CompleteState>, StateError> {
+        Ok(None)
+    }
+
+    /// Removes the state that was taken last.
+    fn drop_state(&self, _attempt: AttemptId) {}
 
     /// Forgets an attempt and removes its directory. Called when its outputs are stored elsewhere, or not wanted. An
     /// attempt that was found and not adopted is ended first.

@@ -13,11 +13,11 @@ mod outbox;
 mod prefetch;
 mod surroundings;
 
-pub use agent::{Agent, AgentOptions, Output, Start};
+pub use agent::{Agent, AgentOptions, Output, Start, stopped_before_start, unstarted};
 pub use error::AgentError;
 pub use executor::{
-    Adoptable, Capabilities, Captured, CapturedFile, EventSink, Executed, Execution, Executor, ExecutorEvent,
-    OutputStream, SecretValues, StopReason, Tail,
+    Adoptable, Capabilities, Captured, CapturedFile, CompleteState, EventSink, Executed, Execution, Executor,
+    ExecutorEvent, OutputStream, SecretValues, StateError, StopReason, Tail,
 };
 pub use lease::WorkerLeaseOptions;
 pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownTree, Surroundings};

@@ -43,6 +43,7 @@ pub use types::audit::{AuditEntry, AuditList};
 pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
+pub use types::cluster::preemption::Preemption;
 pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
@@ -60,7 +61,8 @@ pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResourc
 pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
 pub use types::proof::{ExecutionKey, ProvenanceInput, ProvenanceSource, TaskProvenance};
 pub use types::quota::{
-    PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota,
+    Guarantee, GuaranteeRequest, PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest,
+    SubmissionRate, TenantQuota,
 };
 pub use types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
 pub use types::samples::{

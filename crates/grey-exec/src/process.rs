@@ -7,13 +7,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use grey_agent::{
-    Adoptable, Capabilities, EventSink, Executed, Execution, Executor, ExecutorEvent, OutputStream,
-    StopReason, Tail,
+    Adoptable, Capabilities, CompleteState, EventSink, Executed, Execution, Executor, ExecutorEvent,
+    OutputStream, StateError, StopReason, Tail,
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    AttemptId, LimitsObstacle, Outcome, Resources, SAMPLES_TAG, SandboxLevel, TOLERANCE_TAG, TaskLimits,
-    TaskOptions, Tolerance, architecture_tag,
+    AttemptId, INTERRUPTION_TAG, LimitsObstacle, Outcome, Resources, SAMPLES_TAG, SandboxLevel,
+    TOLERANCE_TAG, TaskLimits, TaskOptions, Tolerance, architecture_tag,
 };
 
 use crate::attempt::limits::Limits;
@@ -27,6 +27,7 @@ use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
 use crate::output::capture::Brought;
+use crate::output::state;
 use crate::port::SocketReports;
 use crate::probe::{Unconnectable, probe, probe_full, probe_internet, without_earlier_probe};
 use crate::protocol::exec_order::ExecOrder;
@@ -378,6 +379,16 @@ impl Executor for ProcessExecutor {
         })
     }
 
+    fn take_state(&self, attempt: AttemptId, limit_bytes: u64) -> Result<Option<CompleteState>, StateError> {
+        state::take(&self.shared.work, attempt, limit_bytes)
+    }
+
+    fn drop_state(&self, attempt: AttemptId) {
+        if let Err(error) = state::remove_taken(&self.shared.work, attempt) {
+            tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "a saved state was not removed");
+        }
+    }
+
     /// Takes time in proportion to the number of files. An unfinished attempt keeps its directory. An attempt that was
     /// not adopted is killed.
     fn release(&self, attempt: AttemptId) {
@@ -499,6 +510,7 @@ fn task_options(
         .chain(programs)
         .chain(ports)
         .chain(tolerances)
+        .chain(shim_client.takes_grace().then_some(INTERRUPTION_TAG))
         .chain([SAMPLES_TAG, architecture_tag(std::env::consts::ARCH)])
         .collect()
 }

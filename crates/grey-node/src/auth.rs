@@ -536,6 +536,7 @@ mod tests {
                     "post /v1/cluster/isolation",
                     "post /v1/cluster/network",
                     "post /v1/cluster/disconnect",
+                    "post /v1/cluster/preemption",
                     "post /v1/tenants/{name}/disconnect",
                     "post /v1/nodes/{id}/declare-off",
                     "post /v1/cluster/retention",

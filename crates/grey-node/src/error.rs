@@ -42,6 +42,16 @@ pub enum NodeError {
         /// The refused address.
         address: String,
     },
+    /// The tool of a vendor does not list its graphics cards.
+    #[error(
+        "`{tool}` does not list the graphics cards: {reason}; repair it, or name their number with `--device gpu=N`"
+    )]
+    Cards {
+        /// The name of the program.
+        tool: &'static str,
+        /// Its complaint.
+        reason: String,
+    },
     /// The worker's labels or devices are invalid.
     #[error("the worker's {reason}; give others with --label and --device")]
     Worker {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grey_agent::{Execution, ExecutorEvent};
 use grey_core::{
-    Answer, AttemptId, AttemptResult, Command, Effect, FromWorker, JobId, NodeVersion, Rejection, TaskId,
-    ToWorker, Usage,
+    Answer, AttemptId, AttemptResult, Command, DirectoryReference, Effect, FromWorker, JobId, NodeVersion,
+    Rejection, TaskId, ToWorker, Usage,
 };
 use grey_health::Level;
 use grey_proof::provenance::{Input, Item};
@@ -191,6 +191,8 @@ pub(crate) enum WorkerMessage {
     Stored(AttemptId, Box<AttemptResult>, Usage),
     /// The outputs of an attempt still wait for room on the servers, or for the bucket.
     Park(AttemptId),
+    /// A state of an attempt is durable. The task has completed it this long ago.
+    SaveState(AttemptId, Box<DirectoryReference>, Duration),
     /// The last change to the outbox is durable.
     Persisted,
     /// The worker has another certificate.

@@ -146,12 +146,15 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
             let words: usize = spec.command.iter().map(String::len).sum();
             let environment: usize =
                 spec.environment.iter().map(|(name, value)| name.len() + value.len()).sum();
-            SMALL * (4 + spec.inputs.len() as u64) + (words + environment) as u64
+            let hosts = spec.options.rendezvous.as_ref().map_or(0, |rendezvous| rendezvous.hosts.len());
+            SMALL * (3 + spec.inputs.len() as u64) + lists(hosts) + (words + environment) as u64
         }
         WorkerMessage::Registered { unknown, .. } => lists(unknown.len()),
         WorkerMessage::ChangeTimeout(attempts, _) | WorkerMessage::Revoke(attempts) => lists(attempts.len()),
         WorkerMessage::Tolerate(tolerances) => lists(2 * tolerances.len()),
         WorkerMessage::Stop(_)
+        | WorkerMessage::Interrupt(..)
+        | WorkerMessage::Saved(..)
         | WorkerMessage::Reported(..)
         | WorkerMessage::Heard(_)
         | WorkerMessage::Unavailable { .. }
@@ -165,6 +168,8 @@ fn class(message: &WorkerMessage) -> Class {
     match message {
         WorkerMessage::Heard(_) | WorkerMessage::Unavailable { .. } => Class::Heartbeat,
         WorkerMessage::Stop(_)
+        | WorkerMessage::Interrupt(..)
+        | WorkerMessage::Saved(..)
         | WorkerMessage::Reported(..)
         | WorkerMessage::Registered { .. }
         | WorkerMessage::OfferTolerances

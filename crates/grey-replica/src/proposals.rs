@@ -1,10 +1,13 @@
 //! Proposals: commands become entries of the log, and their tickets wait for the outcome.
 
-use grey_core::{Command, Entry};
+use grey_core::{Command, Entry, plan, preempt};
 use raft::StateRole;
 
 use crate::error::ReplicaError;
 use crate::replica::{Replica, Ticket};
+
+/// The interval at which the leader looks for attempts to preempt, in milliseconds.
+const PREEMPTION_INTERVAL_MS: u64 = 500;
 
 impl Replica {
     /// Proposes a command. Its outcome arrives as [`Output::Applied`](crate::Output::Applied) or
@@ -76,6 +79,40 @@ impl Replica {
             self.proposals.insert(index, (self.engine.raft.term, ticket));
         }
         Ok(index)
+    }
+
+    /// Makes the leader's own proposals. Returns whether there was one.
+    pub(crate) fn act_as_leader(&mut self) -> Result<bool, ReplicaError> {
+        if !self.leads() || self.state.meta().cluster.is_none() {
+            return Ok(false);
+        }
+        let mut acted = self.leave_joint()?;
+        if self.state.needs_tick(self.clock_ms) && self.tick_in_flight.is_none() {
+            self.tick_in_flight = self.append_own(Command::Tick)?;
+            acted |= self.tick_in_flight.is_some();
+        }
+        if self.plan_in_flight.is_none()
+            && self.state.has_waiting_tasks()
+            && let Some(command) = self.next_plan()
+        {
+            self.plan_in_flight = self.append_own(command)?;
+            acted |= self.plan_in_flight.is_some();
+        }
+        Ok(acted)
+    }
+
+    /// Claims or placements. Only one of them is in flight, because each must know the room that the other has taken.
+    fn next_plan(&mut self) -> Option<Command> {
+        if self.clock_ms >= self.next_preemption_ms {
+            self.next_preemption_ms = self.clock_ms.saturating_add(PREEMPTION_INTERVAL_MS);
+            let preemption = preempt(&self.state, self.clock_ms);
+            if !preemption.claims.is_empty() {
+                return Some(Command::Preempt(preemption));
+            }
+        }
+        let planned = (!self.nothing_to_place).then(|| plan(&self.state, self.limits.planned_tasks))?;
+        self.nothing_to_place = planned.placements.is_empty();
+        (!self.nothing_to_place).then_some(Command::Plan(planned))
     }
 
     /// Proposes a command of the leader's own; `None` if the engine has no room, and the caller retries later.

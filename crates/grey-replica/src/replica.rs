@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use grey_core::{Answer, Command, NodeVersion, State, level_of_entry, limits, plan, steal};
+use grey_core::{Answer, NodeVersion, State, level_of_entry, limits, steal};
 use grey_health::Class;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Entry as EngineEntry, EntryType, Message, MessageType, Snapshot};
@@ -152,8 +152,10 @@ pub struct Replica {
     pub(crate) grown_at: u64,
     /// The checkpoint that is being written.
     pub(crate) checkpoint_in_flight: Option<Snapshot>,
-    plan_in_flight: Option<u64>,
-    tick_in_flight: Option<u64>,
+    pub(crate) plan_in_flight: Option<u64>,
+    pub(crate) tick_in_flight: Option<u64>,
+    /// The cluster time from which the next search for victims is due, in milliseconds.
+    pub(crate) next_preemption_ms: u64,
     pub(crate) nothing_to_place: bool,
     pub(crate) clock_ms: u64,
     since_tick_ms: u64,
@@ -259,6 +261,7 @@ impl Replica {
             checkpoint_in_flight: None,
             plan_in_flight: None,
             tick_in_flight: None,
+            next_preemption_ms: 0,
             nothing_to_place: false,
             since_tick_ms: 0,
             since_steal_ms: 0,
@@ -741,28 +744,6 @@ impl Replica {
             }
         }
         self.outputs.push_back(Output::Role { leads: role.0, leader: role.1, term: role.2 });
-    }
-
-    /// Makes the leader's own proposals. Returns whether there was one.
-    fn act_as_leader(&mut self) -> Result<bool, ReplicaError> {
-        if !self.leads() || self.state.meta().cluster.is_none() {
-            return Ok(false);
-        }
-        let mut acted = self.leave_joint()?;
-        if self.state.needs_tick(self.clock_ms) && self.tick_in_flight.is_none() {
-            self.tick_in_flight = self.append_own(Command::Tick)?;
-            acted |= self.tick_in_flight.is_some();
-        }
-        if self.plan_in_flight.is_none() && !self.nothing_to_place && !self.state.ready().is_empty() {
-            let planned = plan(&self.state, self.limits.planned_tasks);
-            if planned.placements.is_empty() {
-                self.nothing_to_place = true;
-            } else {
-                self.plan_in_flight = self.append_own(Command::Plan(planned))?;
-                acted |= self.plan_in_flight.is_some();
-            }
-        }
-        Ok(acted)
     }
 
     /// Replaces the engine's random election timeout, its only use of randomness, by a seeded one.

@@ -451,6 +451,7 @@ impl Server {
                 }
             }
             FromWorker::Extend(body) => self.propose_for(node, body.worker, Command::ExtendLease(body)),
+            FromWorker::Save(body) => self.propose_for(node, body.worker, Command::SaveState(body)),
             FromWorker::Series(body) => {
                 self.propose_for(node, body.worker, Command::RecordSeries(RecordSeries(body)))
             }
@@ -689,29 +690,36 @@ impl Server {
         Ok(())
     }
 
+    /// Sends the effects for workers, if this server leads. Returns the others.
     fn dispatch_worker_effects(&mut self, effects: Vec<Effect>, leads: bool) -> Vec<Effect> {
         let mut kept = Vec::with_capacity(effects.len());
         for effect in effects {
-            match effect {
-                Effect::Assign(assignment) if leads => {
-                    let worker = assignment.placement.worker;
-                    self.send_to(worker, WorkerMessage::Assign(Box::new(assignment)));
+            let (worker, message) = match effect {
+                Effect::History(_) | Effect::LogGrew { .. } | Effect::Event(_) | Effect::StateDropped(_) => {
+                    kept.push(effect);
+                    continue;
                 }
-                Effect::Stop { worker, attempt } if leads => {
-                    self.send_to(worker, WorkerMessage::Stop(attempt));
+                _ if !leads => continue,
+                Effect::Revoke { worker, attempts } => {
+                    self.recall(worker, attempts);
+                    continue;
                 }
-                Effect::ChangeTimeout { worker, attempts, timeout_ms } if leads => {
-                    self.send_to(worker, WorkerMessage::ChangeTimeout(attempts, timeout_ms));
+                Effect::Assign(assigned) => {
+                    (assigned.placement.worker, WorkerMessage::Assign(Box::new(assigned)))
                 }
-                Effect::Tolerate { worker, tolerances } if leads => {
-                    self.send_to(worker, WorkerMessage::Tolerate(tolerances));
+                Effect::Stop { worker, attempt } => (worker, WorkerMessage::Stop(attempt)),
+                Effect::Interrupt { worker, attempt, grace_ms } => {
+                    (worker, WorkerMessage::Interrupt(attempt, grace_ms))
                 }
-                Effect::Assign(_)
-                | Effect::Stop { .. }
-                | Effect::ChangeTimeout { .. }
-                | Effect::Tolerate { .. } => {}
-                Effect::History(_) | Effect::LogGrew { .. } | Effect::Event(_) => kept.push(effect),
-            }
+                Effect::StateSaved { worker, attempt, digest } => {
+                    (worker, WorkerMessage::Saved(attempt, digest))
+                }
+                Effect::ChangeTimeout { worker, attempts, timeout_ms } => {
+                    (worker, WorkerMessage::ChangeTimeout(attempts, timeout_ms))
+                }
+                Effect::Tolerate { worker, tolerances } => (worker, WorkerMessage::Tolerate(tolerances)),
+            };
+            self.send_to(worker, message);
         }
         kept
     }

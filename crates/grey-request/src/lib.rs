@@ -2,6 +2,7 @@
 //! this code what every server checks.
 
 mod calendar;
+mod devices;
 mod following;
 mod items;
 mod parse;
@@ -14,6 +15,7 @@ pub mod text;
 pub mod units;
 
 pub use calendar::Calendar;
+pub use devices::devices;
 pub use grey_core::{
     Definition, InputRole, Items, NEWEST_FEATURE_LEVEL, Source, StageSubmission, Submit, TaskSpec, amount,
     is_place, limits,

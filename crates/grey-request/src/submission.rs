@@ -6,12 +6,13 @@ use grey_api::{
     ConstraintsRequest, DirectoryRequest, ErrorCode, InputRequest, JobRequest, Problem, TaskRequest,
 };
 use grey_core::{
-    AfterJob, BlobReference, Command, Constraints, Devices, DirectoryReference, Entry, EntryError,
-    ExecutorKind, GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook,
-    Placeholders, Resources, Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork,
-    TaskOptions, TaskSecrets, TaskSpec, TenantId, Tier, amount, limits, validate,
+    AfterJob, BlobReference, Command, Constraints, DirectoryReference, Entry, EntryError, ExecutorKind,
+    GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook, Placeholders, Resources,
+    Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec,
+    TenantId, Tier, amount, limits, validate,
 };
 
+use crate::devices::devices;
 use crate::following::inherit_items;
 use crate::parse::{named, refuse, value};
 use crate::placeholders::{as_code, variable_of_column};
@@ -31,7 +32,7 @@ impl TaskGroup {
     /// Whether equal tasks may join it. An array keeps a group of its own: indexes and items count from its beginning.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.request.count.is_none() && !has_items(&self.request)
+        self.request.count.or(self.request.gang).is_none() && !has_items(&self.request)
     }
 }
 
@@ -40,7 +41,11 @@ impl TaskGroup {
 /// # Errors
 /// When a group has too many tasks.
 pub fn push(groups: &mut Vec<TaskGroup>, request: TaskRequest, position: usize) -> Result<(), Problem> {
-    let count = request.count.unwrap_or(1);
+    if request.gang.is_some() && (request.count.is_some() || has_items(&request)) {
+        let field = format!("tasks[{position}].gang");
+        return Err(refuse(&field, "`gang` is the number of its tasks, and excludes `count` and items"));
+    }
+    let count = request.tasks();
     match groups.last_mut() {
         Some(group) if group.is_open() && group.request == request => {
             group.count =
@@ -340,6 +345,7 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
     let (placeholders, cache) =
         (placeholders(&request), is_cached(&request)? && executor == ExecutorKind::Process);
     let sized_pools = limits.cpu_millicores.filter(|_| executor == ExecutorKind::Process).map(drop);
+    let (devices, card_part) = devices(&request)?;
     let mut constraints = constraints(request.constraints)?;
     // A task without processes sees nothing.
     let mounts =
@@ -392,7 +398,7 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             memory_bytes: request.memory_bytes.unwrap_or(unset.memory_bytes),
             disk_bytes: request.disk_bytes.unwrap_or(unset.disk_bytes),
         },
-        devices: request.devices.into_iter().map(|(name, count)| Devices { name, count }).collect(),
+        devices,
         constraints,
         priority: request.priority.unwrap_or(defaults.priority),
         retries,
@@ -414,19 +420,17 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
                 .then_some(()),
             trees,
             reexecutions,
-            array_part: None,
-            avoided_nodes: None,
-            after_jobs: None,
-            unmet_job: None,
-            listed_bytes: None,
-            listed_blobs: None,
-            output_bytes: None,
             image_layers,
-            webhook: None,
-            links: None,
             placeholders,
             cache: cache.then_some(()),
-            cached_tasks: None,
+            gang: request.gang,
+            resume: (request.resume && executor == ExecutorKind::Process).then_some(()),
+            non_preemptible: (request.preemptible == Some(false)).then_some(()),
+            preempts: request.preempt.then_some(()),
+            card_part,
+            gpu_model: request.gpu_model,
+            gpu_memory_bytes: request.gpu_memory_bytes,
+            ..TaskOptions::default()
         }
         .into(),
     })

@@ -93,6 +93,7 @@ impl Packet {
                 format!("heartbeat {}/{}: {}", beat.incarnation, beat.session, beat.number)
             }
             Packet::FromWorker(FromWorker::Park(body)) => format!("park {:?}", body.attempt),
+            Packet::FromWorker(FromWorker::Save(body)) => format!("save {:?}", body.attempt),
             Packet::FromWorker(FromWorker::Extend(body)) => format!("extend {:?}", body.attempts),
             Packet::FromWorker(FromWorker::Samples(body) | FromWorker::Series(body)) => {
                 format!("{} series", body.attempts.len())
@@ -124,6 +125,8 @@ fn describe(message: &WorkerMessage) -> String {
             format!("assign {}+{}/{}", placement.tasks.first, placement.tasks.count, placement.epoch)
         }
         WorkerMessage::Stop(attempt) => format!("stop {:?}", Names(&[*attempt])),
+        WorkerMessage::Interrupt(attempt, _) => format!("interrupt {:?}", Names(&[*attempt])),
+        WorkerMessage::Saved(attempt, _) => format!("saved {:?}", Names(&[*attempt])),
         WorkerMessage::ChangeTimeout(attempts, timeout_ms) => {
             format!("timeout {timeout_ms} ms for {:?}", Names(attempts))
         }

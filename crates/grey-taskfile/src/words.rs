@@ -150,6 +150,18 @@ pub fn devices(text: &str) -> Result<(String, u32), String> {
     }
 }
 
+/// A kind of devices with their number. Without one, the worker finds them.
+pub type OfferedDevices = (String, Option<u32>);
+
+/// The devices that a worker offers: `KIND=COUNT`, or `auto` for the graphics cards that it finds.
+pub fn offered_devices(text: &str) -> Result<OfferedDevices, String> {
+    match (text.to_lowercase().as_str(), devices(text)) {
+        ("auto" | "gpu=auto", _) => Ok(("gpu".to_owned(), None)),
+        (_, Ok((kind, count))) => Ok((kind, Some(count))),
+        (_, Err(reason)) => Err(format!("{reason}; `auto` finds the graphics cards")),
+    }
+}
+
 /// A directory that is named, perhaps with a path, and perhaps for writing: `NAME`, `NAME=PATH`, `NAME:rw` or
 /// `NAME=PATH:rw`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -72,6 +72,9 @@ fn of_servers(status: &ClusterStatus, found: &mut Vec<Attention>) {
 }
 
 fn of_workers(status: &ClusterStatus, nodes: &[NodeStatus], found: &mut Vec<Attention>) {
+    if let Some(warning) = &status.guarantee_warning {
+        found.push(line("warn", format!("Grey cannot keep all guarantees: {warning}."), &["tenant", "list"]));
+    }
     if !status.workers.iter().any(|worker| worker.presence == "present") {
         let text = if status.jobs_live > 0 {
             "No worker is there, so all tasks wait."

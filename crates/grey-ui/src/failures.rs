@@ -93,6 +93,7 @@ pub(crate) fn outcome(result: &TaskResult) -> String {
         "command_not_executable" => "Command not executable",
         "output_refused" => "Missing output files",
         "input_refused" => "Inputs refused",
+        "interrupted" => "Interrupted",
         "infrastructure" => "Failure of the worker",
         other => return other.to_owned(),
     };

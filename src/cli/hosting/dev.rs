@@ -65,6 +65,7 @@ pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result
         idle_exit: None,
         labels: arguments.worker.labels(),
         devices: arguments.worker.devices(),
+        finds_cards: arguments.worker.finds_cards(),
         mounts: arguments.worker.mounts(&data_dir)?,
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),

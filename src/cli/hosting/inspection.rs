@@ -1,5 +1,6 @@
 //! The part of `grey doctor` that looks at this machine.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use grey_node::{Inspection, disk_floor_bytes, lacks_inodes};
@@ -52,5 +53,17 @@ pub fn look_at_sandbox(findings: &mut Vec<Finding>) {
             findings.push(finding("resources", true, resources));
         }
         Err(error) => findings.push(finding("sandbox", false, error.to_string())),
+    }
+    // A machine that runs no worker needs no working driver.
+    match grey_node::find_cards().as_deref() {
+        Ok([]) => {}
+        Ok(cards) => {
+            let models =
+                Vec::from_iter(BTreeSet::from_iter(cards.iter().map(|card| card.model.as_str()))).join(", ");
+            let says =
+                format!("{} card(s): {models}; a worker offers them with `--device auto`", cards.len());
+            findings.push(finding("gpu", true, says));
+        }
+        Err(error) => findings.push(finding("gpu", true, error.to_string())),
     }
 }

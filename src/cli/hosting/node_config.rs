@@ -277,9 +277,9 @@ pub struct WorkerArguments {
     /// Label for task constraints, such as zone=a; may be repeated
     #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
     labels: Vec<(String, String)>,
-    /// Devices for tasks, such as gpu=2; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
-    devices: Vec<(String, u32)>,
+    /// Devices for tasks, such as gpu=2, or `auto` for the graphics cards that the worker finds; may be repeated
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
+    devices: Vec<units::OfferedDevices>,
     /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; for all tenants, unless
     /// the file names some; may be repeated
     #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
@@ -472,7 +472,10 @@ impl WorkerArguments {
             configuration.set(&["worker", "labels", key], value.as_str());
         }
         for (kind, count) in &self.devices {
-            configuration.set(&["worker", "devices", kind], i64::from(*count));
+            match count {
+                Some(count) => configuration.set(&["worker", "devices", kind], i64::from(*count)),
+                None => configuration.set(&["worker", "devices", kind], "auto"),
+            }
         }
         for mount in &self.mounts {
             let table = |key| ["worker", "mounts", &mount.name, key];

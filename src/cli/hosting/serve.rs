@@ -79,9 +79,9 @@ pub struct WorkerArguments {
     /// Label of the worker for task constraints; may be repeated
     #[arg(long = "label", env = "GREY_WORKER_LABELS", value_delimiter = ',', value_parser = units::label, value_name = "KEY=VALUE", help_heading = "Offers to tasks")]
     labels: Vec<(String, String)>,
-    /// Devices of the worker, such as gpu=2; may be repeated
-    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
-    devices: Vec<(String, u32)>,
+    /// Devices of the worker, such as gpu=2, or `auto` for the graphics cards that it finds; may be repeated
+    #[arg(long = "device", env = "GREY_WORKER_DEVICES", value_delimiter = ',', value_parser = units::offered_devices, value_name = "KIND=COUNT", help_heading = "Offers to tasks")]
+    devices: Vec<units::OfferedDevices>,
     /// Directory that tasks may name, such as data=/data, or data=/data:rw to let them write; may be repeated
     #[arg(long = "mount", env = "GREY_WORKER_MOUNTS", value_delimiter = ',', value_parser = units::declared_mount, value_name = "NAME=PATH[:rw]", help_heading = "Offers to tasks")]
     mounts: Vec<units::Mount>,
@@ -116,7 +116,11 @@ impl WorkerArguments {
     }
 
     pub fn devices(&self) -> BTreeMap<String, u32> {
-        self.devices.iter().cloned().collect()
+        self.devices.iter().filter_map(|(kind, count)| Some((kind.clone(), (*count)?))).collect()
+    }
+
+    pub fn finds_cards(&self) -> bool {
+        self.devices.iter().any(|(_, count)| count.is_none())
     }
 
     pub fn cdi_dirs(&self) -> Vec<PathBuf> {
@@ -303,6 +307,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
         traces: None,
         labels: arguments.worker.labels(),
         devices: arguments.worker.devices(),
+        finds_cards: arguments.worker.finds_cards(),
         mounts,
         network_allow: arguments.worker.network_allow(),
         cdi_dirs: arguments.worker.cdi_dirs(),

@@ -2,7 +2,7 @@
 //!
 //! A task whose attempt is lost or fails can run again. Output that the next attempt repeats is not printed twice. If
 //! the next attempt writes something else, a terminal shows it below a line that says so. A pipe or file cannot take
-//! back what it got, so the command ends with an error there.
+//! back what it got, so the command ends with an error there, unless the task resumes: then the attempts add up.
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
@@ -35,6 +35,8 @@ struct Place<'a> {
     task: &'a str,
     output: &'a Output,
     stdout_is_terminal: bool,
+    /// Whether an attempt continues the work of the one before it.
+    resumes: bool,
     /// The last attempt whose beginning was announced.
     announced: Cell<u32>,
 }
@@ -55,9 +57,9 @@ struct Copy {
 
 impl<'a> LiveOutput<'a> {
     /// The output of a task, without stdout if that is for a result in another format.
-    pub fn new(client: &'a Client, task: &'a str, output: &'a Output) -> LiveOutput<'a> {
+    pub fn new(client: &'a Client, task: &'a str, resumes: bool, output: &'a Output) -> LiveOutput<'a> {
         let stdout_is_terminal = io::stdout().is_terminal();
-        let place = Place { client, task, output, stdout_is_terminal, announced: Cell::new(0) };
+        let place = Place { client, task, output, stdout_is_terminal, resumes, announced: Cell::new(0) };
         let streams = if output.is_for_programs() {
             vec![Copy::new(Stream::Stderr)]
         } else {
@@ -235,7 +237,7 @@ impl Copy {
     /// Announces an attempt whose output differs from the printed one, or fails if stdout cannot tell them apart.
     fn start_over(&mut self, place: &Place<'_>) -> Result<(), CliError> {
         let (task, attempt) = (place.task, self.attempt);
-        if self.stream == Stream::Stdout && !place.stdout_is_terminal {
+        if self.stream == Stream::Stdout && !place.stdout_is_terminal && !place.resumes {
             let end = match self.earlier_end.as_str() {
                 "" => String::new(),
                 reason => format!(". That attempt ended because {reason}"),

@@ -99,7 +99,7 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
             "`count`, `each` and `parallel` of a task file make and limit arrays: grey submit job.yaml"
                 .to_owned()
         }
-        ("run", "--gpus" | "--gpu" | "--gres") => "`--device gpu=1` reserves a device".to_owned(),
+        ("run", "--gpus" | "--gres") => "`--gpu 1` reserves a card".to_owned(),
         ("run", "--time" | "--time-limit" | "--walltime") => "`--timeout 2h` limits the run time".to_owned(),
         ("run", "--rm") => "leave it out: the files of a task are removed when it ends".to_owned(),
         ("run", "-d" | "--detach" | "--background") => {

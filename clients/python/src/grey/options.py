@@ -94,6 +94,14 @@ class Options:
     """Patterns of the files to keep, for `Future.save_files`."""
     cache: bool | Literal["always"] = False
     """Whether a call takes the result of an equal earlier one instead of running."""
+    gpu: float | str | None = None
+    """Graphics cards, such as `2`, or a part of 1 card, such as `0.25`."""
+    gpu_model: str | None = None
+    """Words of the name of each card, such as `"a100"`."""
+    gpu_memory: int | str | None = None
+    """The least memory of each card."""
+    preemptible: bool | None = None
+    """With False, no other task preempts the call. The tenant needs a guarantee or an allowance for that."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""
@@ -110,7 +118,7 @@ class Options:
                 raise ConfigurationError(f"`{what}` is {count!r}; write a whole number")
         for member, number in {**self.members, **counts}.items():
             if isinstance(number, int) and number < 0:
-                what = member.removesuffix("_ms").removesuffix("_bytes").removesuffix("_millicores")
+                what = member.removesuffix("_ms").removesuffix("_bytes").split("_milli")[0]
                 raise ConfigurationError(f"`{what}` is negative; write 0 or more")
         if (self.priority or 0) > MAX_PRIORITY:
             raise ConfigurationError(f"`priority` is {self.priority}; the limit is {MAX_PRIORITY}")
@@ -219,6 +227,14 @@ def millicores(value: float | str) -> int:
         raise ConfigurationError(f'`cpu` is `{value}`; write cores such as 2 or 0.5, or thousandths: "500m"') from None
 
 
+def thousandths(what: str, value: float | str) -> int:
+    """Read a number that may have a fraction."""
+    try:
+        return int(1000 * Decimal(str(value)))
+    except (ArithmeticError, ValueError):
+        raise ConfigurationError(f"`{what}` is `{value}`; write a number such as 2 or 0.25") from None
+
+
 def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int:
     """Read a number with a unit."""
     found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]+)", text.strip())
@@ -232,6 +248,7 @@ UNITS: dict[str, Callable[[str, Any], int]] = {
     "_bytes": size_bytes,
     "_ms": time_ms,
     "_millicores": lambda _, value: millicores(value),
+    "_milli": thousandths,
 }
 # Options that are written in a shorter form than their member.
 SHORT_FORMS: dict[str, Callable[[Any], object]] = {

@@ -109,7 +109,7 @@ impl Agent {
 
     fn adopt_one(&mut self, one: &Adoptable, recovered: Recovered) {
         let Adoptable { attempt, timeout_ms, age_ms, .. } = *one;
-        let known = self.contexts.get(recovered.group);
+        let known = self.contexts.shared(recovered.group, &recovered.spec);
         let context = match known.filter(|context| context.exec_key == recovered.exec_key) {
             Some(context) => context,
             None => Arc::new(GroupContext {
@@ -128,7 +128,7 @@ impl Agent {
         // It has these resources even if the worker has fewer than before. Then nothing starts beside it.
         self.running = self.running.checked_add(&context.spec.resources).unwrap_or(self.running);
         self.running_count += 1;
-        self.free_devices.take_these(&recovered.devices);
+        self.free_devices.take_these(&context.spec, &recovered.devices);
         self.outputs.push_back(Output::Adopt(Start {
             attempt,
             tenant: context.tenant.clone(),

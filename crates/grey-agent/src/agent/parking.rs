@@ -10,7 +10,7 @@ impl Agent {
         if held.phase != HeldPhase::Waiting && !core::mem::replace(&mut held.is_parked, true) {
             self.running = self.running.checked_sub(&held.context.spec.resources).unwrap_or_default();
             self.running_count = self.running_count.saturating_sub(1);
-            self.free_devices.give_back(&held.devices);
+            self.free_devices.give_back(&held.context.spec, &held.devices);
         }
     }
 

@@ -1,9 +1,12 @@
 //! Selection of the held attempts that start now.
 
-use grey_core::{AttemptId, AttemptResult, Content, Outcome, Resources, SandboxLevel, Usage, UsageSource};
+use grey_core::{
+    AttemptId, AttemptResult, Content, Outcome, Resources, SandboxLevel, Usage, UsageSource, limits,
+};
 use grey_proof::provenance::{Input, Item, inputs_digest};
 
 use super::{Agent, Held, HeldPhase, Output, Start, adoption};
+use crate::executor::StopReason;
 
 /// The maximum of waiting attempts that may be overtaken. It limits the work of each pass.
 pub(super) const OVERTAKEN: usize = 256;
@@ -65,7 +68,7 @@ impl Agent {
                 continue;
             };
             let spec = &held.context.spec;
-            let waits_for_device = !self.free_devices.has(&spec.devices);
+            let waits_for_device = !self.free_devices.has(spec);
             let is_alone = self.running_count == 0 && position == 0;
             if !waits_for_device && (is_alone || fits_beside(&spec.resources, &taken, &self.options.capacity))
             {
@@ -96,7 +99,7 @@ impl Agent {
     fn start(&mut self, attempt: AttemptId) {
         let Some(held) = self.held.get_mut(&attempt) else { return };
         held.phase = HeldPhase::Running;
-        held.devices = self.free_devices.take(&held.context.spec.devices);
+        held.devices = self.free_devices.take(&held.context.spec);
         if held.context.stage.is_none() {
             held.note_inputs(attempt, None, &[]);
         }
@@ -118,16 +121,29 @@ impl Agent {
     }
 }
 
-/// The result of an attempt that was cancelled before it started.
-pub(super) fn cancelled_before_start(wall_ms: u64) -> (AttemptResult, Usage) {
+/// The result of an attempt that was stopped before it started.
+pub fn stopped_before_start(reason: StopReason, wall_ms: u64) -> (AttemptResult, Usage) {
+    let message = match reason {
+        StopReason::Cancelled => "cancelled before it started",
+        StopReason::LeaseEnded => AttemptResult::LEASE_EXPIRED,
+        StopReason::Infrastructure | StopReason::Drained | StopReason::Interrupted { .. } => {
+            "stopped before it started"
+        }
+    };
+    unstarted(reason.outcome(), message, wall_ms)
+}
+
+/// The result of an attempt that never ran.
+pub fn unstarted(outcome: Outcome, message: &str, wall_ms: u64) -> (AttemptResult, Usage) {
+    let message = message.get(..message.floor_char_boundary(limits::MESSAGE_BYTES)).unwrap_or_default();
     let result = AttemptResult {
-        outcome: Outcome::Cancelled,
+        outcome,
         sandbox: SandboxLevel::None,
         usage_source: UsageSource::None,
         stdout: Content::EMPTY,
         stderr: Content::EMPTY,
         files: Vec::new(),
-        message: "cancelled before it started".to_owned(),
+        message: message.to_owned(),
     };
     (result, Usage { started_at_ms: wall_ms, duration_us: 0, cpu_time_us: 0, peak_memory_bytes: 0 })
 }

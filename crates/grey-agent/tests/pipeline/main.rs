@@ -120,7 +120,7 @@ impl TestCluster {
                 Effect::ChangeTimeout { attempts, timeout_ms, .. } => {
                     self.agent.change_timeout(&attempts, timeout_ms);
                 }
-                Effect::Stop { attempt, .. } => self.agent.stop(attempt, result(Outcome::Cancelled), USAGE),
+                Effect::Stop { attempt, .. } => self.agent.stop(attempt, StopReason::Cancelled, 0),
                 Effect::History(HistoryRecord::Report(record)) => self.reports.push(*record),
                 Effect::History(HistoryRecord::Job(job, record)) => {
                     self.counts.insert(job, record.counts);
@@ -230,12 +230,7 @@ impl TestCluster {
                 Output::Release(attempts) => self.released.extend(attempts),
                 Output::Stop(attempt, reason) => {
                     self.running.retain(|running| *running != attempt);
-                    let outcome = match reason {
-                        StopReason::Cancelled => Outcome::Cancelled,
-                        StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
-                            Outcome::Infrastructure
-                        }
-                    };
+                    let outcome = reason.outcome();
                     self.agent.finished(attempt, result(outcome), USAGE);
                 }
                 Output::ChangeTimeout(attempt, timeout_ms) => self.timeouts.push((attempt, timeout_ms)),

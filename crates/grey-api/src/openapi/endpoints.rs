@@ -4,49 +4,8 @@ use serde_json::Value;
 use utoipa::OpenApi;
 
 use super::description;
-use crate::problem::{ErrorCode, Problem};
-use crate::rights::{Right, Role};
-use crate::types::access::{
-    FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
-    LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
-    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
-    TransferRequest, WidestNetwork,
-};
-use crate::types::audit::{AuditEntry, AuditList};
-use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
-use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
-use crate::types::cluster::backup::BackupStatus;
-use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
-use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
-use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
-use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
-use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
-use crate::types::jobs::{
-    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
-    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
-    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
-    TimeoutRequest,
-};
-use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
-use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
-use crate::types::prices::{PriceChange, PriceList, PriceLists};
-use crate::types::proof::{ExecutionKey, TaskProvenance};
-use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
-use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
-use crate::types::samples::{
-    ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
-    UsedAmount,
-};
-use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
-use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
-use crate::types::storage::{StorageStatus, StorageUser};
-use crate::types::surroundings::{MountRequest, TreeRequest};
-use crate::types::usage::{
-    FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
-};
-use crate::types::verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
-use crate::types::webhooks::WebhookStatus;
-use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
+use super::schemas::Schemas;
+use crate::rights::Right;
 
 /// The most bytes of a request's body: a submission's JSON is several times its encoded size.
 pub const MAX_REQUEST_BYTES: usize = 16 * 1024 * 1024;
@@ -500,6 +459,9 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/cluster/disconnect", Right::ChangeNodes, "Set the default and the cap of all tasks' tolerance for lost contact")
         .takes("DisconnectSetting")
         .gives("DisconnectSetting").named("set_disconnect"),
+    post("/v1/cluster/preemption", Right::ChangeNodes, "Turn preemption on or off. Omitted times stay")
+        .takes("Preemption")
+        .gives("Preemption").named("set_preemption"),
     get("/v1/cluster/load", Right::ReadCluster, "Get the load and the queue of the last hour")
         .gives("ClusterLoad").named("get_cluster_load"),
     get("/v1/cluster/retention", Right::ReadCluster, "Get the retention times")
@@ -613,149 +575,6 @@ impl Endpoint {
         }
     }
 }
-
-#[derive(OpenApi)]
-#[openapi(components(schemas(
-    AuditEntry,
-    AuditOutcomeName,
-    AuditList,
-    BlobCreated,
-    BlobQuery,
-    BlobRequest,
-    BlobsMissing,
-    BlobPart,
-    BlobParts,
-    StorageStatus,
-    StorageUser,
-    InputRequest,
-    CancelResponse,
-    ClusterStatus,
-    ConstraintsRequest,
-    ContentStatus,
-    DeviceStatus,
-    ErrorCode,
-    EventMessage,
-    FileStatus,
-    JobCounts,
-    JobCreated,
-    JobList,
-    JobRequest,
-    JobStatus,
-    MountRequest,
-    OutputsRequest,
-    Problem,
-    RetentionStatus,
-    RetentionTimes,
-    NodeAppraisalStatus,
-    TrustPolicyChange,
-    TrustPolicyStatus,
-    ContentDeleted,
-    StoredContent,
-    RetriesRequest,
-    StreamEnd,
-    StreamName,
-    StreamedJob,
-    TaskExplanation,
-    TaskList,
-    TaskRequest,
-    TaskResult,
-    TaskStatus,
-    TimeoutChanged,
-    TimeoutRequest,
-    TreeRequest,
-    WorkerStatus,
-    Role,
-    TenantDefaults,
-    JoinTokenCreated,
-    JoinTokenList,
-    JoinTokenStatus,
-    JoinTokenRequest,
-    FeatureLevelRaised,
-    LeadershipTransferred,
-    NodeList,
-    NodeStatus,
-    ReplicationStatus,
-    ServerStatus,
-    TenantList,
-    LeastIsolation,
-    WidestNetwork,
-    QuotaLimits,
-    DisconnectSetting,
-    DisconnectedAttempt,
-    ClusterLoad,
-    GroupUsage,
-    JobProgress,
-    JobUsage,
-    LoadPoint,
-    ProgressPoint,
-    TaskUsage,
-    UsageSample,
-    UsedAmount,
-    QuotaRequest,
-    ServiceHalfLife,
-    SubmissionRate,
-    TenantQuota,
-    TenantRequest,
-    TenantRoom,
-    TenantStatus,
-    TokenCreated,
-    TokenList,
-    TokenRequest,
-    TokenStatus,
-    TransferRequest,
-    IssuingKeyAsked,
-    IssuingKeyCertified,
-    IssuingKeyStatus,
-    BackupStatus,
-    SecretList,
-    SecretRequest,
-    SecretStatus,
-    SecretsKeyStatus,
-    EndedTask,
-    EndedTasks,
-    EndedTasksRequest,
-    SmallContent,
-    FairnessReport,
-    TenantFairness,
-    PriceChange,
-    PriceList,
-    PriceLists,
-    QuotaCaps,
-    QuotaParts,
-    UsageReport,
-    UsageRow,
-    WhatIf,
-    WhatIfRequest,
-    TenantWhatIf,
-    Outlook,
-    ExecutionKey,
-    TaskProvenance,
-    CommitTimes,
-    Identity,
-    JobStages,
-    StageStatus,
-    TaskResources,
-    WebPage,
-    VerifyRequest,
-    TaskVerification,
-    VerifiedResult,
-    VerdictCounts,
-    WebhookStatus,
-    LoginProviders,
-    LoginProvider,
-    LoginRequest,
-    RootLoginRequest,
-    JobState,
-    RerunChoice,
-    MissedRunsRule,
-    OverlapRule,
-    DueTime,
-    ScheduleList,
-    ScheduleRequest,
-    ScheduleStatus,
-    ScheduledRun
-)))]
-struct Schemas;
 
 /// The OpenAPI description, version 3.1.
 pub fn openapi() -> Value {

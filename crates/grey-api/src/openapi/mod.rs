@@ -3,3 +3,4 @@
 mod description;
 pub(crate) mod endpoints;
 mod parameters;
+mod schemas;

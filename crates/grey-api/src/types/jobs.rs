@@ -212,6 +212,32 @@ pub struct TaskRequest {
     /// Number of devices of each kind for exclusive use by an attempt. The workers' operators name the kinds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, u32>,
+    /// Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share. Nothing
+    /// enforces a part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 1_024_000)]
+    pub gpu_milli: Option<u64>,
+    /// Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 128)]
+    pub gpu_model: Option<String>,
+    /// The least memory of each card in bytes. Without a number of cards, the task gets 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 281_474_976_710_656_i64)]
+    pub gpu_memory_bytes: Option<u64>,
+    /// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 1024)]
+    pub gang: Option<u32>,
+    /// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub resume: bool,
+    /// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preemptible: Option<bool>,
+    /// Whether it may preempt tasks of its own tenant that have a lower priority.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub preempt: bool,
     /// Requirements on the worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub constraints: Option<ConstraintsRequest>,
@@ -273,6 +299,13 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub image_layers: Vec<BlobRequest>,
+}
+
+impl TaskRequest {
+    /// The number of tasks that it stands for, unless other tasks give it its items.
+    pub fn tasks(&self) -> u32 {
+        self.gang.or(self.count).unwrap_or(1)
+    }
 }
 
 /// A job of tasks, accepted as a whole or not at all.
@@ -621,7 +654,7 @@ pub struct TaskResult {
     /// Number of the attempt.
     pub attempt: u32,
     /// `exited`, `signaled`, `timed_out`, `cancelled`, `output_limit`, `out_of_memory`, `command_not_found`,
-    /// `command_not_executable`, `output_refused`, `input_refused` or `infrastructure`.
+    /// `command_not_executable`, `output_refused`, `input_refused`, `interrupted` or `infrastructure`.
     #[schema(value_type = AttemptOutcome)]
     pub outcome: String,
     /// Exit code as in a shell: status, 124 for a timeout, 125 for a limit or Grey's failure, 126, 127, 128 + signal.
@@ -677,14 +710,14 @@ pub struct EventMessage {
     /// The job.
     #[schema(pattern = "^j(0|[1-9][0-9]*)$")]
     pub job: String,
-    /// `submitted`, `attempt_started`, `attempt_ended`, `cancelled`, `job_ended` or `verified`.
+    /// `submitted`, `attempt_started`, `attempt_ended`, `preempted`, `cancelled`, `job_ended` or `verified`.
     #[schema(value_type = EventName)]
     pub kind: String,
     /// The task, if the event is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
     pub task: Option<String>,
-    /// Number of the attempt that started.
+    /// Number of the attempt that started, or was preempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
     /// How an attempt ended.
@@ -707,4 +740,11 @@ pub struct EventMessage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<VerdictName>)]
     pub verdict: Option<String>,
+    /// The task that gets the room of a preempted attempt. It may belong to another tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^t(0|[1-9][0-9]*)$")]
+    pub for_task: Option<String>,
+    /// The run time of a preempted attempt since its last saved state, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_ms: Option<u64>,
 }

@@ -63,6 +63,43 @@ pub struct QuotaLimits {
     /// Devices of the assigned and running tasks, by kind.
     #[serde(default)]
     pub max_devices: BTreeMap<String, u64>,
+    /// Assigned and running tasks that are not preemptible. Without this allowance, the guarantee limits them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_non_preemptible_tasks: Option<u64>,
+}
+
+/// The resources that a tenant gets back from others by preemption.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Guarantee {
+    /// Thousandths of processor cores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_millicores: Option<u64>,
+    /// Memory in bytes. When absent, it is the same part of the cluster as the processors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// Devices by kind.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<String, u64>,
+    /// The reason why the cluster cannot keep its guarantees, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// A change of a guarantee. Omitted fields keep their value, and null removes one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GuaranteeRequest {
+    /// Thousandths of processor cores.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
+    pub cpu_millicores: Option<Option<u64>>,
+    /// Memory in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
+    pub memory_bytes: Option<Option<u64>>,
+    /// Devices by kind.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<String, Option<u64>>,
 }
 
 /// Quota of a tenant: the limits in force, which are its own or else the cluster's default.
@@ -81,6 +118,9 @@ pub struct TenantQuota {
     #[serde(default)]
     #[schema(value_type = f64)]
     pub priority_weight: PriorityWeight,
+    /// Its guarantee, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guarantee: Option<Guarantee>,
     /// The limits in force.
     #[serde(flatten)]
     pub limits: QuotaLimits,
@@ -182,6 +222,14 @@ pub struct QuotaRequest {
     /// Devices of the assigned and running tasks, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub max_devices: BTreeMap<String, Option<u64>>,
+    /// Assigned and running tasks that are not preemptible.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<u64>, maximum = 281_474_976_710_656_i64)]
+    pub max_non_preemptible_tasks: Option<Option<u64>>,
+    /// The resources that the tenant gets back by preemption. Null removes all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    #[schema(value_type = Option<GuaranteeRequest>)]
+    pub guarantee: Option<Option<GuaranteeRequest>>,
 }
 
 impl QuotaRequest {

@@ -6,6 +6,7 @@ use grey_proof::{Priced, UsageSum};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::cluster::preemption::Preemption;
 use super::prices::PriceList;
 
 /// The usage of tenants in a period. An attempt counts in the period in which it ended.
@@ -149,6 +150,9 @@ pub struct WhatIfRequest {
     /// Workers that get no more tasks.
     #[serde(default)]
     pub without_workers: Vec<String>,
+    /// Another setting of preemption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preemption: Option<Preemption>,
     /// The time to simulate, in milliseconds; at most 7 days. 1 hour by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub over_ms: Option<u64>,
@@ -189,4 +193,7 @@ pub struct Outlook {
     /// The time until the last one starts, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_start_ms: Option<u64>,
+    /// How many of its attempts are preempted, if any are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preempted: Option<u64>,
 }

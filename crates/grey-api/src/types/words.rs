@@ -84,9 +84,10 @@ words! {
     StageState = "waiting" | "active" | "completed" | "failed" | "cancelled";
     /// How an attempt ended.
     AttemptOutcome = "exited" | "signaled" | "timed_out" | "cancelled" | "output_limit" | "out_of_memory"
-        | "command_not_found" | "command_not_executable" | "output_refused" | "input_refused" | "infrastructure" | "lost";
+        | "command_not_found" | "command_not_executable" | "output_refused" | "input_refused" | "infrastructure" | "lost"
+        | "interrupted";
     /// Kind of an event.
-    EventName = "submitted" | "attempt_started" | "attempt_ended" | "cancelled" | "job_ended" | "verified";
+    EventName = "submitted" | "attempt_started" | "attempt_ended" | "cancelled" | "job_ended" | "verified" | "preempted";
     /// Result of a verification: `reproduced` if all result hashes are equal, `not-reproducible` if they differ, and
     /// `inconclusive` if there are too few results to compare.
     VerdictName = "reproduced" | "not-reproducible" | "inconclusive";

@@ -34,6 +34,7 @@ impl Transaction<'_> {
                     let live =
                         self.rows.live.get_mut(&task).ok_or(Stop::Bug("a back-off without its task"))?;
                     live.phase = Phase::Ready;
+                    self.drop_claim(task);
                 }
                 Deadline::Overdue(task) => self.overdue(task)?,
                 Deadline::Breaker(worker) => self.breakers_due(worker)?,

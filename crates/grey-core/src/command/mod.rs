@@ -55,6 +55,7 @@ declare_commands! {
         DeclareOff = 86, since TOLERANCE_LEVEL => declare_off;
         SetPrices = 92, since BILLING_LEVEL => set_prices;
         SetQuotaCaps = 94, since BILLING_LEVEL => set_quota_caps;
+        SetPreemption = 97, since SHARING_LEVEL => set_preemption;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;
@@ -87,5 +88,7 @@ declare_commands! {
         MeterStorage = 93, since BILLING_LEVEL => meter_storage;
         ExpandStage = 95, since PIPELINE_LEVEL => expand_stage;
         ResolveTasks = 96, since PIPELINE_LEVEL => resolve_tasks;
+        Preempt = 98, since SHARING_LEVEL => preempt;
+        SaveState = 99, since SHARING_LEVEL => save_state;
     }
 }

@@ -107,6 +107,18 @@ impl Transaction<'_> {
         self.rows.stored.insert(tenant, of_tenant.plus(more));
     }
 
+    /// Ends a charge of a live job for content that is not kept.
+    pub(crate) fn discharge_storage(&mut self, job: JobId, tenant: TenantId, less: StoredBytes) {
+        let Some(of_job) = self.rows.job_storage.get(&job).map(|stored| stored.minus(less)) else { return };
+        if of_job.is_zero() {
+            self.rows.job_storage.remove(&job);
+        } else {
+            self.rows.job_storage.insert(job, of_job);
+        }
+        let of_tenant = self.rows.stored.get(&tenant).copied().unwrap_or_default();
+        self.set_stored(tenant, of_tenant.minus(less));
+    }
+
     /// Charges the tenant for the output of an ended attempt.
     pub(crate) fn charge_output(&mut self, group: TaskId, result: &AttemptResult) -> Result<(), Stop> {
         if result.blobs().next().is_none() {

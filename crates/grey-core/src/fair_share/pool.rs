@@ -14,11 +14,16 @@ use grey_proof::DigestBuilder;
 use serde::{Deserialize, Serialize};
 
 use super::service::{TenantService, service};
-use crate::model::{Constraints, Devices, POOL_LEVEL, Resources, TaskSpec, TenantId, Tier, limits};
+use crate::model::{
+    Constraints, DEVICE_MILLI, Devices, POOL_LEVEL, Resources, TaskSpec, TenantId, Tier, limits,
+};
 use crate::state::State;
 
 /// Pools that a task counts in at most.
 const POOLS_OF_TASK: usize = 8;
+
+/// The amount of 1 device in its pool.
+const DEVICE_AMOUNT: u64 = limits::RESOURCE_TOTAL / limits::DEVICES as u64;
 
 /// The identity of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,7 +46,7 @@ impl Pool {
     /// The totals of which a task's amount is a share. The unit of devices is fixed, so that new workers do not change it.
     pub(crate) fn totals(self, of_cluster: [u64; 3]) -> [u64; 3] {
         match self.has_devices {
-            true => [limits::DEVICES.into(), limits::RESOURCE_TOTAL, limits::RESOURCE_TOTAL],
+            true => [limits::RESOURCE_TOTAL; 3],
             false => of_cluster,
         }
     }
@@ -51,7 +56,7 @@ impl Pool {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PoolUse {
     pub(crate) pool: Pool,
-    /// The task's resources, or the number of its devices in the place of millicores.
+    /// The task's resources, or its devices in the place of memory, so that a part of a card has an amount.
     pub(crate) amount: Resources,
 }
 
@@ -85,7 +90,10 @@ pub(crate) fn pools_of(spec: &TaskSpec) -> Vec<PoolUse> {
     let of_label = |label| {
         kinds.clone().map(move |kind| PoolUse {
             pool: Pool::of(Some(&kind.name), label),
-            amount: Resources { cpu_millicores: kind.count.into(), ..Resources::default() },
+            amount: Resources {
+                memory_bytes: DEVICE_AMOUNT * spec.device_milli(&kind.name) / DEVICE_MILLI,
+                ..Resources::default()
+            },
         })
     };
     labels.flat_map(of_label).collect()

@@ -78,6 +78,11 @@ impl Running {
         self.tenants.get(&(tenant, None)).map(|of| (of.tasks, of.used)).unwrap_or_default()
     }
 
+    /// The resources of a tenant's running attempts in a pool.
+    pub(crate) fn in_pool(&self, tenant: TenantId, pool: Pool) -> Resources {
+        self.tenants.get(&(tenant, Some(pool))).map(|of| of.used).unwrap_or_default()
+    }
+
     /// The cpu, memory and slots of a tenant's running attempts, each times its run time so far in milliseconds.
     pub(crate) fn elapsed(
         &self,

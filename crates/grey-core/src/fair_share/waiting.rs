@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::pool::{Pool, PoolUse, pools_of};
 use crate::model::{
-    Constraints, Devices, ExecutorKind, JobId, Resources, TaskId, TaskMounts, TaskSpec, TenantId,
+    CardPart, Constraints, Devices, ExecutorKind, JobId, Resources, TaskId, TaskMounts, TaskSpec, TenantId,
 };
 use crate::state::State;
 
@@ -27,6 +27,10 @@ pub(crate) struct TaskKind {
     options: Vec<u16>,
     /// The directories of workers that the task names.
     mounts: Option<TaskMounts>,
+    /// The part, the model and the memory of its cards.
+    cards: (Option<CardPart>, Option<String>, Option<u64>),
+    /// Whether it is not preemptible, which counts against a quota, and whether it preempts within its tenant.
+    preemption: (Option<()>, Option<()>),
     /// The job, if it limits the number of its held tasks.
     limited_by: Option<JobId>,
 }
@@ -34,7 +38,10 @@ pub(crate) struct TaskKind {
 impl TaskKind {
     /// The kind of a task. `limited_by` is its job, if that has a limit.
     pub(crate) fn of(spec: &TaskSpec, limited_by: Option<JobId>) -> TaskKind {
+        let (part, model, memory_bytes) = spec.options.cards();
         TaskKind {
+            cards: (part, model.map(str::to_owned), memory_bytes),
+            preemption: (spec.options.non_preemptible, spec.options.preempts),
             executor: spec.executor,
             resources: spec.resources,
             output_limit_bytes: spec.output_limit_bytes,
@@ -55,6 +62,8 @@ impl TaskKind {
             && self.constraints == spec.constraints
             && self.options.iter().copied().eq(spec.options.tags())
             && self.mounts == spec.options.mounts
+            && (self.cards.0, self.cards.1.as_deref(), self.cards.2) == spec.options.cards()
+            && self.preemption == (spec.options.non_preemptible, spec.options.preempts)
             && self.limited_by == limited_by
     }
 }

@@ -41,23 +41,22 @@ impl Transaction<'_> {
         })
     }
 
-    /// The job and the tasks that a tenant's command targets.
+    /// The job and the tasks that a tenant's command targets. A member stands for its whole gang.
     pub(crate) fn target(&self, tenant: TenantId, target: Target) -> Result<(JobId, Job, TaskRange), Stop> {
         let unknown = || match target {
             Target::Job(job) => Rejection::UnknownJob(job),
             Target::Task(task) => Rejection::UnknownTask(task),
         };
-        let (job, task) = match target {
+        let (job, tasks) = match target {
             Target::Job(job) => (job, None),
             Target::Task(task) => {
-                let (_, group) = self.rows.base.group_of(task).ok_or_else(unknown)?;
-                (group.job, Some(task))
+                let (first, group) = self.rows.base.group_of(task).ok_or_else(unknown)?;
+                (group.job, Some(if self.is_gang(first) { group.tasks } else { TaskRange::single(task) }))
             }
         };
         // Another tenant's work is not even acknowledged to exist.
         let row = self.rows.jobs.get(&job).filter(|row| row.info.tenant == tenant).ok_or_else(unknown)?;
-        let tasks = task.map_or(row.info.tasks, TaskRange::single);
-        Ok((job, row.clone(), tasks))
+        Ok((job, row.clone(), tasks.unwrap_or(row.info.tasks)))
     }
 
     /// Cancels the tasks of a range that have not ended, and returns their number.
@@ -123,9 +122,12 @@ impl Transaction<'_> {
         let (mut cancelled, mut stops) = (0, Vec::new());
         for task in found {
             let Some(live) = self.rows.live.get(&task).cloned() else { continue };
+            if self.rows.gangs.contains(&task) {
+                self.rows.gangs.remove(&task);
+            }
             match live.phase {
                 Phase::Stopping { .. } => continue,
-                Phase::Ready | Phase::Backoff { .. } => {
+                Phase::Ready | Phase::Backoff { .. } | Phase::InGang => {
                     self.dequeue(tenant, 1)?;
                     self.end_task(task, job, PENDING, End::Cancelled)?;
                 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::rows::Phase;
-use crate::model::{Counts, JobId, Resources, TaskId, TenantId, WorkerId};
+use crate::model::{Counts, JobId, Resources, SHARING_LEVEL, TaskId, TenantId, WorkerId};
 use crate::state::State;
 
 /// Sums over the rows of tasks, which the rows of jobs, workers and tenants must match.
@@ -34,12 +34,13 @@ impl State {
             if !group.tasks.contains(*task) || group.pending.contains(*task) {
                 return Err(format!("{task} is both live and waiting, or in a foreign group"));
             }
-            if live.epoch.0 == 0 {
+            if live.epoch.0 == 0 && (live.phase.worker().is_some() || self.meta.feature_level < SHARING_LEVEL)
+            {
                 return Err(format!("{task} lives without ever having been assigned"));
             }
             let (counts, stopping) = sums.jobs.entry(group.job).or_default();
             match live.phase {
-                Phase::Ready | Phase::Backoff { .. } => counts.pending += 1,
+                Phase::Ready | Phase::Backoff { .. } | Phase::InGang => counts.pending += 1,
                 Phase::Assigned { .. } => counts.assigned += 1,
                 Phase::Running { .. } => counts.running += 1,
                 Phase::Stopping { .. } => *stopping += 1,
@@ -48,7 +49,7 @@ impl State {
                 let spec = self.specs.get(&live.group).ok_or("a group without its specification")?;
                 let resources = spec.resources;
                 let is_parked = self.is_parked(*task);
-                for kind in spec.devices.iter().filter(|_| !is_parked) {
+                for kind in spec.whole_devices().filter(|_| !is_parked) {
                     *sums.devices.entry((worker, kind.name.clone())).or_default() += u64::from(kind.count);
                 }
                 let tenant = self.jobs.get(&group.job).ok_or("a group without its job")?.info.tenant;

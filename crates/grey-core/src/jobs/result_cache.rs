@@ -268,6 +268,8 @@ impl Transaction<'_> {
         let added = ReportFields {
             cancelled: None,
             manifests: Some(ListedManifests::of(runs.iter().map(|run| &run.finished))),
+            interrupted: None,
+            resumed: None,
             reused: Some(Reused { leaves: report.leaves, origins }),
         };
         let signed = SignedRoot { version: StatementVersion::V2, ..report.signed };

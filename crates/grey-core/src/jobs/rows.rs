@@ -54,7 +54,7 @@ impl Group {
 pub enum Phase {
     /// The task waits for its next assignment.
     Ready,
-    /// The task waits for the end of its back-off.
+    /// The task waits for the end of its back-off. With a claim, it is placed as soon as the claimed room is free.
     Backoff {
         /// The end of the back-off, in cluster milliseconds.
         until_ms: u64,
@@ -74,12 +74,14 @@ pub enum Phase {
         /// The worker that holds the attempt.
         worker: WorkerId,
     },
+    /// The task waits for other members of its gang: for the end of their attempts, or for the first member's turn.
+    InGang,
 }
 
 impl Phase {
     pub fn worker(self) -> Option<WorkerId> {
         match self {
-            Phase::Ready | Phase::Backoff { .. } => None,
+            Phase::Ready | Phase::Backoff { .. } | Phase::InGang => None,
             Phase::Assigned { worker } | Phase::Running { worker } | Phase::Stopping { worker } => {
                 Some(worker)
             }
@@ -98,11 +100,11 @@ pub struct RunClock {
     pub overdue_ms: u64,
 }
 
-/// A task that was assigned at least once and has not ended.
+/// A task that was assigned at least once, or has claimed room, and has not ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LiveTask {
     pub group: TaskId,
-    /// The epoch of its latest assignment.
+    /// The epoch of its latest assignment; 0 before the first one.
     pub epoch: Epoch,
     /// Term of the entry that assigned it.
     pub assigned_term: u64,
@@ -117,6 +119,23 @@ pub struct LiveTask {
     /// The clock of its running attempt.
     pub clock: Option<RunClock>,
     pub phase: Phase,
+}
+
+impl LiveTask {
+    /// The row of a task that leaves the pending ones of its group.
+    pub(crate) fn new(group: TaskId, phase: Phase) -> LiveTask {
+        LiveTask {
+            group,
+            epoch: Epoch(0),
+            assigned_term: 0,
+            assigned_index: 0,
+            failures: 0,
+            losses: 0,
+            timeout_ms: None,
+            clock: None,
+            phase,
+        }
+    }
 }
 
 /// A stored idempotency key.

@@ -6,7 +6,8 @@ use super::rows::{Group, Job, KeyRecord};
 use super::submission::{GroupSubmission, IdempotencyKey, Submit};
 use crate::jobs::validate;
 use crate::model::{
-    Answer, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, TaskId, TaskRange, TenantId, limits,
+    Answer, CardPart, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, TaskId, TaskRange,
+    TenantId, limits,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
@@ -89,6 +90,9 @@ impl Transaction<'_> {
         self.insert_flow(job, body.flow, &groups);
         let least = self.least_isolation(body.tenant);
         for (_, group) in &mut groups {
+            if let Some(part) = group.spec.options.card_part {
+                group.spec.options.card_part = Some(CardPart { tenant: body.tenant, ..part });
+            }
             match self.rows.base.capped_by_quota(body.tenant, &group.spec) {
                 Some(capped) => group.spec = capped,
                 None => group.spec.demand(least),

@@ -1,10 +1,12 @@
 //! Transitions of a task and their counters. No other module moves a task from one count to another.
 
+use serde::{Deserialize, Serialize};
+
 use super::rows::{Group, Job, LiveTask, Phase};
 use crate::content::JobInputs;
 use crate::model::{
     AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, INPUTS_LEVEL, JobId, JobRecord,
-    LostAttempt, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
+    LostAttempt, Outcome, Retries, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -17,6 +19,37 @@ pub(crate) enum Ran {
     Ended(u64),
     /// The attempt was stopped after this many microseconds.
     Stopped(u64),
+}
+
+/// The way in which an attempt has not succeeded. Of those in a gang, the highest counts: the other members usually fail
+/// when one disappears.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Setback {
+    /// The task itself has failed.
+    Failed,
+    /// Its worker has failed, or was lost.
+    Lost,
+    /// The cluster has taken the attempt back. This uses no retry.
+    Returned,
+}
+
+impl Setback {
+    pub(crate) fn allows_retry(self, live: &LiveTask, retries: Retries) -> bool {
+        match self {
+            Setback::Failed => live.failures < retries.failure,
+            Setback::Lost => live.losses < retries.infrastructure,
+            Setback::Returned => true,
+        }
+    }
+
+    /// Uses up a retry.
+    pub(crate) fn count(self, live: &mut LiveTask) {
+        match self {
+            Setback::Failed => live.failures = live.failures.saturating_add(1),
+            Setback::Lost => live.losses = live.losses.saturating_add(1),
+            Setback::Returned => {}
+        }
+    }
 }
 
 /// Selects a field of [`Counts`].
@@ -100,38 +133,77 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Handles a lost attempt: its task waits in the phase `waiting`, or has failed permanently.
-    pub(crate) fn lose_until(&mut self, attempt: AttemptId, waiting: Phase, ran: Ran) -> Result<bool, Stop> {
-        let Some(live) = self.rows.live.get(&attempt.task).cloned() else { return Ok(false) };
-        let Some(worker) = live.phase.worker() else { return Ok(false) };
+    /// Handles a lost attempt: its task waits in the phase `waiting`, or has failed permanently. `outcome` is the one that
+    /// its worker has reported.
+    pub(crate) fn lose_until(
+        &mut self,
+        attempt: AttemptId,
+        waiting: Phase,
+        (ran, outcome): (Ran, Option<Outcome>),
+    ) -> Result<(), Stop> {
+        let Some(live) = self.rows.live.get(&attempt.task).cloned() else { return Ok(()) };
+        let Some(worker) = live.phase.worker() else { return Ok(()) };
         if live.epoch != attempt.epoch {
-            return Ok(false);
+            return Ok(());
         }
         self.release(worker, attempt.task, live.group, ran)?;
         let (job, _) = self.job_and_tenant(live.group)?;
-        let record = |was_cancelled| {
-            Effect::History(HistoryRecord::Lost(
-                attempt.task,
-                LostAttempt { job, epoch: attempt.epoch, was_cancelled },
-            ))
-        };
         if let Phase::Stopping { .. } = live.phase {
-            self.effects.push(record(true));
+            let lost = LostAttempt { job, epoch: attempt.epoch, was_cancelled: true };
+            self.effects.push(Effect::History(HistoryRecord::Lost(attempt.task, lost)));
             self.stopped(attempt.task, job)?;
-            return Ok(true);
+            self.note_attempt_end(job, attempt.task, outcome, false);
+            return Ok(());
         }
-        let from = held_count(live.phase);
+        let is_victim = self.interruption_of(attempt).is_some_and(|order| order.is_preemption());
+        let setback = if is_victim { Setback::Returned } else { Setback::Lost };
+        self.after_attempt((job, attempt), &live, outcome, Some((setback, waiting)))
+    }
+
+    /// Moves on the task of an attempt that is released. After a setback it waits in the given phase, unless it has no
+    /// retry left for it.
+    pub(crate) fn after_attempt(
+        &mut self,
+        (job, attempt): (JobId, AttemptId),
+        live: &LiveTask,
+        outcome: Option<Outcome>,
+        setback: Option<(Setback, Phase)>,
+    ) -> Result<(), Stop> {
         let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
-        if live.losses >= spec.retries.infrastructure {
-            self.effects.push(record(false));
-            self.end_task(attempt.task, job, from, End::Failed)?;
-        } else {
-            self.wait_again(attempt.task, live.group, from, |live| {
-                live.losses += 1;
-                live.phase = waiting;
-            })?;
+        if spec.options.gang.is_some() {
+            return self.end_member(attempt.task, live, outcome, setback);
         }
-        Ok(true)
+        let (task, from) = (attempt.task, held_count(live.phase));
+        let retry = setback.filter(|(setback, _)| setback.allows_retry(live, spec.retries));
+        match (setback, retry) {
+            (None, _) => self.end_task(task, job, from, End::Completed)?,
+            (_, Some((setback, waiting))) => self.wait_again(task, live.group, from, |live| {
+                setback.count(live);
+                live.phase = waiting;
+            })?,
+            (Some((setback, _)), None) => {
+                if setback == Setback::Lost {
+                    let lost = LostAttempt { job, epoch: attempt.epoch, was_cancelled: false };
+                    self.effects.push(Effect::History(HistoryRecord::Lost(task, lost)));
+                }
+                self.end_task(task, job, from, End::Failed)?;
+            }
+        }
+        self.note_attempt_end(job, task, outcome, retry.is_some());
+        Ok(())
+    }
+
+    /// Tells the watchers of a job that an attempt has ended. A lost one has no outcome.
+    pub(crate) fn note_attempt_end(
+        &mut self,
+        job: JobId,
+        task: TaskId,
+        outcome: Option<Outcome>,
+        retry: bool,
+    ) {
+        let (class, exit_code) = (outcome.map_or("lost", Outcome::class), outcome.map(Outcome::exit_code));
+        let kind = EventKind::AttemptEnded { task, outcome: class, exit_code, retry };
+        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
     }
 
     /// Returns a task to the queue.
@@ -164,7 +236,7 @@ impl Transaction<'_> {
         from: CountField,
         end: End,
     ) -> Result<(), Stop> {
-        self.rows.live.remove(&task);
+        self.remove_live(task, job)?;
         let to = match end {
             End::Completed => COMPLETED,
             End::Failed => FAILED,
@@ -172,6 +244,14 @@ impl Transaction<'_> {
         };
         self.move_count(job, from, to, 1)?;
         self.note_ended(job, TaskRange::single(task), end == End::Completed)
+    }
+
+    /// Removes the rows of a task.
+    fn remove_live(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
+        self.rows.live.remove(&task);
+        self.drop_claim(task);
+        self.drop_interruption(task);
+        self.drop_saved_state(task, job)
     }
 
     /// Ends a task that was never assigned as a success.
@@ -184,7 +264,7 @@ impl Transaction<'_> {
 
     /// Removes the task of a cancelled attempt that has stopped.
     pub(crate) fn stopped(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
-        self.rows.live.remove(&task);
+        self.remove_live(task, job)?;
         take(&mut self.job_mut(job)?.stopping, 1, "a job's stopping attempts fell below zero")
     }
 
@@ -270,6 +350,6 @@ pub(crate) fn held_count(phase: Phase) -> CountField {
     match phase {
         Phase::Assigned { .. } => ASSIGNED,
         Phase::Running { .. } | Phase::Stopping { .. } => RUNNING,
-        Phase::Ready | Phase::Backoff { .. } => PENDING,
+        Phase::Ready | Phase::Backoff { .. } | Phase::InGang => PENDING,
     }
 }

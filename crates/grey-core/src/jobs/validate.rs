@@ -3,8 +3,8 @@
 use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
-    DUE_VARIABLE, Devices, ExecutorKind, JobWebhook, Rejection, SandboxLevel, TaskMounts, TaskOptions,
-    TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits, refuse,
+    DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, JobWebhook, Rejection, SandboxLevel, TaskMounts,
+    TaskOptions, TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
@@ -65,6 +65,7 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
     webhook.map_or(Ok(()), JobWebhook::check)?;
     check_flow(&body.flow, &body.groups)?;
     check_after_jobs(&body.groups)?;
+    check_gangs(body)?;
     match total.checked_add(following) {
         Some(all) if u64::from(all) <= limits::TENANT_QUEUED_TASKS => Ok(all),
         _ => refuse(
@@ -73,6 +74,60 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
             limits::TENANT_QUEUED_TASKS,
         ),
     }
+}
+
+/// Refuses a gang whose members would not all wait for the same, or could not run at the same time.
+fn check_gangs(body: &Submit) -> Result<(), Rejection> {
+    let mut has_items = body
+        .flow
+        .stages
+        .iter()
+        .flat_map(|stage| core::iter::repeat_n(stage.items.is_some(), stage.groups as usize));
+    for (number, GroupSubmission { spec, count }) in body.groups.iter().enumerate() {
+        let (has_items, options) = (has_items.next().unwrap_or(false), &*spec.options);
+        let Some(members) = options.gang else { continue };
+        let excluded = [
+            ("items", has_items || spec.follows_by_item()),
+            ("`cache`", options.cache.is_some()),
+            ("`verify`", options.reexecutions.is_some() || options.avoided_nodes.is_some()),
+            ("a part of a card", options.card_part.is_some()),
+        ];
+        let checked = if members > limits::GANG_MEMBERS {
+            refuse("gang", "has too many members", limits::GANG_MEMBERS.into())
+        } else if let Some((what, _)) = excluded.into_iter().find(|(_, is_used)| *is_used) {
+            refuse("gang", &format!("cannot be combined with {what}"), 0)
+        } else if members != *count || options.array_part.is_some() {
+            refuse("gang", "runs only with all its members; run its job again", members.into())
+        } else if let Some(parallel) = body.flow.parallel.filter(|parallel| *parallel < members) {
+            refuse("gang", "has more members than `parallel` lets run at once", parallel.into())
+        } else {
+            Ok(())
+        };
+        checked.map_err(|rejection| within(number, rejection))?;
+    }
+    Ok(())
+}
+
+/// Checks the requirements of a task for its graphics cards.
+fn cards(spec: &TaskSpec) -> Result<(), Rejection> {
+    let (part, model, memory_bytes) = spec.options.cards();
+    let count = spec.devices.iter().find(|kind| kind.name == GPU).map_or(0, |kind| kind.count);
+    at_most("gpu_model", model.map_or(0, str::len), limits::NAME_BYTES)?;
+    if model.is_some_and(|model| !model.contains(char::is_alphanumeric)) {
+        return refuse("gpu_model", "names no model; write a word of its name, such as a100", 0);
+    }
+    if count == 0 && (model.is_some() || memory_bytes.is_some()) {
+        return refuse("gpu_milli", "is missing, and the task has requirements for its cards", 0);
+    }
+    let parts = u64::from(limits::MIN_CARD_MILLI)..DEVICE_MILLI;
+    if part.is_some_and(|part| count != 1 || !parts.contains(&part.milli.into())) {
+        return refuse(
+            "gpu_milli",
+            "is neither a whole number of cards nor a part of 1 card from 0.01 on",
+            0,
+        );
+    }
+    Ok(())
 }
 
 fn within(number: usize, rejection: Rejection) -> Rejection {
@@ -141,6 +196,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         }
     }
     check_devices(&spec.devices)?;
+    cards(spec)?;
     check_labels("constraints.labels", &spec.constraints.labels)?;
     if spec.timeout_ms == 0 || spec.timeout_ms > limits::TIMEOUT_MS {
         return refuse("timeout_ms", "is zero or too long", limits::TIMEOUT_MS);
@@ -175,6 +231,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     columns.clone().try_for_each(|name| at_most("columns", name.len(), limits::NAME_BYTES))?;
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster notes", 0);
+    }
+    if spec.options.is_of_one_attempt() || spec.options.gang_end.is_some() {
+        return refuse("options", "have a value that only the cluster sets", 0);
     }
     spec.check_secrets()?;
     surroundings(spec)?;

@@ -4,7 +4,7 @@ use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, ResultFile, ResultManifest};
 use serde::{Deserialize, Serialize};
 
-use super::ids::{Epoch, TaskId, TaskRange};
+use super::ids::{Epoch, TaskRange};
 use super::tagged::tail::Tail;
 use super::task::{BlobReference, DirectoryReference, SandboxLevel};
 
@@ -33,6 +33,8 @@ pub enum Outcome {
     Infrastructure,
     /// Output files of other tasks cannot be laid out as the task asks.
     InputRefused,
+    /// The cluster has stopped the attempt, for another task or together with its gang.
+    Interrupted,
 }
 
 impl Outcome {
@@ -50,6 +52,7 @@ impl Outcome {
             Outcome::OutputRefused => "output_refused",
             Outcome::Infrastructure => "infrastructure",
             Outcome::InputRefused => "input_refused",
+            Outcome::Interrupted => "interrupted",
         }
     }
 
@@ -66,6 +69,7 @@ impl Outcome {
             | Outcome::OutOfMemory
             | Outcome::OutputRefused
             | Outcome::InputRefused
+            | Outcome::Interrupted
             | Outcome::Infrastructure => 125,
         }
     }
@@ -302,12 +306,4 @@ impl Tail for ListedManifests {
     fn of_items(items: Vec<Vec<ManifestDigests>>) -> Option<ListedManifests> {
         Some(ListedManifests(items))
     }
-}
-
-/// One attempt, named by task and epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct AttemptId {
-    pub task: TaskId,
-    /// The number of the assignment.
-    pub epoch: Epoch,
 }

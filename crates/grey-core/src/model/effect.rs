@@ -5,9 +5,8 @@ use std::sync::Arc;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::attempt::AttemptId;
 use super::history::{Counts, HistoryRecord};
-use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId};
+use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId, WorkerId};
 use super::rejection::Rejection;
 use super::task::{Stage, TaskSpec};
 use super::tolerance::Tolerance;
@@ -59,6 +58,14 @@ pub enum EventKind {
     },
     /// A cancel ended this many tasks.
     Cancelled(u64),
+    /// An attempt has ended because it was preempted.
+    Preempted {
+        attempt: AttemptId,
+        /// The task that gets its room, and the tenant of that task.
+        by: (TaskId, TenantId),
+        /// Its run time since its last saved state, in milliseconds.
+        lost_ms: u64,
+    },
     /// The verification of a task has a verdict.
     Verified { task: TaskId, verdict: Verdict },
     /// All tasks of the job have ended.
@@ -76,6 +83,19 @@ pub enum Effect {
         worker: WorkerId,
         attempt: AttemptId,
     },
+    /// Ask the worker to stop an attempt whose task goes on. Leader only.
+    Interrupt {
+        worker: WorkerId,
+        attempt: AttemptId,
+        /// The time between `SIGTERM` and `SIGKILL`, in milliseconds.
+        grace_ms: u64,
+    },
+    /// Ask the worker to return attempts that have not started. Leader only.
+    Revoke { worker: WorkerId, attempts: Vec<AttemptId> },
+    /// Tell the worker that the cluster has handled the state with this digest. Leader only.
+    StateSaved { worker: WorkerId, attempt: AttemptId, digest: Digest },
+    /// No task needs the saved state with this index any more. Every replica.
+    StateDropped(Digest),
     /// Send the new timeout of attempts to the worker. Leader only.
     ChangeTimeout {
         /// The worker that holds the attempts.

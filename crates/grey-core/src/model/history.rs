@@ -6,9 +6,10 @@ use std::sync::Arc;
 use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
-use super::attempt::{AttemptId, Finished, ListedManifests};
-use super::ids::{Epoch, JobId, TaskId, TaskRange, TenantId};
-use super::level::{BILLING_LEVEL, PIPELINE_LEVEL};
+use super::attempt::{Finished, ListedManifests};
+use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId};
+use super::interruption::Interrupted;
+use super::level::{BILLING_LEVEL, PIPELINE_LEVEL, SHARING_LEVEL};
 use super::series::Series;
 use super::statement::StatementVersion;
 use super::tagged::tagged_fields;
@@ -130,6 +131,10 @@ tagged_fields! {
         manifests: ListedManifests = 2, since PIPELINE_LEVEL;
         /// Makes the record one of cache hits: a copy of a report with only the attempts whose results they took.
         reused: Reused = 3, since PIPELINE_LEVEL;
+        /// The leaves whose attempts an interruption has ended, ascending.
+        interrupted: Vec<(u32, Interrupted)> = 4, since SHARING_LEVEL;
+        /// The leaves whose attempts began with a saved state, ascending, each with the digest of that state.
+        resumed: Vec<(u32, Digest)> = 5, since SHARING_LEVEL;
     }
 }
 
@@ -162,12 +167,26 @@ pub struct CacheKeys {
     pub keys: Vec<(TaskId, Digest)>,
 }
 
+fn of_leaf<T: Copy>(list: &[(u32, T)], leaf: u32) -> Option<T> {
+    list.get(list.binary_search_by_key(&leaf, |(other, _)| *other).ok()?).map(|(_, value)| *value)
+}
+
 impl ReportRecord {
     /// Restores the manifests of a decoded record. `None` if they are not those of its runs.
     pub fn with_manifests(mut self) -> Option<ReportRecord> {
         let manifests = self.added.manifests.clone().unwrap_or_default();
         manifests.put_into(self.runs.iter_mut().map(|run| &mut run.finished))?;
         Some(self)
+    }
+
+    /// The interruption that has ended the attempt of a leaf.
+    pub fn interrupted(&self, leaf: u32) -> Option<Interrupted> {
+        of_leaf(self.added.interrupted.as_deref()?, leaf)
+    }
+
+    /// The digest of the saved state with which the attempt of a leaf began.
+    pub fn resumed(&self, leaf: u32) -> Option<Digest> {
+        of_leaf(self.added.resumed.as_deref()?, leaf)
     }
 
     /// The attempt behind a leaf of a record of cache hits.

@@ -119,6 +119,14 @@ impl TaskRange {
 /// Key of an idempotency record.
 pub type KeyId = (TenantId, String);
 
+/// One attempt, named by task and epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct AttemptId {
+    pub task: TaskId,
+    /// The number of the assignment.
+    pub epoch: Epoch,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

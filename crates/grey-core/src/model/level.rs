@@ -133,3 +133,6 @@ pub const UNSIGNED_WEBHOOK_LEVEL: u16 = OPEN_LEVEL;
 /// Introduces placeholders, stages that follow others item by item, items from output files, the result cache, and
 /// statements of version 3.
 pub const PIPELINE_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces preemption, guarantees, gangs, saved states, and parts of cards.
+pub const SHARING_LEVEL: u16 = OPEN_LEVEL;

@@ -417,6 +417,19 @@ pub const BACKOFF_FIRST_MS: u64 = 100;
 /// Back-off after a failure: longest wait, in milliseconds.
 pub const BACKOFF_LONGEST_MS: u64 = 30_000;
 
+/// Members of a gang.
+pub const GANG_MEMBERS: u32 = 1_024;
+
+/// Tasks that wait for the room of preempted attempts at the same time.
+pub const CLAIMS: usize = 1_024;
+
+/// The time for which a claim outlasts the grace of its victims, in milliseconds. Their output and their states are
+/// stored meanwhile.
+pub const CLAIM_SLACK_MS: u64 = 30_000;
+
+/// The smallest part of a card that a task can ask for, in thousandths.
+pub const MIN_CARD_MILLI: u16 = 10;
+
 /// Deadlines that an entry handles at most, so that the cost of an entry is bounded.
 pub const EXPIRIES_PER_ENTRY: usize = 4_096;
 
@@ -435,3 +448,5 @@ const _: () = assert!(SCHEDULE_BYTES <= SUBMISSION_BYTES && SCHEDULE_BYTES < TEN
 const _: () = assert!(WEBHOOK_RESULTS < TENANT_WEBHOOK_OUTCOMES);
 
 const _: () = assert!(BACKOFF_FIRST_MS < BACKOFF_LONGEST_MS);
+
+const _: () = assert!(GANG_MEMBERS as usize <= PLAN_PLACEMENTS);

@@ -5,9 +5,8 @@
 //! cluster needs for all of these.
 
 use super::prefetch::CONTROL_LOOP_US;
-use super::room::times_fitting;
 use crate::fair_share::{PARTS, ReadyKey, service};
-use crate::model::{Resources, TaskId, TaskSpec, TenantId, limits};
+use crate::model::{Resources, TaskId, TaskSpec, TenantId, limits, times_fitting};
 use crate::quotas::QuotaResource;
 use crate::state::State;
 

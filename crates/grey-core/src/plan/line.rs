@@ -1,5 +1,7 @@
 //! The waiting tasks of each tenant, without those that the plan has placed.
 
+use std::collections::BTreeMap;
+
 use super::room::Run;
 use crate::fair_share::{InOrder, PoolUse, ReadyKey, Waiting};
 use crate::model::TenantId;
@@ -81,6 +83,8 @@ pub(super) struct Lines<'a> {
     state: &'a State,
     places: Vec<Place<'a>>,
     lines: Vec<Line<'a>>,
+    /// The quotas of the tenants that have claims, without these.
+    pub(super) after_claims: BTreeMap<TenantId, QuotaRoom<'a>>,
 }
 
 impl<'a> Lines<'a> {
@@ -88,7 +92,7 @@ impl<'a> Lines<'a> {
         let places = state.ready.iter().filter_map(|(tenant, waiting)| {
             Some(Place { tenant: *tenant, row: state.tenants.get(tenant)?, waiting, line: None })
         });
-        Lines { state, places: places.collect(), lines: Vec::new() }
+        Lines { state, places: places.collect(), lines: Vec::new(), after_claims: BTreeMap::new() }
     }
 
     /// The tenant of each place.
@@ -108,7 +112,10 @@ impl<'a> Lines<'a> {
                 main: Queue::of(main),
                 pool_queues: pool_queues.into_iter().map(|(pools, kind)| (pools, Queue::of(kind))).collect(),
                 passed_over: 0,
-                quota: self.state.quota_room(tenant, row),
+                quota: self
+                    .after_claims
+                    .remove(&tenant)
+                    .unwrap_or_else(|| self.state.quota_room(tenant, row)),
                 borrowed: 0,
             });
             self.lines.len() - 1

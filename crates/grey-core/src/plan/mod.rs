@@ -3,18 +3,26 @@
 //! It uses indexes that the state updates with its rows. So its cost depends on the tasks that it places and checks,
 //! not on the number of workers, tenants or tasks.
 
+mod claims;
 mod forecast;
+mod gang;
+mod holdings;
 mod line;
 mod pool_order;
+mod preemption;
 mod prefetch;
+mod replay;
 mod reservation;
 mod revocation;
 mod room;
 mod service_share;
 mod steal;
+mod victims;
 mod what_if;
 
 pub use forecast::expected_wait_us;
+pub use preemption::preempt;
+pub use replay::{Replay, ReplayedJob, TraceJob, replay};
 pub(crate) use room::{Room, Run};
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
@@ -29,9 +37,15 @@ impl State {
     /// Whether the leader must append an entry at this time, so that cluster time advances: for a deadline, or for
     /// waiting tasks. Their plan depends on how long the attempts have run.
     pub fn needs_tick(&self, now_ms: u64) -> bool {
-        let is_quiet = now_ms >= self.meta.time_ms.saturating_add(prefetch::STALLED_MS);
-        (is_quiet && !self.ready.is_empty() && !self.occupants.is_empty())
+        let is_quiet = now_ms >= self.meta.time_ms.saturating_add(self.stalled_ms());
+        let may_preempt_after_revocation = || !self.seats.overfull.is_empty() && self.preemption().is_some();
+        (is_quiet && (!self.ready.is_empty() || may_preempt_after_revocation()) && !self.occupants.is_empty())
             || self.next_deadline_ms().is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    /// Whether a plan may have tasks to place.
+    pub fn has_waiting_tasks(&self) -> bool {
+        !self.ready.is_empty() || !self.claims.is_empty()
     }
 }
 

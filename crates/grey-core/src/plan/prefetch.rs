@@ -7,10 +7,9 @@
 use core::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::room::times_fitting;
 use super::service_share::Planner;
 use crate::fair_share::expected_us;
-use crate::model::{JobId, Resources, TaskId, TaskSpec, TenantId, WorkerId};
+use crate::model::{JobId, Resources, TaskId, TaskSpec, TenantId, WorkerId, times_fitting};
 use crate::state::State;
 use crate::workers::{FULL, FreeCapacity};
 
@@ -24,7 +23,7 @@ const LONG_RUN_MS: u64 = 4 * CONTROL_LOOP_US / 1_000;
 
 /// A full worker on which nothing has started for this long prefetches no task, in milliseconds. Its attempts may run for
 /// hours, and a prefetch saves only [`CONTROL_LOOP_US`].
-pub(super) const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
+const STALLED_MS: u64 = 100 * CONTROL_LOOP_US / 1_000;
 
 /// Attempts of a worker that are checked for long ones.
 const MAX_LONG_CHECKED: usize = 256;
@@ -82,10 +81,21 @@ pub(super) struct Prefetches {
     owners: RefCell<BTreeMap<WorkerId, BTreeSet<(TenantId, JobId)>>>,
 }
 
+impl State {
+    /// [`STALLED_MS`], or the wait of preemption if that is shorter: a prefetched task cannot preempt.
+    pub(super) fn stalled_ms(&self) -> u64 {
+        self.preemption().map_or(STALLED_MS, |setting| setting.wait_ms.clamp(LONG_RUN_MS, STALLED_MS))
+    }
+}
+
 impl Planner<'_> {
     /// The number of such tasks that a worker without room may prefetch now, if any.
     pub(super) fn prefetch(&self, seat: &FreeCapacity, task: &Candidate<'_>) -> Option<u32> {
         let Candidate { spec, expected_us, .. } = *task;
+        // The task would start in the room of the victims.
+        if self.claimed.contains(&seat.worker) {
+            return None;
+        }
         // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
         let waits_here = |first: &TaskSpec| {
             self.room.suitable_to_wait(first, seat.worker).is_some()
@@ -187,12 +197,12 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether the attempts of a worker have run for [`STALLED_MS`], without those that `is_prefetched`.
+    /// Whether the attempts of a worker have run for [`State::stalled_ms`], without those that `is_prefetched`.
     pub(super) fn is_stalled(&self, worker: WorkerId, is_prefetched: impl Fn(TaskId) -> bool) -> bool {
-        let state = self.room.state;
+        let (state, stalled_ms) = (self.room.state, self.room.state.stalled_ms());
         let is_old = |task: &TaskId| {
             let clock = state.live.get(task).and_then(|live| live.clock);
-            clock.is_some_and(|clock| state.meta.time_ms.saturating_sub(clock.started_ms) >= STALLED_MS)
+            clock.is_some_and(|clock| state.meta.time_ms.saturating_sub(clock.started_ms) >= stalled_ms)
         };
         let Some(tasks) = state.occupants.get(&worker) else { return false };
         tasks.len() <= MAX_LONG_CHECKED && tasks.iter().all(|task| is_old(task) || is_prefetched(*task))

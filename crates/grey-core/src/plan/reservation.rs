@@ -5,7 +5,8 @@
 //! placements.
 
 use crate::fair_share::expected_us;
-use crate::model::{Devices, JobId, Resources, TaskId, TaskSpec, WorkerId};
+use crate::jobs::Group;
+use crate::model::{Devices, JobId, Resources, TaskId, TaskSpec, WorkerId, times_fitting};
 use crate::state::State;
 use crate::workers::Worker;
 
@@ -35,11 +36,21 @@ fn devices_of(spec: &TaskSpec, name: &str) -> u32 {
 /// Whether a task needs more devices than any 1 attempt of a worker holds. Free ones do not count, because smaller tasks
 /// would take them meanwhile.
 pub(super) fn needs_devices_of_several(state: &State, worker: WorkerId, spec: &TaskSpec) -> bool {
-    if spec.devices.iter().map(|kind| u64::from(kind.count)).sum::<u64>() < 2 {
+    let count: u64 = spec.devices.iter().map(|kind| u64::from(kind.count)).sum();
+    if count == 0 || (count == 1 && !state.shared_cards.contains_key(&worker)) {
         return false;
     }
-    let frees_enough =
-        |ending: &TaskSpec| spec.devices.iter().all(|kind| devices_of(ending, &kind.name) >= kind.count);
+    // The end of a part makes room only for the tenant's own parts.
+    let frees_enough = |ending: &TaskSpec| {
+        ending
+            .options
+            .card_part
+            .is_none_or(|ended| spec.options.card_part.is_some_and(|part| part.tenant == ended.tenant))
+            && spec
+                .devices
+                .iter()
+                .all(|kind| ending.device_milli(&kind.name) >= spec.device_milli(&kind.name))
+    };
     let occupants = state.occupants.get(&worker).into_iter().flatten().take(OCCUPANTS);
     !occupants
         .filter_map(|task| state.specs.get(&state.live.get(task)?.group))
@@ -78,30 +89,113 @@ struct Occupant<'a> {
     spec: &'a TaskSpec,
 }
 
+/// The attempts of a worker, for a task of `group`. `None` if they are more than [`OCCUPANTS`].
+fn occupants<'a>(state: &'a State, worker: WorkerId, group: &Group) -> Option<Vec<Occupant<'a>>> {
+    let now_ms = state.meta.time_ms;
+    // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
+    let tolerated_ms = now_ms.saturating_sub(group.queued_at_ms) / 2;
+    let ending = |task: &TaskId| {
+        let live = state.live.get(task)?;
+        let job = state.groups.get(&live.group)?.job;
+        let since_ms = live.clock.map_or(now_ms, |clock| clock.started_ms);
+        let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
+        let late_ms = Some(now_ms.saturating_sub(ends_ms)).filter(|late_ms| *late_ms > tolerated_ms);
+        let spec = state.specs.get(&live.group)?;
+        Some(Occupant { ends_ms: ends_ms.max(now_ms), late_ms, task: *task, job, spec })
+    };
+    let tasks = state.occupants.get(&worker);
+    if tasks.is_some_and(|tasks| tasks.len() > OCCUPANTS) {
+        return None;
+    }
+    tasks.into_iter().flatten().map(ending).collect()
+}
+
+/// The room of a worker over time, as its attempts end.
+pub(super) struct Timeline<'a> {
+    row: &'a Worker,
+    now_ms: u64,
+    /// Ascending by their end. A late attempt is expected to overrun by as much again.
+    ends: Vec<Occupant<'a>>,
+}
+
+impl<'a> Timeline<'a> {
+    pub(super) fn of(state: &'a State, worker: WorkerId, group: TaskId) -> Option<Timeline<'a>> {
+        let mut ends = occupants(state, worker, state.groups.get(&group)?)?;
+        ends.iter_mut().for_each(|one| one.ends_ms = one.ends_ms.saturating_add(one.late_ms.unwrap_or(0)));
+        ends.sort_unstable_by_key(|one| (one.ends_ms, one.task));
+        Some(Timeline { row: state.workers.get(&worker)?, now_ms: state.meta.time_ms, ends })
+    }
+
+    pub(super) fn attempts(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// The time at which each further member of a gang fits, ascending.
+    pub(super) fn openings(&self, spec: &TaskSpec) -> Vec<u64> {
+        let (mut charged, mut openings) = (Resources::default(), Vec::new());
+        let mut devices = vec![0u32; spec.devices.len()];
+        // From the empty worker back to the present, each attempt delays the members that it displaces.
+        let mut ends = self.ends.iter().rev();
+        loop {
+            let mut fitting = match spec.resources.fits(&self.row.capacity.saturating_sub(&charged)) {
+                true => times_fitting(&spec.resources, &self.row.capacity.saturating_sub(&charged)),
+                false => 0,
+            };
+            for (kind, used) in spec.devices.iter().zip(&devices) {
+                fitting = fitting.min(self.devices(&kind.name).saturating_sub(*used) / kind.count.max(1));
+            }
+            let (fitting, last) = (fitting.min(spec.members()) as usize, ends.next());
+            openings.resize(openings.len().max(fitting), 0);
+            openings
+                .iter_mut()
+                .take(fitting)
+                .for_each(|at_ms| *at_ms = last.map_or(self.now_ms, |one| one.ends_ms));
+            let Some(one) = last.filter(|_| fitting > 0) else { return openings };
+            charged = charged.saturating_add(&one.spec.resources);
+            for (kind, used) in spec.devices.iter().zip(&mut devices) {
+                *used = used.saturating_add(devices_of(one.spec, &kind.name));
+            }
+        }
+    }
+
+    fn devices(&self, name: &str) -> u32 {
+        self.row.devices.iter().find(|kind| kind.name == name).map_or(0, |kind| kind.count)
+    }
+
+    /// The jobs of the late attempts that are expected to have ended by a time.
+    pub(super) fn late_until(&self, time_ms: u64) -> impl Iterator<Item = JobId> {
+        self.ends.iter().filter(move |one| one.ends_ms <= time_ms && one.late_ms.is_some()).map(|one| one.job)
+    }
+
+    /// The reservation for `members` of a gang that starts at a time. It waits for late attempts of the jobs in `late`.
+    pub(super) fn reservation(
+        &self,
+        spec: &TaskSpec,
+        members: u32,
+        starts_ms: u64,
+        late: &[JobId],
+    ) -> Reservation {
+        let staying = || self.ends.iter().filter(|one| one.ends_ms > starts_ms).map(|one| one.spec);
+        let all = || staying().chain(core::iter::repeat_n(spec, members as usize));
+        let spare = all().fold(self.row.capacity, |spare, one| spare.saturating_sub(&one.resources));
+        let spare_of = |Devices { name, .. }: &Devices| {
+            let count =
+                all().fold(self.devices(name), |spare, one| spare.saturating_sub(devices_of(one, name)));
+            Devices { name: name.clone(), count }
+        };
+        let earliest_ms = if late.is_empty() { starts_ms } else { self.now_ms };
+        let spare_devices = spec.devices.iter().map(spare_of).collect();
+        Reservation { starts_ms, earliest_ms, late: late.to_vec(), spare, spare_devices }
+    }
+}
+
 impl Reservation {
     /// Reserves a worker for a task of `group` that does not fit there yet. `None` if the worker holds more than
     /// [`OCCUPANTS`] attempts, or if the task needs the room of 1 late attempt: it may run for hours beside an idle worker.
     /// Tasks with devices or a raised priority are worth that.
     pub(super) fn of(state: &State, worker: WorkerId, spec: &TaskSpec, group: TaskId) -> Option<Reservation> {
-        let row = state.workers.get(&worker)?;
-        let occupants = state.occupants.get(&worker)?;
-        if occupants.len() > OCCUPANTS {
-            return None;
-        }
-        let now_ms = state.meta.time_ms;
-        // The limit grows with the wait, so that a stream of late attempts cannot starve the task.
-        let group = state.groups.get(&group)?;
-        let tolerated_ms = now_ms.saturating_sub(group.queued_at_ms) / 2;
-        let ending = |task: &TaskId| {
-            let live = state.live.get(task)?;
-            let job = state.groups.get(&live.group)?.job;
-            let since_ms = live.clock.map_or(now_ms, |clock| clock.started_ms);
-            let ends_ms = since_ms.saturating_add(expected_us(&state.job_service(job)) / 1_000);
-            let late_ms = Some(now_ms.saturating_sub(ends_ms)).filter(|late_ms| *late_ms > tolerated_ms);
-            let spec = state.specs.get(&live.group)?;
-            Some(Occupant { ends_ms: ends_ms.max(now_ms), late_ms, task: *task, job, spec })
-        };
-        let mut ends: Vec<Occupant<'_>> = occupants.iter().map(ending).collect::<Option<_>>()?;
+        let (row, group) = (state.workers.get(&worker)?, state.groups.get(&group)?);
+        let mut ends = occupants(state, worker, group)?;
         let mut reservation = Reservation::after(row, spec, &mut ends)?;
         if !reservation.late.is_empty() {
             // A late attempt is expected to overrun by as much again.

@@ -30,7 +30,8 @@ struct Prefetched<'a> {
 /// Attempts to revoke, by worker, at most `budget` of them. An attempt is revoked in 4 cases:
 /// - its worker has prefetched too many,
 /// - another worker has room for it,
-/// - its worker is stalled, and a task has a reservation, or tasks of another tenant or rank would overtake it elsewhere,
+/// - its worker is stalled, and preemption is on, a task has a reservation, or tasks of another tenant or rank would
+///   overtake it elsewhere,
 /// - it blocks a task that goes first, by priority within its tenant or by service between tenants.
 pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<AttemptId>> {
     let mut asked: BTreeMap<WorkerId, Vec<AttemptId>> = BTreeMap::new();
@@ -76,7 +77,10 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
                 |other: &Blocked<'_>| (other.tenant, other.rank.0) != (one.tenant, one.rank.0);
             let is_revoked = !keeps
                 || planner.finds_room(one.spec, one.group, one.expected_us)
-                || (is_stalled && (has_reservations || blocked.iter().any(is_of_other_rank)))
+                || (is_stalled
+                    && (state.preemption().is_some()
+                        || has_reservations
+                        || blocked.iter().any(is_of_other_rank)))
                 || (one.expected_us > CONTROL_LOOP_US && one.gives_way(&mut blocked, &planner, &seat));
             if is_revoked {
                 left -= 1;
@@ -93,8 +97,12 @@ impl State {
     /// Whether a task is assigned to a worker and waits there for other attempts to end.
     pub fn is_prefetched(&self, task: TaskId) -> bool {
         let Some(worker) = self.live.get(&task).and_then(|live| live.phase.worker()) else { return false };
+        self.prefetched_on(worker).iter().any(|attempt| attempt.task == task)
+    }
+
+    pub(super) fn prefetched_on(&self, worker: WorkerId) -> Vec<AttemptId> {
         let row = self.workers.get(&worker).filter(|row| !row.charged.fits(&row.capacity));
-        row.is_some_and(|row| prefetched(self, worker, row).iter().any(|one| one.attempt.task == task))
+        row.into_iter().flat_map(|row| prefetched(self, worker, row)).map(|one| one.attempt).collect()
     }
 }
 

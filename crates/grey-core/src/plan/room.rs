@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use super::reservation::{End, Reservation};
 use crate::fair_share::ReadyKey;
 use crate::model::{
-    Constraints, Epoch, ExecutorKind, JobId, Resources, TaskId, TaskRange, TaskSpec, WorkerId, multiplied,
+    Constraints, Epoch, ExecutorKind, GPU, JobId, Resources, TaskId, TaskRange, TaskSpec, WorkerId,
+    multiplied, times_fitting,
 };
 use crate::state::State;
-use crate::workers::{ByRoom, CapacityIndex, FreeCapacity};
+use crate::workers::{ByRoom, CapacityIndex, FreeCapacity, SharedCards};
 
 /// Task sizes without a fitting worker that a plan remembers.
 const UNPLACEABLE_CACHE_SIZE: usize = 16;
@@ -51,6 +52,8 @@ pub(crate) struct Room<'a> {
     kinds: Vec<(&'a TaskSpec, Vec<WorkerId>)>,
     /// Devices that this plan has assigned.
     devices: BTreeMap<(WorkerId, &'a str), u64>,
+    /// The shared cards of the workers on which this plan has placed parts of cards.
+    cards: BTreeMap<WorkerId, SharedCards>,
     /// Probes that this plan has assigned to executors with a half-open breaker.
     probes: BTreeMap<(WorkerId, ExecutorKind), u32>,
     /// Workers that were checked and rejected so far.
@@ -119,6 +122,7 @@ impl<'a> Room<'a> {
             unfit: Vec::new(),
             kinds: Vec::new(),
             devices: BTreeMap::new(),
+            cards: BTreeMap::new(),
             probes: BTreeMap::new(),
             looked_at: 0,
             checked_for_quota: 0,
@@ -136,9 +140,15 @@ impl<'a> Room<'a> {
         count: u32,
     ) -> Option<Resources> {
         let total = multiplied(&spec.resources, count)?;
-        for kind in &spec.devices {
+        for kind in spec.whole_devices() {
             let given = self.devices.entry((seat.worker, &kind.name)).or_default();
             *given = given.saturating_add(u64::from(kind.count).saturating_mul(u64::from(count)));
+        }
+        if let Some(part) = spec.options.card_part {
+            let of_state = || self.state.shared_cards.get(&seat.worker).cloned().unwrap_or_default();
+            let cards = self.cards.entry(seat.worker).or_insert_with(of_state);
+            *self.devices.entry((seat.worker, GPU)).or_default() +=
+                (0..count).filter(|_| cards.plan(part)).count() as u64;
         }
         if self.probes_left(spec, seat.worker) != u32::MAX {
             *self.probes.entry((seat.worker, spec.executor)).or_default() += count;
@@ -311,6 +321,13 @@ impl<'a> Room<'a> {
             let given = self.devices.get(&(worker, needed.name.as_str())).copied().unwrap_or(0);
             let free = kind
                 .map_or(0, |kind| u64::from(kind.count).saturating_sub(kind.charged.saturating_add(given)));
+            let free = match spec.options.card_part.filter(|_| needed.name == GPU) {
+                Some(part) => {
+                    let cards = self.cards.get(&worker).or_else(|| self.state.shared_cards.get(&worker));
+                    cards.unwrap_or(&SharedCards::default()).room_for(part, free)
+                }
+                None => free,
+            };
             u32::try_from(free).unwrap_or(u32::MAX).checked_div(needed.count).unwrap_or(u32::MAX)
         });
         times.min().unwrap_or(u32::MAX)
@@ -388,13 +405,4 @@ impl<'a> Room<'a> {
         self.seats = CapacityIndex { by_free_resources, by_slots, by_load, ..CapacityIndex::EMPTY };
         self.owns_index = true;
     }
-}
-
-/// The number of times that `resources` fits into `room`. At least 1, because the caller has checked that it fits.
-pub(crate) fn times_fitting(resources: &Resources, room: &Resources) -> u32 {
-    let times = |need: u64, have: u64| have.checked_div(need).unwrap_or(u64::MAX);
-    let lowest = times(resources.cpu_millicores, room.cpu_millicores)
-        .min(times(resources.memory_bytes, room.memory_bytes))
-        .min(times(resources.disk_bytes, room.disk_bytes));
-    u32::try_from(lowest).unwrap_or(u32::MAX).max(1)
 }

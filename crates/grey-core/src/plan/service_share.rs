@@ -8,7 +8,7 @@
 
 use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::line::{Line, Lines, QueueId};
 use super::pool_order::PoolOrder;
@@ -46,6 +46,7 @@ struct Turn {
 }
 
 /// Waiting tasks for which the plan found no room. They are the first of their kind.
+#[derive(Clone, Copy)]
 pub(super) struct Blocked<'a> {
     pub(super) tenant: TenantId,
     /// The tenant's service, including this plan.
@@ -70,8 +71,8 @@ pub(super) struct Lender<'a> {
 
 /// The result of a step of a plan for a tenant.
 struct Step {
-    /// `None` if a worker was reserved instead.
-    placement: Option<Placement>,
+    /// The number of placed tasks; 0 if workers were reserved instead.
+    count: u32,
     /// The service that the tenant of the tasks is charged.
     service: u128,
     /// The place of that tenant. It is another one if the turn was lent.
@@ -84,6 +85,21 @@ enum Choice {
     Place(FreeCapacity, u32),
     /// No worker yet. This one is reserved for the task.
     Reserve(WorkerId),
+    /// These workers, each for this many members of a gang.
+    PlaceGang(Vec<(FreeCapacity, u32)>),
+    /// No workers yet. These are to be reserved for a gang.
+    ReserveGang(Vec<(WorkerId, Reservation)>),
+}
+
+impl Choice {
+    /// The worker of the first task.
+    fn worker(&self) -> Option<WorkerId> {
+        match self {
+            Choice::Place(FreeCapacity { worker, .. }, _) | Choice::Reserve(worker) => Some(*worker),
+            Choice::PlaceGang(seats) => seats.first().map(|(seat, _)| seat.worker),
+            Choice::ReserveGang(reservations) => reservations.first().map(|(worker, _)| *worker),
+        }
+    }
 }
 
 /// The next tasks of a queue, and the place that the plan has found for them.
@@ -97,6 +113,8 @@ struct Offer<'a> {
     within_quota: u32,
     /// Whether a quota or the job limits the number of attempts.
     has_limit: bool,
+    /// The service of the turn.
+    service: u128,
 }
 
 /// The reason why a queue has no [`Offer`].
@@ -110,6 +128,11 @@ enum NoOffer {
 /// An unfinished plan.
 pub(super) struct Planner<'a> {
     pub(super) room: Room<'a>,
+    pub(super) placements: Vec<Placement>,
+    /// Workers with a claim.
+    pub(super) claimed: BTreeSet<WorkerId>,
+    /// Workers that were checked for gangs.
+    pub(super) checked_for_gangs: usize,
     totals: [u64; 3],
     /// The task that the plan placed last on each worker, if it needs room.
     pub(super) placed: BTreeMap<WorkerId, Ending>,
@@ -150,6 +173,9 @@ impl<'a> Planner<'a> {
         let totals = state.totals.divisors();
         Planner {
             room: Room::new(state),
+            placements: Vec::new(),
+            claimed: BTreeSet::new(),
+            checked_for_gangs: 0,
             totals,
             placed: BTreeMap::new(),
             last_placed: None,
@@ -167,11 +193,11 @@ impl<'a> Planner<'a> {
     pub(super) fn fill(&mut self, budget: u32) -> Vec<Placement> {
         let state = self.room.state;
         let mut left = budget.min(limits::PLAN_TASKS);
-        let mut placements = Vec::new();
         if state.seats.is_empty() {
-            return placements;
+            return Vec::new();
         }
         let mut lines = Lines::new(state);
+        lines.after_claims = self.place_claims();
         let turns = lines.tenants().enumerate().map(|(place, (tenant, row, _))| {
             let service = state.service_so_far(tenant);
             // The mistake of favouring the tenant with the most service.
@@ -184,7 +210,7 @@ impl<'a> Planner<'a> {
         });
         // Building the heap takes 1 pass over all waiting tenants. It sorts only those whose turn comes.
         let mut turns: BinaryHeap<_> = turns.collect();
-        while left > 0 && placements.len() < limits::PLAN_PLACEMENTS && self.room.with_slots > 0 {
+        while left > 0 && self.placements.len() < limits::PLAN_PLACEMENTS && self.room.with_slots > 0 {
             // The next tenant is one of the two below the first one in the heap.
             let next = turns.as_slice().iter().skip(1).take(2).map(|next| next.0.service).min();
             let Some(mut first) = turns.peek_mut() else { break };
@@ -204,18 +230,17 @@ impl<'a> Planner<'a> {
                     continue;
                 }
             };
-            let count = step.placement.map_or(0, |placement| placement.tasks.count);
             if step.place == turn.place {
                 turn.service = turn.service.saturating_add(step.service);
-                turn.held = turn.held.saturating_add(count.into());
+                turn.held = turn.held.saturating_add(step.count.into());
             } else if let Some(line) = lines.line(step.place) {
                 line.borrowed = line.borrowed.saturating_add(step.service);
             }
-            left -= count;
-            placements.extend(step.placement);
+            // A gang is placed as a whole, also beyond the budget.
+            left = left.saturating_sub(step.count);
         }
         self.room.settle();
-        placements
+        core::mem::take(&mut self.placements)
     }
 
     /// Places the tenant's next task and further ones of its run, at most `most`, or the task of a rival in its pool.
@@ -240,10 +265,9 @@ impl<'a> Planner<'a> {
         if pools.is_empty() || !state.counts_pools() {
             return self.accept(line, (turn.place, queue), offer, most.min(in_turn));
         }
-        let (Choice::Place(FreeCapacity { worker, .. }, _) | Choice::Reserve(worker)) = offer.choice;
+        let worker = offer.choice.worker().and_then(|worker| state.workers.get(&worker));
         let order = self.pool_order.get_or_insert_with(|| PoolOrder::new(state, lines));
-        let rival =
-            state.workers.get(&worker).and_then(|row| order.rival(state, lines, (turn.place, &pools), row));
+        let rival = worker.and_then(|row| order.rival(state, lines, (turn.place, &pools), row));
         let most = if order.is_contested(turn.place, &pools) { 1 } else { most.min(in_turn) };
         let line = lines.line(turn.place).ok_or(NoOffer::Ended)?;
         let Some((place, of_rival)) = rival else {
@@ -301,12 +325,13 @@ impl<'a> Planner<'a> {
             return pass_over(line);
         }
         let room_of_job = self.room.room_of_job(run.group);
-        if room_of_job == Some(0) {
+        let members = run.spec.members();
+        if room_of_job.is_some_and(|room| room < members) {
             self.prefetches.limited_jobs.entry(run.job).or_insert(service);
             return pass_over(line);
         }
         let within_quota = line.quota.times(run.spec);
-        if within_quota == 0 {
+        if within_quota < members {
             if line.quota.never_fits(run.spec).is_none() && self.room.is_suited_by_any(run.spec) {
                 line.quota.hold_back_for(run.spec);
                 self.prefetches.limited_tenants.entry(line.tenant).or_insert(service);
@@ -320,7 +345,7 @@ impl<'a> Planner<'a> {
             run.group,
             &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us, is_last },
         );
-        if !matches!(choice, Some(Choice::Place(..)))
+        if !matches!(choice, Some(Choice::Place(..) | Choice::PlaceGang(_)))
             && self.lenders.len() < BLOCKED_KEPT
             && state.counts_pools()
             && names_pool(&run.spec.devices, &run.spec.constraints)
@@ -355,7 +380,7 @@ impl<'a> Planner<'a> {
             line.queue(id).waiting.next();
         }
         let has_limit = within_quota < u32::MAX || room_of_job.is_some();
-        Ok(Offer { key, run, choice, expected_us, charge, within_quota, has_limit })
+        Ok(Offer { key, run, choice, expected_us, charge, within_quota, has_limit, service })
     }
 
     fn note_smallest(&mut self, spec: &'a TaskSpec) {
@@ -376,11 +401,24 @@ impl<'a> Planner<'a> {
         offer: Offer<'a>,
         most: u32,
     ) -> Result<Step, NoOffer> {
-        let Offer { key, run, choice, expected_us, charge, within_quota, has_limit } = offer;
-        let (placement, count) = match choice {
+        let Offer { key, run, choice, expected_us, charge, within_quota, has_limit, service } = offer;
+        let members = run.spec.members();
+        let (placed, count) = match choice {
             // The task takes its quota. Later tasks of the tenant would take it, and the next plan would make no
             // reservation.
-            Choice::Reserve(_) => (None, 1),
+            Choice::Reserve(_) => (0, 1),
+            Choice::ReserveGang(reservations) => {
+                let (tenant, rank, spec) = (line.tenant, (key.rank, run.group), run.spec);
+                let gang =
+                    Blocked { tenant, service, charge, rank, spec, expected_us, is_last: false, count: 1 };
+                self.reserved_for.extend(reservations.iter().map(|(worker, _)| (*worker, gang)));
+                self.room.reserved.extend(reservations);
+                (0, members)
+            }
+            Choice::PlaceGang(seats) => {
+                self.place_gang(&run, seats, expected_us).ok_or(NoOffer::Ended)?;
+                (members, members)
+            }
             Choice::Place(mut seat, fitting) => {
                 let count = run.range.count.min(most).min(seat.slots_free).min(fitting).min(within_quota);
                 let count = self.room.take_of_job(run.group, count);
@@ -393,7 +431,8 @@ impl<'a> Planner<'a> {
                         .insert((line.tenant, run.job));
                 }
                 let tasks = TaskRange { first: run.range.first, count };
-                (Some(Placement { worker: seat.worker, tasks, epoch: run.epoch }), count)
+                self.placements.push(Placement { worker: seat.worker, tasks, epoch: run.epoch });
+                (count, count)
             }
         };
         line.quota.take(run.spec, count);
@@ -404,11 +443,11 @@ impl<'a> Planner<'a> {
             }
         }
         line.queue(queue).current = run.after(count).map(|run| (key, run));
-        Ok(Step { placement, service: charge.saturating_mul(count.into()), place })
+        Ok(Step { count: placed, service: charge.saturating_mul(count.into()), place })
     }
 
     /// The expected run time of a run's tasks. None of them has a timeout below `timeout_ms`.
-    fn expected_us(&self, run: &Run<'_>, timeout_ms: u64) -> u64 {
+    pub(super) fn expected_us(&self, run: &Run<'_>, timeout_ms: u64) -> u64 {
         let state = self.room.state;
         let of_job_us = expected_us(&state.job_service(run.job));
         if of_job_us <= timeout_ms.saturating_mul(1_000) {
@@ -418,7 +457,7 @@ impl<'a> Planner<'a> {
         of_job_us.min(timeout_ms.saturating_mul(1_000))
     }
 
-    fn end_of(&self, group: TaskId, expected_us: u64) -> End {
+    pub(super) fn end_of(&self, group: TaskId, expected_us: u64) -> End {
         let state = self.room.state;
         // Only reservations read it.
         let job = (!self.room.reserved.is_empty()).then(|| Some(state.groups.get(&group)?.job)).flatten();
@@ -432,7 +471,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn take(
+    pub(super) fn take(
         &mut self,
         seat: &mut FreeCapacity,
         (spec, expected_us): (&'a TaskSpec, u64),
@@ -458,6 +497,15 @@ impl<'a> Planner<'a> {
 
     fn choose(&mut self, group: TaskId, task: &Candidate<'a>) -> Option<Choice> {
         let Candidate { spec, expected_us, .. } = *task;
+        if spec.options.gang.is_some() {
+            self.room.end = self.end_of(group, expected_us);
+            let seats = self.seats_for(spec);
+            return match seats.iter().map(|(_, count)| count).sum::<u32>() == spec.members() {
+                true => Some(Choice::PlaceGang(seats)),
+                false if self.room.reserved.len() >= RESERVATIONS => None,
+                false => self.reserve_for_gang(group, spec).map(Choice::ReserveGang),
+            };
+        }
         // Only a worker on which the task starts at once is preferred, so nothing waits for one.
         if let Some(workers) = self.room.state.workers_with_input(task.tenant, group) {
             self.room.end = self.end_of(group, expected_us);

@@ -9,19 +9,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use grey_proof::Digest;
 
 use super::plan;
+use super::preemption::preempt;
 use super::steal::steal;
 use crate::command::{Command, Entry};
 use crate::fair_share::expected_us;
-use crate::jobs::Phase;
+use crate::jobs::{Phase, Submit};
 use crate::model::{
     Answer, Applied, Assignment, AttemptId, AttemptResult, Content, Effect, Finished, JobId, Outcome,
-    Resources, SandboxLevel, SignedRoot, StatementVersion, TaskId, TaskRange, TenantId, Usage, UsageSource,
-    WorkerId, limits,
+    Rejection, Resources, SandboxLevel, SignedRoot, StatementVersion, TaskId, TaskRange, TenantId, Usage,
+    UsageSource, WorkerId, limits,
 };
 use crate::state::{State, apply_entry};
 use crate::workers::{Report, Revoked, Worker, WorkerDevices};
 
-/// A search for attempts to revoke costs as much as a plan, so it does not follow every step.
+/// A search for attempts to revoke or to preempt costs as much as a plan, so it does not follow every step.
 const REVOKE_INTERVAL_MS: u64 = 10_000;
 
 /// The next attempts of a tenant.
@@ -35,6 +36,8 @@ pub struct TenantOutlook {
     pub waited_ms: u64,
     /// The time from now to the last start, in milliseconds.
     pub last_start_ms: Option<u64>,
+    /// Attempts that are preempted.
+    pub preempted: u64,
 }
 
 /// The result of a simulation.
@@ -58,6 +61,7 @@ struct Attempt {
     tenant: TenantId,
     resources: Resources,
     duration_us: u64,
+    outcome: Outcome,
 }
 
 /// The attempts of a worker.
@@ -67,8 +71,8 @@ struct Held {
     prefetched: VecDeque<Attempt>,
 }
 
-struct Simulation {
-    state: State,
+pub(super) struct Simulation {
+    pub(super) state: State,
     begun_ms: u64,
     workers: BTreeMap<WorkerId, Held>,
     /// Workers that may have room for a prefetched attempt.
@@ -81,7 +85,17 @@ struct Simulation {
     guessed_us: BTreeMap<JobId, u64>,
     /// The cluster time from which the next search for attempts to revoke is due.
     revoke_at_ms: u64,
-    outlook: Outlook,
+    /// The same for victims.
+    preempt_at_ms: u64,
+    /// The cluster time of the last start or submission. Only these lead to preemptions, after a wait.
+    active_at_ms: u64,
+    /// The work of interrupted tasks that resume, in microseconds.
+    saved_us: BTreeMap<TaskId, u64>,
+    /// Jobs whose duration is known, in microseconds, each with the cluster time of its last start.
+    pub(super) known: BTreeMap<JobId, (u64, Option<u64>)>,
+    /// The run time of interrupted attempts times their thousandths of cores, in microseconds.
+    pub(super) lost_work: u128,
+    pub(super) outlook: Outlook,
 }
 
 impl State {
@@ -142,7 +156,7 @@ fn without(free: &Resources, taken: &Resources) -> Resources {
 }
 
 impl Simulation {
-    fn new(state: State) -> Simulation {
+    pub(super) fn new(state: State) -> Simulation {
         let held = |row: &Worker| Held { free: row.capacity, prefetched: VecDeque::new() };
         let workers: BTreeMap<WorkerId, Held> =
             state.workers.iter().map(|(id, row)| (*id, held(row))).collect();
@@ -158,6 +172,11 @@ impl Simulation {
             running,
             guessed_us,
             revoke_at_ms: 0,
+            preempt_at_ms: 0,
+            active_at_ms: begun_ms,
+            saved_us: BTreeMap::new(),
+            known: BTreeMap::new(),
+            lost_work: 0,
             outlook,
         };
         let mut live: Vec<(u64, TaskId)> = simulation
@@ -183,8 +202,20 @@ impl Simulation {
         let tenant = self.state.jobs.get(&job)?.info.tenant;
         let longest_us = spec.timeout_ms.saturating_mul(1_000);
         let guessed_us = self.guessed_us.get(&job).copied().unwrap_or(0);
-        let duration_us = expected_us(&self.state.job_service(job)).max(guessed_us).min(longest_us);
-        Some(Attempt { id, group, tenant, resources: spec.resources, duration_us })
+        let duration_us = match self.known.get(&job) {
+            Some((duration_us, _)) => *duration_us,
+            None => expected_us(&self.state.job_service(job)).max(guessed_us),
+        };
+        let duration_us =
+            duration_us.saturating_sub(self.saved_us.get(&id.task).copied().unwrap_or(0)).min(longest_us);
+        Some(Attempt {
+            id,
+            group,
+            tenant,
+            resources: spec.resources,
+            duration_us,
+            outcome: Outcome::Exited(0),
+        })
     }
 
     /// Takes over an attempt that a worker holds in the present state.
@@ -201,9 +232,9 @@ impl Simulation {
         held.free = without(&held.free, &attempt.resources);
         let started_ms = clock.map_or(self.begun_ms, |clock| clock.started_ms);
         let ran_us = self.begun_ms.saturating_sub(started_ms).saturating_mul(1_000);
-        if phase == (Phase::Stopping { worker }) {
-            // Most cancelled attempts end at their first signal.
-            attempt.duration_us = ran_us;
+        if phase == (Phase::Stopping { worker }) || self.state.interruptions.contains_key(&task) {
+            // Most attempts end at their first signal.
+            (attempt.duration_us, attempt.outcome) = (ran_us, Outcome::Interrupted);
         } else if ran_us > attempt.duration_us {
             attempt.duration_us = ran_us.saturating_mul(2).min(timeout_ms.saturating_mul(1_000));
             let job = self.state.groups.get(&attempt.group)?.job;
@@ -216,29 +247,83 @@ impl Simulation {
         Some(())
     }
 
-    fn apply(&mut self, time_ms: u64, command: Command) -> Applied {
+    /// Applies a command, and does what it asks of workers.
+    fn apply(&mut self, command: Command) -> Result<Answer, Rejection> {
         let (term, index) = (self.state.applied_term, self.state.applied_index.saturating_add(1));
-        apply_entry(&mut self.state, term, index, Entry { time_ms, command })
+        let entry = Entry { time_ms: self.now_ms(), command };
+        let Applied { answer, effects } = apply_entry(&mut self.state, term, index, entry);
+        for effect in effects {
+            match effect {
+                Effect::Assign(assignment) => self.assign(&assignment),
+                Effect::Revoke { worker, attempts } => drop(self.give_back(worker, &attempts)),
+                Effect::Interrupt { worker, attempt, .. } if !self.give_back(worker, &[attempt]) => {
+                    self.interrupt(attempt);
+                }
+                _ => {}
+            }
+        }
+        answer
+    }
+
+    /// Submits a job whose attempts take this long.
+    pub(super) fn submit(&mut self, body: Submit, duration_us: u64) -> Result<Answer, Rejection> {
+        let answer = self.apply(Command::Submit(body));
+        if let Ok(Answer::Submitted { job, .. }) = answer {
+            self.known.insert(job, (duration_us, None));
+            self.active_at_ms = self.now_ms();
+        }
+        answer
+    }
+
+    /// Lets a running attempt end at once. One that resumes has saved all its work.
+    fn interrupt(&mut self, id: AttemptId) -> Option<()> {
+        let (now_ms, key) = (self.now_ms(), *self.running.keys().find(|(_, other)| *other == id)?);
+        let (worker, attempt) = self.running.remove(&key)?;
+        let duration_us =
+            attempt.duration_us.saturating_sub(key.0.saturating_sub(now_ms).saturating_mul(1_000));
+        if self.state.spec(attempt.group).is_some_and(|spec| spec.options.resume.is_some()) {
+            *self.saved_us.entry(id.task).or_default() += duration_us;
+        } else {
+            self.lost_work += u128::from(duration_us) * u128::from(attempt.resources.cpu_millicores);
+        }
+        self.outlook.tenants.entry(attempt.tenant).or_default().preempted += 1;
+        self.running.insert(
+            (now_ms, id),
+            (worker, Attempt { duration_us, outcome: Outcome::Interrupted, ..attempt }),
+        );
+        Some(())
+    }
+
+    /// The cluster time of the next search for victims, if one could find any.
+    fn next_search_ms(&self) -> Option<u64> {
+        let setting = self.state.preemption().filter(|_| !self.state.ready.is_empty())?;
+        let until_ms =
+            self.active_at_ms.saturating_add(setting.wait_ms.max(setting.min_run_ms) + REVOKE_INTERVAL_MS);
+        Some(self.preempt_at_ms.max(self.now_ms() + 1)).filter(|next_ms| *next_ms <= until_ms)
+    }
+
+    /// Preempts as the leader would. Returns whether a task has made a claim.
+    fn preempt(&mut self) -> bool {
+        if self.now_ms() < self.preempt_at_ms {
+            return false;
+        }
+        self.preempt_at_ms = self.now_ms().saturating_add(REVOKE_INTERVAL_MS);
+        let body = preempt(&self.state, self.now_ms());
+        !body.claims.is_empty() && self.apply(Command::Preempt(body)).is_ok()
     }
 
     /// Places waiting tasks until no more can be placed.
     fn place(&mut self) {
         // Jobs that waited for ended ones go on first.
         while !self.state.ended_jobs.is_empty() {
-            self.apply(self.now_ms(), Command::Tick);
+            drop(self.apply(Command::Tick));
         }
         loop {
             let next = plan(&self.state, limits::PLAN_TASKS);
             if next.placements.is_empty() {
                 return;
             }
-            let applied = self.apply(self.now_ms(), Command::Plan(next));
-            for effect in applied.effects {
-                if let Effect::Assign(assignment) = effect {
-                    self.assign(&assignment);
-                }
-            }
-            if !matches!(applied.answer, Ok(Answer::Planned { placed: 1.., .. })) {
+            if !matches!(self.apply(Command::Plan(next)), Ok(Answer::Planned { placed: 1.., .. })) {
                 return;
             }
         }
@@ -267,6 +352,11 @@ impl Simulation {
             tenant.waited_ms = tenant.waited_ms.saturating_add(after_ms);
             tenant.last_start_ms = tenant.last_start_ms.max(Some(after_ms));
             let end_ms = at_ms.saturating_add(attempt.duration_us.div_ceil(1_000).max(1));
+            let job = self.state.groups.get(&attempt.group).map(|group| group.job);
+            if let Some((_, started_ms)) = job.and_then(|job| self.known.get_mut(&job)) {
+                *started_ms = Some(at_ms);
+            }
+            self.active_at_ms = at_ms;
             self.unreported.insert((worker, attempt.id));
             self.running.insert((end_ms, attempt.id), (worker, attempt));
             started += 1;
@@ -298,25 +388,26 @@ impl Simulation {
     /// Takes back the prefetched attempts that the leader would ask for. Returns whether there were any.
     fn revoke(&mut self) -> bool {
         self.revoke_at_ms = self.now_ms().saturating_add(REVOKE_INTERVAL_MS);
-        let mut has_revoked = false;
-        for (worker, asked) in steal(&self.state, limits::PLAN_TASKS) {
-            let (Some(held), Some(row)) = (self.workers.get_mut(&worker), self.state.workers.get(&worker))
-            else {
-                continue;
-            };
-            let mut attempts = Vec::new();
-            held.prefetched.retain(|attempt| {
-                attempts.extend(asked.contains(&attempt.id).then_some(attempt.id));
-                attempts.last() != Some(&attempt.id)
-            });
-            if !attempts.is_empty() {
-                let revoked = Revoked { worker, incarnation: row.incarnation, attempts };
-                self.apply(self.now_ms(), Command::Revoked(revoked));
-                self.startable.insert(worker);
-                has_revoked = true;
-            }
+        let asked = steal(&self.state, limits::PLAN_TASKS).into_iter();
+        asked.filter(|(worker, asked)| self.give_back(*worker, asked)).count() > 0
+    }
+
+    /// Returns those of some attempts that have not started. Returns whether there were any.
+    fn give_back(&mut self, worker: WorkerId, asked: &[AttemptId]) -> bool {
+        let (Some(held), Some(row)) = (self.workers.get_mut(&worker), self.state.workers.get(&worker)) else {
+            return false;
+        };
+        let mut attempts = Vec::new();
+        held.prefetched.retain(|attempt| {
+            attempts.extend(asked.contains(&attempt.id).then_some(attempt.id));
+            attempts.last() != Some(&attempt.id)
+        });
+        if attempts.is_empty() {
+            return false;
         }
-        has_revoked
+        let revoked = Revoked { worker, incarnation: row.incarnation, attempts };
+        self.startable.insert(worker);
+        self.apply(Command::Revoked(revoked)).is_ok()
     }
 
     /// Reports what a worker's attempts did, as the worker would.
@@ -339,7 +430,24 @@ impl Simulation {
             finished,
             signed,
         };
-        self.apply(self.now_ms(), Command::Report(report));
+        drop(self.apply(Command::Report(report)));
+    }
+
+    /// Simulates until a cluster time, or until nothing is left to do. See [`simulate`] for `is_enough`.
+    pub(super) fn run(&mut self, until_ms: u64, is_enough: &dyn Fn(u64) -> bool) {
+        loop {
+            self.place();
+            self.start();
+            if (self.is_revocation_due() && self.revoke()) | self.preempt() {
+                self.place();
+                self.start();
+            }
+            self.outlook.is_cut = is_enough(self.outlook.tenants.values().map(|tenant| tenant.started).sum());
+            if self.outlook.is_cut || !self.pass(until_ms) {
+                return;
+            }
+            self.end(until_ms);
+        }
     }
 
     /// Lets time pass until the next attempt ends, at most until `until_ms`. Returns whether one ended.
@@ -347,7 +455,12 @@ impl Simulation {
         let next_ms = self.running.first_key_value().map(|((end_ms, _), _)| *end_ms);
         // A back-off may end earlier, after which a task can be placed.
         let due_ms = self.state.next_deadline_ms().filter(|due_ms| *due_ms > self.now_ms());
-        let Some(next_ms) = next_ms.into_iter().chain(due_ms).min().filter(|next_ms| *next_ms <= until_ms)
+        let Some(next_ms) = next_ms
+            .into_iter()
+            .chain(due_ms)
+            .chain(self.next_search_ms())
+            .min()
+            .filter(|next_ms| *next_ms <= until_ms)
         else {
             return false;
         };
@@ -385,6 +498,7 @@ impl Simulation {
 /// Whether an attempt belongs to the same run as the one before.
 fn is_next(before: &Attempt, attempt: &Attempt) -> bool {
     before.group == attempt.group
+        && before.outcome == attempt.outcome
         && before.id.epoch == attempt.id.epoch
         && before.id.task.0 + 1 == attempt.id.task.0
 }
@@ -397,7 +511,7 @@ fn finished(run: &[Attempt]) -> Option<Finished> {
         tasks: TaskRange { first: first.task, count: u32::try_from(run.len()).ok()? },
         epoch: first.epoch,
         result: AttemptResult {
-            outcome: Outcome::Exited(0),
+            outcome: run.first()?.outcome,
             sandbox: SandboxLevel::None,
             usage_source: UsageSource::None,
             stdout: Content::EMPTY,
@@ -415,20 +529,7 @@ fn finished(run: &[Attempt]) -> Option<Finished> {
 pub fn simulate(state: State, length_ms: u64, is_enough: &dyn Fn(u64) -> bool) -> Outlook {
     let mut simulation = Simulation::new(state);
     let until_ms = simulation.begun_ms.saturating_add(length_ms);
-    loop {
-        simulation.place();
-        simulation.start();
-        if simulation.is_revocation_due() && simulation.revoke() {
-            simulation.place();
-            simulation.start();
-        }
-        let started: u64 = simulation.outlook.tenants.values().map(|tenant| tenant.started).sum();
-        simulation.outlook.is_cut = is_enough(started);
-        if simulation.outlook.is_cut || !simulation.pass(until_ms) {
-            break;
-        }
-        simulation.end(until_ms);
-    }
+    simulation.run(until_ms, is_enough);
     let Simulation { state, begun_ms, mut outlook, .. } = simulation;
     outlook.simulated_ms = state.meta.time_ms.saturating_sub(begun_ms);
     for (id, tenant) in state.tenants.iter().filter(|(_, tenant)| tenant.queued_tasks > 0) {

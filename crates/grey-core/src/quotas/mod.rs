@@ -1,6 +1,7 @@
 //! Quotas of tenants.
 
 mod caps;
+mod guarantee;
 mod queue;
 mod resources;
 mod room;

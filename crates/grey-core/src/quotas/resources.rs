@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, STORAGE_LEVEL, TaskSpec, TenantId,
-    limits,
+    Answer, DEVICE_MILLI, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, SHARING_LEVEL,
+    STORAGE_LEVEL, TaskSpec, TenantId, limits,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -38,6 +38,15 @@ pub enum QuotaResource {
     BurstTasks,
     /// Bytes of stored content, and of the output that running tasks may still store.
     Storage,
+    /// Thousandths of processor cores that the tenant gets back by preemption. Like the other guarantees, it limits only
+    /// tasks that are not preemptible.
+    GuaranteedCpu,
+    /// The same for bytes of memory.
+    GuaranteedMemory,
+    /// The same for devices of a kind.
+    GuaranteedDevices(String),
+    /// Assigned and running tasks that are not preemptible. With this allowance, the guarantees do not limit them.
+    NonPreemptibleTasks,
 }
 
 impl From<QuotaResource> for (u16, String) {
@@ -51,6 +60,10 @@ impl From<QuotaResource> for (u16, String) {
             QuotaResource::TasksPerSecond => (6, String::new()),
             QuotaResource::BurstTasks => (7, String::new()),
             QuotaResource::Storage => (8, String::new()),
+            QuotaResource::GuaranteedCpu => (9, String::new()),
+            QuotaResource::GuaranteedMemory => (10, String::new()),
+            QuotaResource::GuaranteedDevices(name) => (11, name),
+            QuotaResource::NonPreemptibleTasks => (12, String::new()),
         }
     }
 }
@@ -68,6 +81,10 @@ impl TryFrom<(u16, String)> for QuotaResource {
             (6, true) => Ok(QuotaResource::TasksPerSecond),
             (7, true) => Ok(QuotaResource::BurstTasks),
             (8, true) => Ok(QuotaResource::Storage),
+            (9, true) => Ok(QuotaResource::GuaranteedCpu),
+            (10, true) => Ok(QuotaResource::GuaranteedMemory),
+            (11, _) => Ok(QuotaResource::GuaranteedDevices(name)),
+            (12, true) => Ok(QuotaResource::NonPreemptibleTasks),
             _ => Err("unknown limit of a quota"),
         }
     }
@@ -85,6 +102,37 @@ impl QuotaResource {
             QuotaResource::TasksPerSecond => "max_tasks_per_second".to_owned(),
             QuotaResource::BurstTasks => "max_burst_tasks".to_owned(),
             QuotaResource::Storage => "max_storage_bytes".to_owned(),
+            QuotaResource::GuaranteedCpu => "guarantee.cpu_millicores".to_owned(),
+            QuotaResource::GuaranteedMemory => "guarantee.memory_bytes".to_owned(),
+            QuotaResource::GuaranteedDevices(name) => format!("guarantee.devices.{name}"),
+            QuotaResource::NonPreemptibleTasks => "max_non_preemptible_tasks".to_owned(),
+        }
+    }
+
+    pub fn is_guarantee(&self) -> bool {
+        self.is_of_non_preemptible() && *self != QuotaResource::NonPreemptibleTasks
+    }
+
+    /// Whether it limits only tasks that are not preemptible.
+    pub fn is_of_non_preemptible(&self) -> bool {
+        *self >= QuotaResource::GuaranteedCpu
+    }
+
+    /// The feature level that must be in force for the limit.
+    pub fn feature_level(&self) -> u16 {
+        match self {
+            QuotaResource::Storage => STORAGE_LEVEL,
+            _ if self.is_of_non_preemptible() => SHARING_LEVEL,
+            _ => RESOURCE_QUOTA_LEVEL,
+        }
+    }
+
+    /// The parts of a unit in which attempts can hold the resource.
+    pub(crate) fn parts(&self) -> u64 {
+        if matches!(self, QuotaResource::Devices(_) | QuotaResource::GuaranteedDevices(_)) {
+            DEVICE_MILLI
+        } else {
+            1
         }
     }
 
@@ -109,24 +157,29 @@ impl QuotaResource {
     /// The field of a task that the limit concerns, as in the API.
     pub(crate) fn field(&self) -> String {
         match self {
-            QuotaResource::Memory => "memory_bytes".to_owned(),
-            QuotaResource::Cpu => "cpu_millicores".to_owned(),
-            QuotaResource::Devices(name) => format!("devices.{name}"),
+            QuotaResource::Memory | QuotaResource::GuaranteedMemory => "memory_bytes".to_owned(),
+            QuotaResource::Cpu | QuotaResource::GuaranteedCpu => "cpu_millicores".to_owned(),
+            QuotaResource::Devices(name) | QuotaResource::GuaranteedDevices(name) => {
+                format!("devices.{name}")
+            }
             QuotaResource::Storage => "output_limit_bytes".to_owned(),
             _ => "count".to_owned(),
         }
     }
 
-    /// The amount that 1 attempt of a task holds.
+    /// The amount that 1 attempt of a task holds, rounded up.
     pub fn needed_by(&self, spec: &TaskSpec) -> u64 {
+        self.parts_needed_by(spec).div_ceil(self.parts())
+    }
+
+    /// The same in [`QuotaResource::parts`].
+    pub(crate) fn parts_needed_by(&self, spec: &TaskSpec) -> u64 {
         match self {
-            QuotaResource::Memory => spec.resources.memory_bytes,
-            QuotaResource::Cpu => spec.resources.cpu_millicores,
-            QuotaResource::ConcurrentTasks => 1,
-            QuotaResource::Devices(name) => {
-                let kind = spec.devices.iter().find(|kind| kind.name == *name);
-                kind.map_or(0, |kind| kind.count.into())
-            }
+            _ if self.is_of_non_preemptible() && spec.options.non_preemptible.is_none() => 0,
+            QuotaResource::Memory | QuotaResource::GuaranteedMemory => spec.resources.memory_bytes,
+            QuotaResource::Cpu | QuotaResource::GuaranteedCpu => spec.resources.cpu_millicores,
+            QuotaResource::ConcurrentTasks | QuotaResource::NonPreemptibleTasks => 1,
+            QuotaResource::Devices(name) | QuotaResource::GuaranteedDevices(name) => spec.device_milli(name),
             // A `noop` task has no output.
             QuotaResource::Storage if spec.executor == ExecutorKind::Process => spec.output_limit_bytes,
             QuotaResource::Storage
@@ -137,7 +190,9 @@ impl QuotaResource {
     }
 
     fn check(&self) -> Result<(), Rejection> {
-        let QuotaResource::Devices(name) = self else { return Ok(()) };
+        let (QuotaResource::Devices(name) | QuotaResource::GuaranteedDevices(name)) = self else {
+            return Ok(());
+        };
         let kind = crate::model::Devices { name: name.clone(), count: 1 };
         crate::model::check_devices(&[kind])
     }
@@ -174,6 +229,13 @@ impl ResourceQuota {
             if !limited.is_held() && change.tenant.is_some() {
                 return refuse(limited.name(), "is a limit of the cluster's default only", 0);
             }
+            if limited.is_guarantee() && change.tenant.is_none() {
+                return refuse(
+                    limited.name(),
+                    "is a setting of single tenants, and the cluster has no default for it",
+                    0,
+                );
+            }
             let (least, most) = limited.bounds();
             match amount {
                 Some(amount) if *amount < least => return refuse(limited.name(), "is zero", most),
@@ -194,8 +256,8 @@ impl ResourceQuota {
 }
 
 impl SetResourceQuota {
-    pub(crate) fn feature_level(&self) -> u16 {
-        if self.limits.contains_key(&QuotaResource::Storage) { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL }
+    pub fn feature_level(&self) -> u16 {
+        self.limits.keys().map(QuotaResource::feature_level).fold(RESOURCE_QUOTA_LEVEL, u16::max)
     }
 
     /// Checks the new values, apart from their number together with others.
@@ -268,11 +330,7 @@ impl State {
                 (least..=most).contains(&amount) && (is_default || limited.is_held())
             };
             let in_bounds = quota.0.len() <= limits::QUOTA_LIMITS && quota.iter().all(is_valid);
-            let level = if quota.get(&QuotaResource::Storage).is_some() {
-                STORAGE_LEVEL
-            } else {
-                RESOURCE_QUOTA_LEVEL
-            };
+            let level = quota.0.keys().map(QuotaResource::feature_level).max().unwrap_or(0);
             if !is_known || quota.is_empty() || !in_bounds || self.meta.feature_level < level {
                 return Err(format!(
                     "the resource quota of tenant {id} is of no tenant, or says nothing, or is not in force"

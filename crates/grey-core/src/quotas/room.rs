@@ -15,8 +15,8 @@ const WAITING_COUNTED: usize = 1_024;
 /// Amounts that the attempts of each tenant hold and that no row of the state has. The state updates them with its rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HeldAmounts {
-    /// Devices by kind.
-    devices: BTreeMap<TenantId, BTreeMap<String, u64>>,
+    /// Devices, and the holdings of attempts that are not preemptible, in [`QuotaResource::parts`].
+    scarce: BTreeMap<TenantId, BTreeMap<QuotaResource, u64>>,
     /// Output that the attempts may store, in bytes. It is counted only while a quota limits storage.
     output_bytes: BTreeMap<TenantId, u64>,
 }
@@ -43,27 +43,35 @@ impl HeldAmounts {
                 self.output_bytes.remove(&tenant);
             }
         }
-        if spec.devices.is_empty() {
+        if spec.devices.is_empty() && spec.options.non_preemptible.is_none() {
             return;
         }
-        let held = self.devices.entry(tenant).or_default();
-        for kind in &spec.devices {
-            change(held.entry(kind.name.clone()).or_default(), kind.count.into(), attempts, present);
+        let held = self.scarce.entry(tenant).or_default();
+        let names = || spec.devices.iter().map(|kind| kind.name.clone());
+        let guaranteed = [
+            QuotaResource::GuaranteedCpu,
+            QuotaResource::GuaranteedMemory,
+            QuotaResource::NonPreemptibleTasks,
+        ];
+        let guaranteed = guaranteed.into_iter().chain(names().map(QuotaResource::GuaranteedDevices));
+        for limited in names()
+            .map(QuotaResource::Devices)
+            .chain(spec.options.non_preemptible.map(|()| guaranteed).into_iter().flatten())
+        {
+            let amount = limited.parts_needed_by(spec);
+            change(held.entry(limited).or_default(), amount, attempts, present);
         }
-        held.retain(|_, count| *count > 0);
+        held.retain(|_, amount| *amount > 0);
         if held.is_empty() {
-            self.devices.remove(&tenant);
+            self.scarce.remove(&tenant);
         }
     }
 
-    /// The amount of a resource that the tenant holds, if it is counted here.
-    fn of(&self, tenant: TenantId, limited: &QuotaResource) -> u64 {
+    /// The parts of a resource that the tenant holds, if it is counted here.
+    pub(crate) fn of(&self, tenant: TenantId, limited: &QuotaResource) -> u64 {
         match limited {
-            QuotaResource::Devices(name) => {
-                self.devices.get(&tenant).and_then(|held| held.get(name)).copied().unwrap_or(0)
-            }
             QuotaResource::Storage => self.output_bytes.get(&tenant).copied().unwrap_or(0),
-            _ => 0,
+            _ => self.scarce.get(&tenant).and_then(|held| held.get(limited)).copied().unwrap_or(0),
         }
     }
 }
@@ -73,7 +81,10 @@ impl HeldAmounts {
 pub struct LimitUsage<'a> {
     pub limited: &'a QuotaResource,
     pub limit: u64,
+    /// The usage, rounded up.
     pub used: u64,
+    /// The same in [`QuotaResource::parts`].
+    used_parts: u64,
     /// Whether an earlier task of the tenant waits for this resource, so that later ones must not take it.
     held_back: bool,
 }
@@ -81,6 +92,26 @@ pub struct LimitUsage<'a> {
 impl LimitUsage<'_> {
     fn room(&self) -> u64 {
         if self.held_back { 0 } else { self.limit.saturating_sub(self.used) }
+    }
+
+    /// The number of such attempts that fit. `None` if they do not need the resource.
+    fn times(&self, spec: &TaskSpec) -> Option<u64> {
+        let limit_parts = if self.held_back { 0 } else { self.limit.saturating_mul(self.limited.parts()) };
+        limit_parts.saturating_sub(self.used_parts).checked_div(self.limited.parts_needed_by(spec))
+    }
+
+    /// Whether it has no room for a task, or for all members of its gang.
+    fn lacks_room_for(&self, spec: &TaskSpec) -> bool {
+        self.times(spec).is_some_and(|times| times < spec.members().into())
+    }
+
+    /// The amount that a task needs, or its whole gang.
+    fn needed_by(&self, spec: &TaskSpec) -> u64 {
+        self.limited.needed_by(spec).saturating_mul(spec.members().into())
+    }
+
+    fn set_used(&mut self, used_parts: u64) {
+        (self.used_parts, self.used) = (used_parts, used_parts.div_ceil(self.limited.parts()));
     }
 }
 
@@ -91,9 +122,7 @@ pub(crate) struct QuotaRoom<'a>(Vec<LimitUsage<'a>>);
 impl<'a> QuotaRoom<'a> {
     /// The number of such tasks that fit now. [`u32::MAX`] without a limit.
     pub(crate) fn times(&self, spec: &TaskSpec) -> u32 {
-        let times = self.0.iter().filter_map(|usage| {
-            usage.room().checked_div(usage.limited.needed_by(spec)).filter(|times| *times < u32::MAX.into())
-        });
+        let times = self.0.iter().filter_map(|usage| usage.times(spec));
         times.min().and_then(|times| u32::try_from(times).ok()).unwrap_or(u32::MAX)
     }
 
@@ -105,33 +134,41 @@ impl<'a> QuotaRoom<'a> {
     /// Charges the quota for attempts that the state does not count yet.
     pub(crate) fn take_assigned(&mut self, tenant: TenantId, more: &HeldAmounts) {
         for usage in &mut self.0 {
-            usage.used = usage.used.saturating_add(more.of(tenant, usage.limited));
+            usage.set_used(usage.used_parts.saturating_add(more.of(tenant, usage.limited)));
         }
     }
 
     /// Charges the quota for tasks.
     pub(crate) fn take(&mut self, spec: &TaskSpec, count: u32) {
         for usage in &mut self.0 {
-            let needed = usage.limited.needed_by(spec).saturating_mul(count.into());
-            usage.used = usage.used.saturating_add(needed);
+            let needed = usage.limited.parts_needed_by(spec).saturating_mul(count.into());
+            usage.set_used(usage.used_parts.saturating_add(needed));
+        }
+    }
+
+    /// Returns the amounts of attempts that are about to end.
+    pub(crate) fn give_back(&mut self, spec: &TaskSpec, count: u32) {
+        for usage in &mut self.0 {
+            let freed = usage.limited.parts_needed_by(spec).saturating_mul(count.into());
+            usage.set_used(usage.used_parts.saturating_sub(freed));
         }
     }
 
     /// The first limit that 1 such task exceeds even if the tenant holds nothing else.
     pub(crate) fn never_fits(&self, spec: &TaskSpec) -> Option<&LimitUsage<'a>> {
-        self.0.iter().find(|usage| usage.limited.needed_by(spec) > usage.limit)
+        self.0.iter().find(|usage| usage.needed_by(spec) > usage.limit)
     }
 
     /// The first limit that has no room for 1 such task now.
     pub(crate) fn lacked_by(&self, spec: &TaskSpec) -> Option<&LimitUsage<'a>> {
-        self.0.iter().find(|usage| usage.limited.needed_by(spec) > usage.room())
+        self.0.iter().find(|usage| usage.lacks_room_for(spec))
     }
 
     /// Keeps the resources that a waiting task lacks from later tasks of the tenant, which could otherwise take them
     /// for ever.
     pub(crate) fn hold_back_for(&mut self, spec: &TaskSpec) {
         for usage in &mut self.0 {
-            usage.held_back |= usage.limited.needed_by(spec) > usage.room();
+            usage.held_back |= usage.lacks_room_for(spec);
         }
     }
 }
@@ -155,8 +192,11 @@ impl State {
         let usual = self.resource_quota(None).into_iter().flat_map(ResourceQuota::iter);
         let usual = usual.filter(|(limited, _)| own.is_none_or(|own| own.get(limited).is_none()));
         let limits = own.into_iter().flat_map(ResourceQuota::iter).chain(usual);
-        let usage = limits.filter(|(limited, _)| limited.is_held()).map(|(limited, limit)| {
-            let used = match limited {
+        let has_allowance = || self.limit_of(tenant, &QuotaResource::NonPreemptibleTasks).is_some();
+        let limits =
+            limits.filter(|(limited, _)| limited.is_held() && !(limited.is_guarantee() && has_allowance()));
+        let usage = limits.map(|(limited, limit)| {
+            let used_parts = match limited {
                 QuotaResource::Memory => row.usage.memory_bytes,
                 QuotaResource::Cpu => row.usage.cpu_millicores,
                 QuotaResource::ConcurrentTasks => row.held_tasks,
@@ -165,7 +205,13 @@ impl State {
                 }
                 _ => self.held.of(tenant, limited),
             };
-            LimitUsage { limited, limit, used, held_back: false }
+            LimitUsage {
+                limited,
+                limit,
+                used: used_parts.div_ceil(limited.parts()),
+                used_parts,
+                held_back: false,
+            }
         });
         QuotaRoom(usage.collect())
     }
@@ -175,7 +221,7 @@ impl State {
         let (first, group) = self.group_of(task)?;
         let (spec, tenant) = (self.spec(first)?, self.jobs.get(&group.job)?.info.tenant);
         let quota = self.quota_room(tenant, self.tenants.get(&tenant)?);
-        quota.lacked_by(spec).map(|usage| (usage.clone(), usage.limited.needed_by(spec)))
+        quota.lacked_by(spec).map(|usage| (usage.clone(), usage.needed_by(spec)))
     }
 
     /// Refuses a submission with a task that exceeds the tenant's quota by itself, because it would wait for ever. One
@@ -194,10 +240,11 @@ impl State {
             })
         };
         for (number, (spec, _)) in groups().enumerate() {
+            self.check_non_preemptible(body.tenant, number, &spec)?;
             if let Some(usage) = room.never_fits(&spec) {
                 return Err(Rejection::AboveQuota {
                     field: format!("tasks[{number}].{}", usage.limited.field()),
-                    needed: usage.limited.needed_by(&spec),
+                    needed: usage.needed_by(&spec),
                     quota: usage.limited.name(),
                     limit: usage.limit,
                 });
@@ -273,7 +320,9 @@ impl State {
             room.take(spec, u32::try_from(count).unwrap_or(u32::MAX));
         }
         if waiting.next().is_some() {
-            room.0.iter_mut().for_each(|usage| usage.used = usage.used.max(usage.limit));
+            room.0.iter_mut().for_each(|usage| {
+                usage.set_used(usage.used_parts.max(usage.limit.saturating_mul(usage.limited.parts())))
+            });
         }
     }
 }

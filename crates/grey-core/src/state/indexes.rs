@@ -66,7 +66,10 @@ impl State {
                 now.phase.worker().is_none()
                     || now.clock.is_some()
                     || self.limits_storage
-                    || self.specs.get(&now.group).is_some_and(|spec| spec.needs_room())
+                    || self
+                        .specs
+                        .get(&now.group)
+                        .is_some_and(|spec| spec.needs_room() || spec.options.non_preemptible.is_some())
             };
             indexed.live.extend(now.filter(is_indexed).map(|_| task));
         }
@@ -136,8 +139,9 @@ impl State {
             return;
         }
         let Some(spec) = self.specs.get(&key.group) else { return };
-        // The tasks of such a job have workers of their own, apart from those of equal tasks.
+        // Such tasks can be placed where equal tasks of other jobs cannot, or the other way round.
         let is_limited = spec.options.avoided_nodes.is_some()
+            || spec.options.gang.is_some()
             || self.flows.get(&job).is_some_and(|flow| flow.parallel.is_some());
         let limited_by = is_limited.then_some(job);
         if present {
@@ -198,7 +202,7 @@ impl State {
             Phase::Stopping { worker } if clock.is_some() => {
                 self.index_running(worker, of_group, started_ms, present)
             }
-            Phase::Assigned { .. } | Phase::Stopping { .. } => {}
+            Phase::Assigned { .. } | Phase::Stopping { .. } | Phase::InGang => {}
         }
     }
 
@@ -212,7 +216,7 @@ impl State {
     fn index_held(&mut self, group: TaskId, present: bool) {
         let limits_storage = self.limits_storage;
         let Some(spec) = self.specs.get(&group) else { return };
-        if !limits_storage && spec.devices.is_empty() {
+        if !limits_storage && spec.devices.is_empty() && spec.options.non_preemptible.is_none() {
             return;
         }
         if let Some(job) = self.groups.get(&group).and_then(|group| self.jobs.get(&group.job)) {

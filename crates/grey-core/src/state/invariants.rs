@@ -14,6 +14,9 @@ impl State {
         self.check_jobs(&sums)?;
         self.check_workers(&sums)?;
         self.check_disconnections()?;
+        self.check_gangs()?;
+        self.check_claims()?;
+        self.check_saved_states()?;
         self.check_flows()?;
         self.check_gates()?;
         self.check_cluster_rows()?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{META_TABLE, State, TABLES};
 use crate::cluster::OtherDraft;
-use crate::jobs::KeptSpec;
+use crate::jobs::{KeptSpec, SavedState};
 use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec, decode_whole};
 use crate::schedules::Schedule;
 
@@ -52,6 +52,7 @@ pub enum WorkRow {
     Spec(Arc<TaskSpec>),
     Flow(Arc<Flow>),
     Schedule(Arc<Schedule>),
+    SavedState(SavedState),
 }
 
 impl WorkRow {
@@ -64,6 +65,7 @@ impl WorkRow {
             }
             table if table == TABLES.flows => decode_whole(value).map(WorkRow::Flow),
             table if table == TABLES.schedules => decode_whole(value).map(WorkRow::Schedule),
+            table if table == TABLES.saved_states => decode_whole(value).map(WorkRow::SavedState),
             _ => None,
         }
     }

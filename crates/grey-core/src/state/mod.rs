@@ -27,9 +27,13 @@ use crate::cluster::{Drafts, Meta};
 use crate::content::{DeletedContent, InputIndex, InputKey, InputRow, StorageExpiry, StoredBytes};
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{
-    Dependents, EndedJob, Gate, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, StageProgress,
+    Dependents, EndedJob, Gate, Generation, Group, Job, JobWait, KeptSpec, KeyRecord, LiveTask, SavedState,
+    StageProgress,
 };
-use crate::model::{Flow, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole};
+use crate::model::{
+    Flow, Interruption, JobId, KeyId, TaskId, TaskSpec, TenantId, Tolerance, WorkerId, decode_whole,
+};
+use crate::preemption::{Claim, PreemptionSetting};
 use crate::quotas::{HeldAmounts, QuotaRow, ResourceQuota};
 use crate::schedules::{DueSchedules, Schedule, ScheduleBytes, ScheduleProgress};
 use crate::secrets::SecretRow;
@@ -37,7 +41,7 @@ use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Store
 use crate::tenants::{DisconnectSetting, Tenant};
 use crate::verification::{RequestedVerification, Verification, VerifiedJob};
 use crate::webhooks::{WebhookIndex, WebhookRow};
-use crate::workers::{CapacityIndex, Disconnection, ParkedJobs, Totals, Worker, WorkerBreakers};
+use crate::workers::{CapacityIndex, Disconnection, ParkedJobs, SharedCards, Totals, Worker, WorkerBreakers};
 
 /// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
 /// read the feature level.
@@ -97,6 +101,15 @@ declare::declare_state! {
         prices: PriceLists = 62;
         metered_days: Table<TenantDay, MeteredDay> = 63;
         gates: Table<JobId, Gate> = 64;
+        /// Only the cluster has a row, with the number 0, while preemption is on.
+        preemption: Table<TenantId, PreemptionSetting> = 65;
+        claims: Table<TaskId, Claim> = 66;
+        interruptions: Table<TaskId, Interruption> = 67;
+        /// Gangs that have an attempt, by their first member.
+        gangs: Table<TaskId, Generation> = 68;
+        /// A gang has 1 state, which is that of its first member.
+        saved_states: Table<TaskId, SavedState> = 69;
+        shared_cards: Table<WorkerId, SharedCards> = 70;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -61,10 +61,18 @@ impl State {
     /// Refuses tasks at the isolation level `full` with a network that their tenant may not use.
     pub(crate) fn check_networks(&self, body: &Submit) -> Result<(), Rejection> {
         let (widest, least) = (self.widest_network(body.tenant), self.least_isolation(body.tenant));
-        let is_refused = |spec: &TaskSpec| {
-            let is_full = spec.least_isolation().max(least) >= SandboxLevel::Full;
-            is_full && spec.executor == ExecutorKind::Process && spec.network() > widest
+        let is_full = |spec: &TaskSpec| {
+            spec.least_isolation().max(least) >= SandboxLevel::Full && spec.executor == ExecutorKind::Process
         };
+        let is_cut_off =
+            |spec: &TaskSpec| spec.members() > 1 && is_full(spec) && spec.network() != TaskNetwork::Host;
+        if let Some(number) = body.groups.iter().position(|group| is_cut_off(&group.spec)) {
+            let problem =
+                "must be `host` at the level `full`, so that the members of the gang reach each other";
+            let field = format!("tasks[{number}].network");
+            return Err(Rejection::OutOfBounds { field, problem: problem.to_owned(), limit: 0 });
+        }
+        let is_refused = |spec: &TaskSpec| is_full(spec) && spec.network() > widest;
         let Some(number) = body.groups.iter().position(|group| is_refused(&group.spec)) else {
             return Ok(());
         };

@@ -45,6 +45,7 @@ fn depends_on_task_alone(outcome: Outcome, blames_refused_inputs: bool) -> bool 
         | Outcome::OutOfMemory
         | Outcome::CommandNotFound
         | Outcome::CommandNotExecutable
+        | Outcome::Interrupted
         | Outcome::Infrastructure => false,
     }
 }

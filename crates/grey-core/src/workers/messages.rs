@@ -3,6 +3,7 @@
 //! A worker opens a session when it registers. The leader numbers its messages within a session, so the worker notices
 //! a missing one. It then registers again, which repairs the effects of the lost message.
 
+use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::parking::ParkAttempt;
@@ -11,6 +12,7 @@ use super::report::Report;
 use super::revoke::Revoked;
 use super::series::WorkerSeries;
 use super::tolerance::ExtendLease;
+use crate::jobs::SaveState;
 use crate::model::{Assignment, AttemptId, Tolerance, WorkerId};
 
 /// The reason why a worker offers no slots. It stands among the tags of the worker's task options.
@@ -71,6 +73,8 @@ pub enum FromWorker {
     Series(WorkerSeries),
     /// Only after [`WorkerMessage::OfferSamples`], which comes with the same feature level.
     Park(ParkAttempt),
+    /// Only for attempts with the option `resume`. The worker repeats it until it gets [`WorkerMessage::Saved`].
+    Save(SaveState),
 }
 
 /// A message of the leader to a worker.
@@ -122,6 +126,11 @@ pub enum WorkerMessage {
     /// The worker may send samples and series until the session ends. Only for workers that announced
     /// [`crate::SAMPLES_TAG`].
     OfferSamples,
+    /// Stop an attempt whose task goes on, with this grace in milliseconds. Only for workers that announced
+    /// [`crate::INTERRUPTION_TAG`] or the option `gang`.
+    Interrupt(AttemptId, u64),
+    /// The answer to [`FromWorker::Save`] of the state with this digest.
+    Saved(AttemptId, Digest),
 }
 
 /// The cluster's answer to a report.

@@ -2,6 +2,7 @@
 
 mod breaker;
 mod capacity_index;
+mod cards;
 mod disconnection;
 mod messages;
 mod parking;
@@ -18,6 +19,7 @@ mod tolerance;
 
 pub use breaker::*;
 pub(crate) use capacity_index::*;
+pub use cards::*;
 pub use disconnection::*;
 pub use messages::*;
 pub use parking::*;

@@ -60,6 +60,7 @@ impl Transaction<'_> {
         };
         let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?.clone();
         self.worker_mut(worker)?.park(&spec).ok_or(Stop::Bug("a worker's charge fell below zero"))?;
+        self.release_card_part(worker, attempt.task, &spec)?;
         let (job, _) = self.job_and_tenant(group)?;
         self.rows.parked.insert(attempt.task, job);
         Ok(Answer::Done)
@@ -72,6 +73,7 @@ impl Transaction<'_> {
         task: TaskId,
         spec: &TaskSpec,
     ) -> Result<(), Stop> {
+        self.release_card_part(worker, task, spec)?;
         let released = if self.rows.parked.contains(&task) {
             self.rows.parked.remove(&task);
             let row = self.worker_mut(worker)?;

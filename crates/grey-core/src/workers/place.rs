@@ -1,10 +1,14 @@
 //! Placements of the planner. Each is checked again when it is applied.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
-    Answer, Assignment, Effect, Epoch, JobId, Placement, TaskId, TaskRange, limits, multiplied,
+    Answer, Assignment, AttemptId, Effect, Epoch, JobId, Placement, Stage, TaskId, TaskRange, TaskSpec,
+    TenantId, WorkerId, limits, multiplied,
 };
 use crate::state::{Stop, Transaction};
 
@@ -13,140 +17,203 @@ use crate::state::{Stop, Transaction};
 pub struct Plan {
     /// Version of the planning rules.
     pub version: u16,
+    /// The members of a gang follow one another, each with a placement of its own.
     pub placements: Vec<Placement>,
 }
 
-impl<'a> Transaction<'a> {
+/// The group of the tasks that are being placed.
+#[derive(Clone)]
+struct Owner {
+    group: TaskId,
+    job: JobId,
+    tenant: TenantId,
+    spec: Arc<TaskSpec>,
+    stage: Option<Arc<Stage>>,
+}
+
+impl Transaction<'_> {
     pub(crate) fn plan(&mut self, plan: Plan) -> Result<Answer, Stop> {
         let (mut placed, mut stale) = (0u64, 0u64);
-        self.effects.reserve(plan.placements.len().min(limits::PLAN_PLACEMENTS));
-        for placement in plan.placements.iter().take(limits::PLAN_PLACEMENTS) {
-            let tasks = u64::from(placement.tasks.count);
-            if self.place(placement)? {
-                placed += tasks;
-            } else {
-                stale = stale.saturating_add(tasks);
-            }
+        let mut rest = plan.placements.get(..limits::PLAN_PLACEMENTS).unwrap_or(&plan.placements);
+        self.effects.reserve(rest.len());
+        while let Some(first) = rest.first() {
+            let owner = self.owner_of(first.tasks)?;
+            let members = owner.as_ref().map_or(1, |owner| owner.spec.members() as usize);
+            let together;
+            (together, rest) = rest.split_at(members.clamp(1, rest.len()));
+            let tasks: u64 = together.iter().map(|placement| u64::from(placement.tasks.count)).sum();
+            let is_placed = owner.map_or(Ok(false), |owner| self.place(owner, together))?;
+            let counter = if is_placed { &mut placed } else { &mut stale };
+            *counter = counter.saturating_add(tasks);
         }
         self.rows.meta.stale_placements = self.rows.meta.stale_placements.saturating_add(stale);
         Ok(Answer::Planned { placed, stale })
     }
-}
 
-impl Transaction<'_> {
-    /// Checks a placement against the current state and applies it. Returns `false` when it is stale.
-    pub(crate) fn place(&mut self, placement: &Placement) -> Result<bool, Stop> {
-        let (tasks, count) = (placement.tasks, placement.tasks.count);
-        let Some(worker) = self.rows.workers.get(&placement.worker) else { return Ok(false) };
+    /// The group that contains all of these tasks.
+    fn owner_of(&self, tasks: TaskRange) -> Result<Option<Owner>, Stop> {
+        let group = match self.rows.live.get(&tasks.first) {
+            Some(live) => Some(live.group).filter(|_| tasks.count == 1),
+            // A plan follows the submissions that it places, so the group is in the base state and not only in this entry.
+            None => self.rows.base.group_of(tasks.first).map(|(first, _)| first),
+        };
+        let row =
+            group.and_then(|group| self.rows.groups.get(&group)).filter(|row| tasks.end() <= row.tasks.end());
+        let Some((group, job)) = group.zip(row.map(|row| row.job)) else { return Ok(None) };
+        let spec =
+            self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?.shared();
+        let tenant = self.rows.jobs.get(&job).ok_or(Stop::Bug("a group without its job"))?.info.tenant;
+        Ok(Some(Owner { group, job, tenant, spec, stage: self.stage_of(job, group) }))
+    }
+
+    /// Checks 1 placement, or those of a gang, against the current state and applies it. Returns `false` when it is stale.
+    fn place(&mut self, owner: Owner, placements: &[Placement]) -> Result<bool, Stop> {
+        let Some(first) = placements.first() else { return Ok(false) };
+        let tasks = match owner.spec.options.gang {
+            Some(members) if self.has_room_for_gang(&owner, placements) => {
+                TaskRange { first: owner.group, count: members }
+            }
+            None if self.has_room(first.worker, &owner.spec, first.tasks.count) => first.tasks,
+            _ => return Ok(false),
+        };
+        if !self.may_start(&owner, tasks.count) || !self.take_from_queue(owner.group, tasks, first) {
+            return Ok(false);
+        }
+        let options = &*owner.spec.options;
+        if options.gang.is_some() {
+            self.begin_generation(owner.group, placements.iter().map(|placement| placement.worker));
+        } else if options.card_part.is_none() {
+            return self.assign(owner, first).map(|()| true);
+        }
+        // The assignment of each of these attempts has options of its own.
+        for placement in placements {
+            for tasks in placement.tasks.tasks().map(TaskRange::single) {
+                self.assign(owner.clone(), &Placement { tasks, ..*placement })?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a worker takes this many such tasks.
+    fn has_room(&self, id: WorkerId, spec: &TaskSpec, count: u32) -> bool {
+        let Some(worker) = self.rows.workers.get(&id) else { return false };
         let room = worker.usable_slots().saturating_sub(worker.held);
-        let live = self.rows.live.get(&tasks.first);
-        let Some((group_id, job)) = self.group_for(tasks, live) else { return Ok(false) };
-        let spec = self.rows.specs.get(&group_id).ok_or(Stop::Bug("a group without its specification"))?;
         #[cfg(feature = "mutants")]
         let room = match self.rows.base.mutant {
             Some(crate::Mutant::SkipRecheck) => u32::MAX,
             _ => room,
         };
-        let room = room.min(self.executor_room(placement.worker, spec.executor));
-        if count == 0 || count > room || count > limits::PLAN_TASKS || !worker.suits(spec) {
-            return Ok(false);
+        (1..=room.min(self.executor_room(id, spec.executor)).min(limits::PLAN_TASKS)).contains(&count)
+            && worker.suits(spec)
+            && multiplied(&spec.resources, count).is_some()
+    }
+
+    /// Whether these are the placements of all members in order, and their workers take them.
+    fn has_room_for_gang(&self, owner: &Owner, placements: &[Placement]) -> bool {
+        let members = TaskRange { first: owner.group, count: owner.spec.members() };
+        let mut counts = BTreeMap::<WorkerId, u32>::new();
+        placements.iter().for_each(|placement| *counts.entry(placement.worker).or_default() += 1);
+        placements.iter().map(|placement| placement.tasks).eq(members.tasks().map(TaskRange::single))
+            && placements.array_windows::<2>().all(|[one, next]| one.epoch == next.epoch)
+            && counts.into_iter().all(|(worker, count)| self.has_room(worker, &owner.spec, count))
+    }
+
+    /// Whether the tasks of a group wait for other tasks or jobs.
+    pub(crate) fn waits_for_others(&self, job: JobId, group: TaskId) -> bool {
+        self.stage_waits(self.stage_of(job, group).as_deref()) || self.rows.job_waits.contains(&job)
+    }
+
+    fn stage_waits(&self, stage: Option<&Stage>) -> bool {
+        stage
+            .and_then(|stage| self.rows.progress.get(&stage.tasks.first))
+            .is_some_and(|progress| progress.waiting)
+    }
+
+    /// Whether the job and the tenant of a group allow this many further attempts.
+    fn may_start(&self, Owner { job, tenant, spec, stage, .. }: &Owner, count: u32) -> bool {
+        let waits = self.stage_waits(stage.as_deref())
+            || self.rows.job_waits.contains(job)
+            || self.rows.base.waits_for_secrets_key(spec);
+        !waits
+            && self.rows.jobs.get(job).is_some_and(|row| self.job_room(row, *job) >= count.into())
+            && self.quota_allows(*tenant, spec, count)
+    }
+
+    /// Takes tasks out of their tenant's queue, if they wait there for the epoch of `first`.
+    fn take_from_queue(&mut self, group: TaskId, tasks: TaskRange, first: &Placement) -> bool {
+        match self.rows.live.get(&tasks.first) {
+            Some(live) => {
+                (live.phase == Phase::Ready || self.rows.claims.contains(&tasks.first))
+                    && live.epoch.next() == Some(first.epoch)
+            }
+            None => {
+                let row = self.rows.groups.get_mut(&group);
+                row.is_some_and(|row| first.epoch == Epoch(1) && row.pending.remove(tasks))
+            }
         }
-        let Some(total) = multiplied(&spec.resources, count) else { return Ok(false) };
-        let (was_live, timeout_ms) = (live.is_some(), live.and_then(|live| live.timeout_ms));
-        let spec = spec.shared();
-        let row = self.rows.jobs.get(&job).ok_or(Stop::Bug("a group without its job"))?;
-        let tenant_id = row.info.tenant;
-        let stage = self.stage_of(job, group_id);
-        let waits = stage.as_ref().is_some_and(|stage| {
-            self.rows.progress.get(&stage.tasks.first).is_some_and(|progress| progress.waiting)
-        });
-        let waits =
-            waits || self.rows.job_waits.contains(&job) || self.rows.base.waits_for_secrets_key(&spec);
-        if waits || self.job_room(row, job) < u64::from(count) || !self.quota_allows(tenant_id, &spec, count)
-        {
-            return Ok(false);
+    }
+
+    /// Assigns tasks that have left the queue.
+    fn assign(&mut self, owner: Owner, placement: &Placement) -> Result<(), Stop> {
+        let Owner { group, job, tenant: tenant_id, spec, stage } = owner;
+        let Placement { worker, tasks, epoch } = *placement;
+        let (phase, count) = (Phase::Assigned { worker }, tasks.count);
+        let before = self.rows.live.get(&tasks.first).cloned();
+        if before.is_some() {
+            self.drop_claim(tasks.first);
+            self.drop_interruption(tasks.first);
+            self.resume_from_last_state(tasks.first, job)?;
         }
-        let taken =
-            if was_live { self.take_again(placement)? } else { self.take_pending(group_id, placement)? };
-        if !taken {
-            return Ok(false);
-        }
+        let (assigned_term, assigned_index) = (self.term, self.index);
+        let before = before.unwrap_or(LiveTask::new(group, phase));
+        let live = LiveTask { epoch, assigned_term, assigned_index, phase, ..before };
+        tasks.tasks().for_each(|task| self.rows.live.insert(task, live.clone()));
         self.move_count(job, PENDING, ASSIGNED, u64::from(count))?;
         let tenant = self.tenant_mut(tenant_id)?;
         take(&mut tenant.queued_tasks, u64::from(count), "a tenant's queued tasks fell below zero")?;
         tenant.held_tasks += u64::from(count);
-        tenant.usage = tenant.usage.checked_add(&total).ok_or(Stop::Bug("a tenant's usage overflowed"))?;
+        let usage = multiplied(&spec.resources, count).and_then(|total| tenant.usage.checked_add(&total));
+        tenant.usage = usage.ok_or(Stop::Bug("a tenant's usage overflowed"))?;
         let tenant_name = tenant.name.clone();
-        let worker = self.worker_mut(placement.worker)?;
-        worker.charge(&spec, count).ok_or(Stop::Bug("a worker's charge overflowed"))?;
-        self.executor_given(placement.worker, spec.executor, tasks);
-        self.charge_service((job, tenant_id), &spec, count, placement.worker);
+        self.worker_mut(worker)?.charge(&spec, count).ok_or(Stop::Bug("a worker's charge overflowed"))?;
+        if let Some(part) = spec.options.card_part {
+            self.take_card_part(worker, AttemptId { task: tasks.first, epoch }, part)?;
+        }
+        self.executor_given(worker, spec.executor, tasks);
+        self.charge_service((job, tenant_id), &spec, count, worker);
         self.assigned.set(tenant_id, &spec, count, self.rows.base.limits_storage, true);
-        self.note_input_on(placement.worker, tenant_id, &spec);
+        self.note_input_on(worker, tenant_id, &spec);
         if spec.options.avoided_nodes.is_some() {
-            self.keep_apart(job, placement.worker, true)?;
+            self.keep_apart(job, worker, true)?;
         }
         self.effects.push(Effect::Assign(Assignment {
             placement: *placement,
             job,
-            group: group_id,
+            group,
             tenant: tenant_name,
-            timeout_ms: timeout_ms.unwrap_or(spec.timeout_ms),
-            spec: spec.for_worker(self.announced_by(placement.worker)),
+            timeout_ms: live.timeout_ms.unwrap_or(spec.timeout_ms),
+            spec: self.assigned_spec(spec, (tasks.first, group), worker),
             stage,
             term: self.term,
             index: self.index,
         }));
-        Ok(true)
+        Ok(())
     }
 
-    /// The group that contains every task of a placement, and its job. `live` is the row of the first task.
-    fn group_for(&self, tasks: TaskRange, live: Option<&LiveTask>) -> Option<(TaskId, JobId)> {
-        if let Some(live) = live {
-            let group = self.rows.groups.get(&live.group).filter(|_| tasks.count == 1)?;
-            return Some((live.group, group.job));
+    /// The specification as the worker of a task's attempt gets it.
+    pub(crate) fn assigned_spec(
+        &self,
+        spec: Arc<TaskSpec>,
+        (task, group): (TaskId, TaskId),
+        worker: WorkerId,
+    ) -> Arc<TaskSpec> {
+        let mut spec = spec.for_worker(self.announced_by(worker));
+        if spec.options.gang.is_some() || spec.options.resume.is_some() || spec.options.card_part.is_some() {
+            let options = &mut Arc::make_mut(&mut spec).options;
+            options.rendezvous = self.rows.gangs.get(&group).map(|generation| generation.rendezvous.clone());
+            options.saved_state = self.saved_state(task, group).and_then(|state| state.began_with);
+            options.shared_card = self.rows.shared_cards.get(&worker).and_then(|cards| cards.card_of(task));
         }
-        // A plan follows the submissions that it places, so the group is in the base state and not only in this entry.
-        let (first, _) = self.rows.base.group_of(tasks.first)?;
-        let group = self.rows.groups.get(&first)?;
-        (tasks.end() <= group.tasks.end()).then_some((first, group.job))
-    }
-
-    /// Assigns a task that was assigned before.
-    fn take_again(&mut self, placement: &Placement) -> Result<bool, Stop> {
-        let first = placement.tasks.first;
-        let live = self.rows.live.get(&first).ok_or(Stop::Bug("a live task disappeared"))?;
-        if live.phase != Phase::Ready || live.epoch.next() != Some(placement.epoch) {
-            return Ok(false);
-        }
-        let live = self.rows.live.get_mut(&first).ok_or(Stop::Bug("a live task disappeared"))?;
-        live.phase = Phase::Assigned { worker: placement.worker };
-        live.epoch = placement.epoch;
-        live.assigned_term = self.term;
-        live.assigned_index = self.index;
-        Ok(true)
-    }
-
-    /// Assigns tasks that were never assigned.
-    fn take_pending(&mut self, group_id: TaskId, placement: &Placement) -> Result<bool, Stop> {
-        let group = self.rows.groups.get_mut(&group_id).ok_or(Stop::Bug("a live task without its group"))?;
-        if placement.epoch != Epoch(1) || !group.pending.remove(placement.tasks) {
-            return Ok(false);
-        }
-        for task in placement.tasks.tasks() {
-            let live = LiveTask {
-                group: group_id,
-                epoch: Epoch(1),
-                assigned_term: self.term,
-                assigned_index: self.index,
-                failures: 0,
-                losses: 0,
-                timeout_ms: None,
-                clock: None,
-                phase: Phase::Assigned { worker: placement.worker },
-            };
-            self.rows.live.insert(task, live);
-        }
-        Ok(true)
+        spec
     }
 }

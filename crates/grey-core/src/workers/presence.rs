@@ -7,7 +7,7 @@ use super::quarantine::{HealthEvent, HealthTransition, QuarantineOptions, Worker
 use super::rows::{Presence, Worker};
 use crate::audit::{Audited, Description};
 use crate::jobs::Phase;
-use crate::model::{Answer, AttemptId, Effect, Event, EventKind, JobId, Rejection, TaskId, WorkerId, limits};
+use crate::model::{Answer, AttemptId, Effect, JobId, Rejection, TaskId, WorkerId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Marks a worker as suspect after missing heartbeats, or clears the mark. A suspect worker gets no new tasks.
@@ -181,10 +181,7 @@ impl Transaction<'_> {
     pub(crate) fn lose_held_until(&mut self, attempt: AttemptId, waiting: Phase) -> Result<JobId, Stop> {
         let live = self.rows.live.get(&attempt.task).ok_or(Stop::Bug("a live task disappeared"))?;
         let (job, _) = self.job_and_tenant(live.group)?;
-        self.lose_until(attempt, waiting, self.ran_in_vain(live))?;
-        let retry = self.rows.live.contains(&attempt.task);
-        let kind = EventKind::AttemptEnded { task: attempt.task, outcome: "lost", exit_code: None, retry };
-        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        self.lose_until(attempt, waiting, (self.ran_in_vain(live), None))?;
         Ok(job)
     }
 

@@ -147,10 +147,12 @@ impl Transaction<'_> {
                 } else if let Some(timeout_ms) = live.timeout_ms {
                     self.effects.push(Effect::ChangeTimeout { worker, attempts: vec![attempt], timeout_ms });
                 }
+                self.interrupt_again(worker, attempt);
             } else if !is_gone && self.disconnect(worker, task, holder, limits::FORMER_LEASE_MS) {
                 // A copy of the worker's disk has started, and the original may run the attempt.
             } else if same_life && matches!(live.phase, Phase::Assigned { .. }) {
                 self.assign_again(worker, attempt, &live)?;
+                self.interrupt_again(worker, attempt);
             } else {
                 #[cfg(feature = "mutants")]
                 if self.rows.base.mutant == Some(crate::Mutant::ForgetRetirement) {
@@ -170,6 +172,16 @@ impl Transaction<'_> {
         Ok(holding.difference(&known).copied().collect())
     }
 
+    /// Repeats the order to interrupt an attempt, if there is one.
+    fn interrupt_again(&mut self, worker: WorkerId, attempt: AttemptId) {
+        let order = self.interruption_of(attempt);
+        self.effects.extend(order.map(|order| Effect::Interrupt {
+            worker,
+            attempt,
+            grace_ms: order.grace_ms,
+        }));
+    }
+
     /// Sends an assignment again that may not have reached the worker in this incarnation.
     fn assign_again(&mut self, worker: WorkerId, attempt: AttemptId, live: &LiveTask) -> Result<(), Stop> {
         let (job, tenant) = self.job_and_tenant(live.group)?;
@@ -184,7 +196,7 @@ impl Transaction<'_> {
             job,
             group: live.group,
             tenant,
-            spec: spec.for_worker(self.announced_by(worker)),
+            spec: self.assigned_spec(spec, (attempt.task, live.group), worker),
             stage,
             timeout_ms,
             term: live.assigned_term,

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use grey_proof::{LogEntry, leaf_hash};
+use grey_proof::{Digest, LogEntry, leaf_hash};
 use serde::{Deserialize, Serialize};
 
 use super::quarantine::{HealthEvent, WorkerHealth};
-use crate::jobs::{ASSIGNED, End, LiveTask, Phase, RUNNING, Ran, held_count};
+use crate::jobs::{ASSIGNED, LiveTask, Phase, RUNNING, Ran, Setback};
 use crate::model::{
     Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, DIRECTORY_LEVEL, Effect, Event,
-    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, JobId, ListedManifests,
-    OLDEST_FEATURE_LEVEL, Outcome, PIPELINE_LEVEL, Rejection, ReportFields, ReportRecord, ReportedRun,
-    RunContext, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion, TASK_LIMITS_LEVEL, TaskId,
-    TaskRange, WithManifests, WorkerId, limits, report_digest,
+    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, Interrupted, JobId,
+    ListedManifests, OLDEST_FEATURE_LEVEL, Outcome, PIPELINE_LEVEL, Rejection, ReportFields, ReportRecord,
+    ReportedRun, RunContext, SHARING_LEVEL, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion,
+    TASK_LIMITS_LEVEL, TaskId, TaskRange, WithManifests, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -52,7 +52,12 @@ impl Report {
         let directories =
             self.finished.iter().filter_map(|run| run.result.directory().map(|_| DIRECTORY_LEVEL));
         let manifests = self.finished.iter().filter(|run| !run.manifests.is_empty()).map(|_| PIPELINE_LEVEL);
-        isolation.chain(directories).chain(manifests).fold(statements, u16::max)
+        let interrupted = self.finished.iter().filter(|run| run.result.outcome == Outcome::Interrupted);
+        isolation
+            .chain(directories)
+            .chain(manifests)
+            .chain(interrupted.map(|_| SHARING_LEVEL))
+            .fold(statements, u16::max)
     }
 
     /// The version of its statements. A report without results has none, and counts as version 1.
@@ -81,6 +86,8 @@ struct Tally {
     refused: Vec<u32>,
     /// The refused leaves whose tasks were cancelled.
     cancelled: Vec<u32>,
+    interrupted: Vec<(u32, Interrupted)>,
+    resumed: Vec<(u32, Digest)>,
     pointers: Vec<(TaskRange, u32, u32)>,
     jobs: BTreeSet<JobId>,
     latest_wall_ms: u64,
@@ -230,7 +237,13 @@ impl Transaction<'_> {
                 Some((tasks, _)) => tasks.count += 1,
                 None => accepted = Some((TaskRange::single(task), leaf.saturating_add(offset))),
             }
-            let job = self.finish_one(worker, attempt, &live, (&run.result, duration_us))?;
+            let interrupted = self.interrupted(attempt, &live, (run.result.outcome, duration_us));
+            let began_with = self.saved_state(task, live.group).and_then(|state| state.began_with);
+            tally
+                .interrupted
+                .extend(interrupted.map(|interrupted| (leaf.saturating_add(offset), interrupted)));
+            tally.resumed.extend(began_with.map(|state| (leaf.saturating_add(offset), state.digest)));
+            let job = self.finish_one((worker, attempt), &live, (&run.result, duration_us), interrupted)?;
             self.compare_result(worker, attempt, (job, live.group), &run.result)?;
             tally.jobs.insert(job);
         }
@@ -290,54 +303,45 @@ impl Transaction<'_> {
 
     fn finish_one(
         &mut self,
-        worker: WorkerId,
-        attempt: AttemptId,
+        (worker, attempt): (WorkerId, AttemptId),
         live: &LiveTask,
         (result, duration_us): (&AttemptResult, u64),
+        interrupted: Option<Interrupted>,
     ) -> Result<JobId, Stop> {
         let outcome = result.outcome;
         let (job, _) = self.job_and_tenant(live.group)?;
-        let from = held_count(live.phase);
-        let spec =
-            self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?.clone();
+        let executor =
+            self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?.executor;
         // Workers do not report the start of a short attempt. A `noop` runs nothing.
-        let has_run = spec.executor == ExecutorKind::Process && outcome != Outcome::Infrastructure;
+        let has_run = executor == ExecutorKind::Process && outcome != Outcome::Infrastructure;
         if has_run && matches!(live.phase, Phase::Assigned { .. }) {
             self.note_started(job, attempt);
         }
-        let is_excused = result.is_lease_expiry() && !self.old_rules().blames_expired_leases();
-        let mut retry = is_excused;
-        if !is_excused {
-            self.executor_ended(worker, spec.executor, live, outcome)?;
-        }
-        if is_excused {
-            self.release(worker, attempt.task, live.group, Ran::Not)?;
-            self.wait_again(attempt.task, live.group, from, |live| live.phase = Phase::Ready)?;
-        } else if outcome == Outcome::Infrastructure {
-            retry = live.losses < spec.retries.infrastructure;
-            let waiting = self.phase_after_loss(attempt, live.losses);
-            self.lose_until(attempt, waiting, Ran::Stopped(duration_us))?;
+        let returned = Some((Setback::Returned, Phase::Ready));
+        let (ran, setback) = if let Some(interrupted) = interrupted {
+            self.note_preemption(job, attempt, &interrupted);
+            (Ran::Stopped(duration_us.saturating_sub(interrupted.free_us())), returned)
+        } else if result.is_lease_expiry() && !self.old_rules().blames_expired_leases() {
+            (Ran::Not, returned)
         } else {
-            self.release(worker, attempt.task, live.group, Ran::Ended(duration_us))?;
-            if outcome.is_success() {
-                if matches!(self.worker_mut(worker)?.quarantine.standing, WorkerHealth::Probation { .. }) {
-                    self.judge(worker, HealthEvent::Succeeded)?;
-                }
-                self.end_task(attempt.task, job, from, End::Completed)?;
-            } else if live.failures < spec.retries.failure {
-                retry = true;
-                let until_ms = self.deadline_base_ms().saturating_add(backoff_ms(attempt, live.failures));
-                self.wait_again(attempt.task, live.group, from, |live| {
-                    live.failures += 1;
-                    live.phase = Phase::Backoff { until_ms };
-                })?;
-            } else {
-                self.end_task(attempt.task, job, from, End::Failed)?;
+            self.executor_ended(worker, executor, live, outcome)?;
+            if outcome == Outcome::Infrastructure {
+                let waiting = self.phase_after_loss(attempt, live.losses);
+                self.lose_until(attempt, waiting, (Ran::Stopped(duration_us), Some(outcome)))?;
+                return Ok(job);
             }
+            let until_ms = || self.deadline_base_ms().saturating_add(backoff_ms(attempt, live.failures));
+            let setback =
+                (!outcome.is_success()).then(|| (Setback::Failed, Phase::Backoff { until_ms: until_ms() }));
+            (Ran::Ended(duration_us), setback)
+        };
+        self.release(worker, attempt.task, live.group, ran)?;
+        if setback.is_none()
+            && matches!(self.worker_mut(worker)?.quarantine.standing, WorkerHealth::Probation { .. })
+        {
+            self.judge(worker, HealthEvent::Succeeded)?;
         }
-        let (class, exit_code) = (outcome.class(), Some(outcome.exit_code()));
-        let kind = EventKind::AttemptEnded { task: attempt.task, outcome: class, exit_code, retry };
-        self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+        self.after_attempt((job, attempt), live, Some(outcome), setback)?;
         Ok(job)
     }
 
@@ -379,6 +383,9 @@ impl Transaction<'_> {
                 cancelled: Some(core::mem::take(&mut tally.cancelled)).filter(|leaves| !leaves.is_empty()),
                 manifests: Some(manifests).filter(|manifests| !manifests.is_empty()),
                 reused: None,
+                interrupted: Some(core::mem::take(&mut tally.interrupted))
+                    .filter(|leaves| !leaves.is_empty()),
+                resumed: Some(core::mem::take(&mut tally.resumed)).filter(|leaves| !leaves.is_empty()),
             },
         };
         let entry = LogEntry {

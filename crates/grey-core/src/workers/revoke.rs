@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::{Phase, Ran, held_count};
-use crate::model::{Answer, AttemptId, Effect, Event, EventKind, Rejection, WorkerId, limits};
+use crate::jobs::{ASSIGNED, Phase, Ran, Setback};
+use crate::model::{Answer, AttemptId, Rejection, WorkerId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Returns attempts that a worker has not started, so that an idle worker can run them. The worker never starts an
@@ -52,14 +52,12 @@ impl Transaction<'_> {
             || (may_have_started && live.phase == (Phase::Running { worker }));
         if is_returned {
             self.release(worker, attempt.task, live.group, self.ran_in_vain(&live))?;
-            self.wait_again(attempt.task, live.group, held_count(live.phase), |live| {
-                live.phase = Phase::Ready;
-            })?;
-            if let Phase::Running { .. } = live.phase {
-                // Only a worker that leaves returns a started attempt.
-                let (job, task) = (self.job_and_tenant(live.group)?.0, attempt.task);
-                let kind = EventKind::AttemptEnded { task, outcome: "lost", exit_code: None, retry: true };
-                self.effects.push(Effect::Event(Event { index: self.index, job, kind }));
+            let (job, _) = self.job_and_tenant(live.group)?;
+            // Only a worker that leaves returns a started attempt.
+            if matches!(live.phase, Phase::Running { .. }) || self.is_gang(live.group) {
+                self.after_attempt((job, attempt), &live, None, Some((Setback::Returned, Phase::Ready)))?;
+            } else {
+                self.wait_again(attempt.task, live.group, ASSIGNED, |live| live.phase = Phase::Ready)?;
             }
             return Ok(true);
         }

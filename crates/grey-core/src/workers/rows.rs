@@ -5,10 +5,11 @@ use std::sync::Arc;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::cards::SharedCards;
 use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
 use crate::jobs::Sums;
 use crate::model::{
-    Constraints, Devices, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier, WorkerId, isolation_of,
+    Constraints, Devices, GPU, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier, WorkerId, isolation_of,
     multiplied, tail,
 };
 use crate::state::{State, Stop, Transaction};
@@ -86,6 +87,14 @@ impl Worker {
         spec.resources.fits(&self.capacity) && self.is_of_kind(spec)
     }
 
+    /// The number of members of a gang that fit on a worker that suits it, when it is empty.
+    pub fn most_members(&self, spec: &TaskSpec) -> u32 {
+        let offered =
+            |name: &str| self.devices.iter().find(|kind| kind.name == name).map_or(0, |kind| kind.count);
+        let by_devices = spec.devices.iter().map(|kind| offered(&kind.name) / kind.count.max(1));
+        by_devices.fold(crate::model::times_fitting(&spec.resources, &self.capacity), u32::min)
+    }
+
     /// Whether the worker meets a task's requirements, apart from its resources.
     pub(crate) fn is_of_kind(&self, spec: &TaskSpec) -> bool {
         self.meets(&spec.constraints)
@@ -93,6 +102,8 @@ impl Worker {
             && self.understands(&spec.options)
             && spec.options.mounts.as_ref().is_none_or(|mounts| mounts.are_granted_by(&self.labels))
             && !spec.options.avoids(&self.node)
+            && spec.options.accepts_gpu_model(&self.labels)
+            && spec.options.accepts_gpu_memory(&self.labels)
     }
 
     /// The isolation that the worker can enforce.
@@ -168,7 +179,7 @@ impl Worker {
     pub(crate) fn charge(&mut self, spec: &TaskSpec, attempts: u32) -> Option<()> {
         self.held = self.held.checked_add(attempts)?;
         self.charged = self.charged.checked_add(&multiplied(&spec.resources, attempts)?)?;
-        for needed in &spec.devices {
+        for needed in spec.whole_devices() {
             let kind = self.devices.iter_mut().find(|kind| kind.name == needed.name)?;
             let more = u64::from(needed.count).checked_mul(u64::from(attempts))?;
             kind.charged = kind.charged.checked_add(more)?;
@@ -180,7 +191,7 @@ impl Worker {
     pub(crate) fn release(&mut self, spec: &TaskSpec) -> Option<()> {
         self.held = self.held.checked_sub(1)?;
         self.charged = self.charged.checked_sub(&spec.resources)?;
-        for needed in &spec.devices {
+        for needed in spec.whole_devices() {
             let kind = self.devices.iter_mut().find(|kind| kind.name == needed.name)?;
             kind.charged = kind.charged.checked_sub(u64::from(needed.count))?;
         }
@@ -219,13 +230,16 @@ impl State {
                 return Err(format!("{id} is cordoned and its node is not, or the other way round"));
             }
             for kind in &worker.devices {
-                let charged = sums.devices.get(&(*id, kind.name.clone())).copied().unwrap_or(0);
+                let shared =
+                    self.shared_cards.get(id).filter(|_| kind.name == GPU).map_or(0, SharedCards::count);
+                let charged = sums.devices.get(&(*id, kind.name.clone())).copied().unwrap_or(0) + shared;
                 if kind.charged != charged {
                     let (name, kept) = (&kind.name, kind.charged);
                     return Err(format!("{id} is charged {kept} of {name}, its attempts say {charged}"));
                 }
             }
         }
+        self.check_shared_cards()?;
         self.check_breakers()
     }
 }

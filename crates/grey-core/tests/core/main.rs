@@ -33,6 +33,7 @@ mod resource_quota;
 mod rows;
 mod schedules;
 mod secrets;
+mod sharing;
 mod simulation;
 mod spare;
 mod storage;

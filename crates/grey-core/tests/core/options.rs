@@ -39,6 +39,17 @@ const OPTIONS: TaskOptions = TaskOptions {
     placeholders: None,
     cache: None,
     cached_tasks: None,
+    gang: None,
+    resume: None,
+    card_part: None,
+    rendezvous: None,
+    saved_state: None,
+    shared_card: None,
+    non_preemptible: None,
+    preempts: None,
+    gpu_model: None,
+    gpu_memory_bytes: None,
+    gang_end: None,
 };
 
 fn patient(name: &str) -> TaskSpec {
@@ -232,7 +243,10 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
 /// A published option keeps its tag, its type and its level.
 #[test]
 fn published_options_keep_their_form() {
-    assert_eq!(TaskOptions::KNOWN_TAGS, [1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 256, 257]);
+    assert_eq!(
+        TaskOptions::KNOWN_TAGS,
+        [1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 256, 257]
+    );
     assert_eq!(OPTIONS.named().collect::<Vec<_>>(), [("stop_grace_ms", 1)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
     assert!(OPTIONS.feature_level() == OPTIONS_LEVEL && OPTIONS_LEVEL <= NEWEST_FEATURE_LEVEL);

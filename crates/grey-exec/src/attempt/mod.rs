@@ -50,13 +50,13 @@ const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Outcome and message of a stopped attempt.
 pub(crate) fn stopped(reason: StopReason) -> (Outcome, &'static str) {
-    match reason {
-        StopReason::Cancelled => (Outcome::Cancelled, "the task was cancelled"),
-        StopReason::LeaseEnded => (Outcome::Infrastructure, AttemptResult::LEASE_EXPIRED),
-        StopReason::Infrastructure | StopReason::Drained => {
-            (Outcome::Infrastructure, "the worker stopped the attempt")
-        }
-    }
+    let message = match reason {
+        StopReason::Cancelled => "the task was cancelled",
+        StopReason::LeaseEnded => AttemptResult::LEASE_EXPIRED,
+        StopReason::Infrastructure | StopReason::Drained => "the worker stopped the attempt",
+        StopReason::Interrupted { .. } => "the cluster interrupted the attempt",
+    };
+    (reason.outcome(), message)
 }
 
 /// The result of an attempt that never ran.

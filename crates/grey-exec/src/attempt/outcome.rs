@@ -61,7 +61,10 @@ impl Running<'_> {
     fn explain_halt(&mut self, why: Halted) -> (Outcome, String) {
         let (outcome, message) = match why {
             Halted::Cancelled => stopped(StopReason::Cancelled),
-            Halted::Infrastructure => stopped(StopReason::Infrastructure),
+            Halted::Infrastructure => match self.pending_control.stop_reason() {
+                Some(reason @ StopReason::Interrupted { .. }) => stopped(reason),
+                _ => stopped(StopReason::Infrastructure),
+            },
             Halted::LeaseEnded => stopped(StopReason::LeaseEnded),
             Halted::TimedOut => {
                 let timeout_ms = self.pending_control.timeout_ms();

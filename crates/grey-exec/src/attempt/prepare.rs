@@ -5,13 +5,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
 use grey_agent::Execution;
+use grey_core::{Rendezvous, TaskSpec};
 
-use crate::directory::{AttemptDirectory, OUT, SECRETS, TEMPORARY, WORK};
+use crate::directory::{AttemptDirectory, OUT, SECRETS, STATE, TEMPORARY, WORK};
 use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
 use crate::output::collect::has_project;
 use crate::protocol::plan::{Plan, PlannedSecret};
-use grey_core::TaskSpec;
 
 /// Variables that size the thread pools of OpenMP, joblib, Go and Rayon.
 const POOL_SIZES: [&str; 4] = [OPENMP_THREADS, "LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
@@ -70,6 +70,22 @@ fn size(spec: &TaskSpec) -> Vec<(&'static str, u64)> {
     variables
 }
 
+/// The variables that tell a member of a gang its place, also under the names of `torchrun` and `torch.distributed`.
+fn place_in_gang(Rendezvous { hosts, port }: &Rendezvous, rank: u32) -> Vec<(&'static str, Vec<u8>)> {
+    let values: [(&[&str], String); 6] = [
+        (&["GREY_RANK", "PET_NODE_RANK", "NODE_RANK", "RANK"], rank.to_string()),
+        (&["GREY_GANG_SIZE", "PET_NNODES", "WORLD_SIZE"], hosts.len().to_string()),
+        (&["GREY_GANG_HOSTS"], hosts.join(",")),
+        (&["GREY_GANG_PORT", "PET_MASTER_PORT", "MASTER_PORT"], port.to_string()),
+        (&["PET_MASTER_ADDR", "MASTER_ADDR"], hosts.first().cloned().unwrap_or_default()),
+        (&["LOCAL_RANK"], "0".to_owned()),
+    ];
+    values
+        .iter()
+        .flat_map(|(names, value)| names.iter().map(|name| (*name, value.clone().into_bytes())))
+        .collect()
+}
+
 /// Environment variables in rising precedence: Grey's defaults, the task's own, and those that only Grey may set.
 fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
@@ -85,6 +101,9 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     variables.extend(
         size(&execution.spec).into_iter().map(|(name, amount)| (name, amount.to_string().into_bytes())),
     );
+    if let Some(rendezvous) = &execution.spec.options.rendezvous {
+        variables.extend(place_in_gang(rendezvous, execution.index));
+    }
     for (name, value) in &execution.spec.environment {
         variables.insert(name, value.clone().into_bytes());
     }
@@ -94,6 +113,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     if !execution.secrets.files.is_empty() {
         variables.insert("GREY_SECRETS", below(SECRETS));
     }
+    variables.extend(execution.spec.options.resume.map(|()| ("GREY_STATE", below(STATE))));
     variables.extend([
         ("GREY_TASK", execution.attempt.task.to_string().into_bytes()),
         ("GREY_JOB", execution.job.clone().into_bytes()),

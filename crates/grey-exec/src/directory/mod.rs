@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 use grey_core::{AttemptId, Epoch, TaskId};
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
+use spare::{Spares, is_as_made, take_back};
 
 use crate::error::ExecError;
-use spare::{Spares, is_as_made, take_back};
 
 /// File in an attempt's directory: its standard output, if there was any.
 pub(crate) const STDOUT: &str = "stdout";
@@ -37,6 +37,12 @@ pub(crate) const SECRETS: &str = "secrets";
 pub(crate) const BASELINE: &str = "baseline";
 /// Below an attempt's directory: the packs of its output files, if it has many.
 pub(crate) const PACKS: &str = "packs";
+/// Below an attempt's directory: the directory in which the task finds its state and saves further ones.
+pub(crate) const STATE: &str = "tmp/.grey-state";
+/// Below an attempt's directory: the state that is being stored.
+pub(crate) const TAKEN_STATE: &str = "state";
+/// Below an attempt's directory: the packs of that state.
+pub(crate) const STATE_PACKS: &str = "state-packs";
 /// After the name of an attempt's directory: the directory with the other layers of its overlay.
 pub(crate) const LAYERS_SUFFIX: &str = ".layers";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
@@ -44,7 +50,7 @@ pub(crate) const HANDED_OVER: u32 = 0o711;
 /// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
 const REMOVING: &str = ".removing-";
 /// Names read from a directory before they are processed.
-const NAMES: usize = 1_024;
+pub(crate) const NAMES: usize = 1_024;
 /// The timeout for the guards of a shim that has ended. They end with it.
 const SWEEP_WAIT: Duration = Duration::from_secs(5);
 /// The poll interval for their end.
@@ -253,6 +259,17 @@ impl WorkDirectory {
         Ok(())
     }
 
+    /// Removes a file or a tree from a directory of an attempt. A missing one is no error.
+    pub(crate) fn remove_from(&self, parent: &OwnedFd, name: &CStr) -> io::Result<()> {
+        match self.remove_simple(parent, name) {
+            Ok(false) => {
+                self.remove_entry(&CString::new(format!("{REMOVING}{}", self.move_up(parent, name)?))?)
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Empties a directory below the work directory. Adds the directories within to `waiting`.
     fn empty(&self, name: &CStr, waiting: &mut Vec<u64>) -> io::Result<()> {
         let directory = open_writable(&self.descriptor, name)?;
@@ -309,7 +326,7 @@ fn open_writable(parent: &OwnedFd, name: &CStr) -> io::Result<OwnedFd> {
 }
 
 /// At most [`NAMES`] names in a directory that `wanted` accepts.
-fn names_in(directory: &OwnedFd, wanted: impl Fn(&CStr) -> bool) -> io::Result<Vec<CString>> {
+pub(crate) fn names_in(directory: &OwnedFd, wanted: impl Fn(&CStr) -> bool) -> io::Result<Vec<CString>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {
         let entry = entry?;

@@ -12,10 +12,11 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use grey_agent::Execution;
 use grey_core::{DirectoryReference, InputDirectory};
 use grey_directory::{Blob, DirectoryError, Index, LARGE_FILE_BYTES, Merkle, Order, Summary, entries_of};
-
-use crate::directory::AttemptDirectory;
 use overlay::Layers;
 use placer::Placer;
+use rustix::fs::{AtFlags, Gid, Mode, Uid};
+
+use crate::directory::{AttemptDirectory, STATE, WORK};
 
 /// An overlay costs a mount, and slows the task's own file operations a little. Fewer bytes are copied.
 const SHARED_FROM_BYTES: u64 = 32 << 20;
@@ -94,6 +95,9 @@ impl Inputs {
         attempt: &AttemptDirectory,
         placement: &Placement<'_>,
     ) -> Result<(), NotPlaced> {
+        if execution.spec.options.resume.is_some() {
+            self.place_state(execution, attempt, placement)?;
+        }
         let files = &execution.spec.inputs;
         let directories = execution.spec.options.directories.iter().flatten();
         let directories = directories.map(|directory| Ok((directory, index_of(execution, directory)?)));
@@ -110,7 +114,8 @@ impl Inputs {
         let large_bytes =
             sizes.filter(|size_bytes| *size_bytes >= LARGE_FILE_BYTES).fold(0, u64::saturating_add);
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
-        let mut placer = Placer::new(attempt, placement, shares.then(|| Layers::of(&attempt.path)), files)?;
+        let mut placer =
+            Placer::new((attempt, WORK), placement, shares.then(|| Layers::of(&attempt.path)), files)?;
         for (file, source) in files.iter().zip(&execution.inputs) {
             placer.listed(file, source).map_err(|fault| fault.at(&file.path))?;
         }
@@ -118,6 +123,25 @@ impl Inputs {
             self.place_directory(execution, directory, index, &mut placer)?;
         }
         Ok(placer.finish()?)
+    }
+
+    /// Creates the directory of a task's states, with the last one in it.
+    fn place_state(
+        &self,
+        execution: &Execution,
+        attempt: &AttemptDirectory,
+        placement: &Placement<'_>,
+    ) -> Result<(), NotPlaced> {
+        let (user, group) = (placement.user.map(Uid::from_raw), placement.user.map(Gid::from_raw));
+        rustix::fs::mkdirat(attempt.descriptor(), STATE, Mode::RWXU)
+            .and_then(|()| {
+                rustix::fs::chownat(attempt.descriptor(), STATE, user, group, AtFlags::SYMLINK_NOFOLLOW)
+            })
+            .map_err(io::Error::from)?;
+        let Some(content) = execution.spec.options.saved_state else { return Ok(()) };
+        let directory = InputDirectory { path: String::new(), content };
+        let mut placer = Placer::new((attempt, STATE), placement, None, &[])?;
+        self.place_directory(execution, &directory, &index_of(execution, &directory)?, &mut placer)
     }
 
     fn has_overlays(&self, attempt: &AttemptDirectory) -> bool {

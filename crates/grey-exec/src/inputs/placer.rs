@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use super::baseline::Baseline;
 use super::overlay::Layers;
 use super::{NotPlaced, Placement};
-use crate::directory::{AttemptDirectory, OPEN_DIRECTORY, WORK};
+use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 
 /// Bytes that are copied between 2 checks for a stop.
 const COPY_BYTES: u64 = 16 << 20;
@@ -30,7 +30,7 @@ enum Content<'a> {
 
 pub(super) struct Placer<'a> {
     attempt: &'a AttemptDirectory,
-    work: OwnedFd,
+    root: OwnedFd,
     placement: &'a Placement<'a>,
     /// The place of shared files; `None` if all are copied.
     layers: Option<Layers>,
@@ -53,14 +53,14 @@ fn failure(path: &[u8], error: Errno) -> NotPlaced {
 
 impl<'a> Placer<'a> {
     pub(super) fn new(
-        attempt: &'a AttemptDirectory,
+        (attempt, below): (&'a AttemptDirectory, &str),
         placement: &'a Placement<'a>,
         layers: Option<Layers>,
         listed: &'a [InputFile],
     ) -> io::Result<Placer<'a>> {
         Ok(Placer {
             attempt,
-            work: rustix::fs::openat(attempt.descriptor(), WORK, OPEN_DIRECTORY, Mode::empty())?,
+            root: rustix::fs::openat(attempt.descriptor(), below, OPEN_DIRECTORY, Mode::empty())?,
             placement,
             layers,
             listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
@@ -102,7 +102,7 @@ impl<'a> Placer<'a> {
         let placed = match entry.kind {
             Kind::Directory => self.directory(&path),
             Kind::Link(target) => {
-                rustix::fs::symlinkat(target, &self.work, &path).and_then(|()| self.adopt(&path))
+                rustix::fs::symlinkat(target, &self.root, &path).and_then(|()| self.adopt(&path))
             }
             Kind::Small { executable, bytes } => self.file(&path, executable, Content::Bytes(bytes))?,
             Kind::Named { executable, blob } => {
@@ -135,9 +135,9 @@ impl<'a> Placer<'a> {
 
     /// Creates a directory, unless it is there.
     fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
-        match rustix::fs::mkdirat(&self.work, path, Mode::RWXU) {
+        match rustix::fs::mkdirat(&self.root, path, Mode::RWXU) {
             Err(Errno::EXIST) => {
-                let found = rustix::fs::statat(&self.work, path, AtFlags::SYMLINK_NOFOLLOW)?;
+                let found = rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)?;
                 if FileType::from_raw_mode(found.st_mode).is_dir() { Ok(()) } else { Err(Errno::EXIST) }
             }
             created => created.and_then(|()| self.adopt(path)),
@@ -151,9 +151,9 @@ impl<'a> Placer<'a> {
     /// Gives a new directory or link to the task's user, and notes it.
     fn adopt(&mut self, path: &[u8]) -> rustix::io::Result<()> {
         if let Some((user, group)) = self.owner() {
-            rustix::fs::chownat(&self.work, path, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
+            rustix::fs::chownat(&self.root, path, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
         }
-        self.baseline.add(path, &rustix::fs::statat(&self.work, path, AtFlags::SYMLINK_NOFOLLOW)?);
+        self.baseline.add(path, &rustix::fs::statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)?);
         Ok(())
     }
 
@@ -169,7 +169,7 @@ impl<'a> Placer<'a> {
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let mode = if executable { Mode::RWXU } else { Mode::RUSR | Mode::WUSR };
-        let mut file = match rustix::fs::openat(&self.work, path, flags, mode) {
+        let mut file = match rustix::fs::openat(&self.root, path, flags, mode) {
             Ok(file) => File::from(file),
             Err(error) => return Ok(Err(error)),
         };

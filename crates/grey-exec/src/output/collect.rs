@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 
 use grey_agent::{Captured, CapturedFile};
 use grey_core::limits::OUTPUT_FILES;
-use grey_core::{InputDirectory, TaskSpec};
+use grey_core::{InputDirectory, OutputFile, TaskSpec};
 use grey_directory::{MAX_ENTRIES, MAX_FILES, link_stays_inside, walk_order};
 use grey_proof::DIRECTORY_MARK;
 use rustix::fs::{AtFlags, FileType, OFlags};
@@ -18,7 +18,7 @@ pub(crate) use super::file::Refusal;
 use super::file::{Base, open, shown, take};
 use super::packing::Packer;
 use super::search::{Search, Wanted};
-use crate::directory::{AttemptDirectory, OUT, WORK};
+use crate::directory::{AttemptDirectory, OUT, PACKS, WORK};
 use crate::inputs::baseline::Baseline;
 use crate::inputs::overlay::Layers;
 
@@ -163,7 +163,7 @@ pub(crate) fn collect(
         ));
     }
     let layers = Layers::of(&directory.path);
-    let mut packer = (chosen.len() > OUTPUT_FILES).then(|| Packer::new(directory)).transpose()?;
+    let mut packer = (chosen.len() > OUTPUT_FILES).then(|| Packer::new(directory, PACKS)).transpose()?;
     let (mut files, mut too_large, mut left_out, mut found) =
         (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for place in &places {
@@ -212,7 +212,11 @@ pub(crate) fn collect(
             Err(other) => return Err(other),
         }
     }
-    files.extend(packer.map(Packer::finish).transpose()?);
+    files.extend(packer.map(Packer::finish).transpose()?.map(|(whole, blobs)| CapturedFile {
+        path: OutputFile::WHOLE.to_vec(),
+        executable: false,
+        content: Captured::Directory(Box::new(whole), blobs),
+    }));
     files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
     let is_over_limit = !too_large.is_empty();
     left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));

@@ -6,4 +6,5 @@ mod file;
 mod packing;
 pub(crate) mod pattern;
 mod search;
+pub(crate) mod state;
 pub(crate) mod watch;

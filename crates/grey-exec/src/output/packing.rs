@@ -6,13 +6,13 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use grey_agent::{Captured, CapturedFile};
-use grey_core::{BlobReference, DirectoryReference, OutputFile};
+use grey_core::{BlobReference, DirectoryReference};
 use grey_directory::{Blob, Builder, Kind, Summary};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::file::Refusal;
-use crate::directory::{AttemptDirectory, OPEN_DIRECTORY, PACKS};
+use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 
 /// Takes entries in the order of a walk, and writes their packs into the directory of an attempt.
 pub(super) struct Packer {
@@ -23,14 +23,14 @@ pub(super) struct Packer {
 }
 
 impl Packer {
-    pub(super) fn new(attempt: &AttemptDirectory) -> io::Result<Packer> {
-        match rustix::fs::mkdirat(attempt.descriptor(), PACKS, Mode::RWXU) {
+    pub(super) fn new(attempt: &AttemptDirectory, folder: &str) -> io::Result<Packer> {
+        match rustix::fs::mkdirat(attempt.descriptor(), folder, Mode::RWXU) {
             Err(Errno::EXIST) => {}
             created => created?,
         }
         Ok(Packer {
-            folder: rustix::fs::openat(attempt.descriptor(), PACKS, OPEN_DIRECTORY, Mode::empty())?,
-            path: attempt.path.join(PACKS),
+            folder: rustix::fs::openat(attempt.descriptor(), folder, OPEN_DIRECTORY, Mode::empty())?,
+            path: attempt.path.join(folder),
             builder: Builder::default(),
             blobs: Vec::new(),
         })
@@ -80,14 +80,11 @@ impl Packer {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> Result<CapturedFile, Refusal> {
+    /// The directory and its blobs.
+    pub(super) fn finish(mut self) -> io::Result<(DirectoryReference, Vec<Captured>)> {
         let (Summary { digest, files, size_bytes }, index) = self.builder.finish();
         self.store_new_blobs()?;
         let index = BlobReference { digest: index.digest, size_bytes: index.size_bytes };
-        let content = Captured::Directory(
-            Box::new(DirectoryReference { digest, files, size_bytes, index }),
-            self.blobs,
-        );
-        Ok(CapturedFile { path: OutputFile::WHOLE.to_vec(), executable: false, content })
+        Ok((DirectoryReference { digest, files, size_bytes, index }, self.blobs))
     }
 }

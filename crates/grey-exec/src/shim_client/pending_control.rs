@@ -78,6 +78,10 @@ impl PendingControl {
             StopReason::Infrastructure => (Halted::Infrastructure, false),
             StopReason::LeaseEnded => (Halted::LeaseEnded, false),
             StopReason::Drained => (Halted::Infrastructure, true),
+            StopReason::Interrupted { grace_ms } => {
+                shim_client.say(ToShim::Grace(self.attempt, grace_ms));
+                (Halted::Infrastructure, true)
+            }
         };
         shim_client.say(ToShim::Halt(self.attempt, why, gently));
     }

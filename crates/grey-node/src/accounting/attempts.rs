@@ -22,6 +22,8 @@ pub(crate) struct ReportedAttempt<'a> {
     pub(crate) is_cancelled: bool,
     /// Whether it counts in bills. Reports from before the level of billing do not mark cancelled attempts.
     pub(crate) is_billed: bool,
+    /// The run time that is free because of an interruption, in microseconds.
+    pub(super) free_us: Option<u64>,
     pub(crate) context: &'a RunContext,
     pub(super) finished: &'a Finished,
     pub(crate) task: TaskId,
@@ -116,6 +118,7 @@ pub(crate) fn accepted_or_cancelled(
             leaf,
             is_cancelled,
             is_billed: !is_refused || is_marked,
+            free_us: report.interrupted(leaf).map(|ended| ended.free_us()).filter(|free_us| *free_us > 0),
             context,
             finished: &run.finished,
             task,

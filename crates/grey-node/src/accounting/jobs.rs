@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use grey_api::Problem;
-use grey_core::{Devices, Flow, JobId, JobInfo, Resources, State, TaskId, TaskRange};
+use grey_core::{Flow, JobId, JobInfo, Resources, State, TaskId, TaskRange, TaskSpec};
 use grey_proof::Reservation;
 use tokio::runtime::Handle;
 
+use super::attempts::ReportedAttempt;
 use super::damaged;
 use crate::control_client::ControlClient;
 use crate::history::records::Records;
@@ -45,7 +46,7 @@ pub(super) struct JobFacts {
     pub(super) info: JobInfo,
     pub(super) waits: Waits,
     /// The reservation of each group of tasks, in order.
-    groups: Vec<(TaskRange, Resources, Vec<Devices>)>,
+    groups: Vec<(TaskRange, Resources, Reservation)>,
 }
 
 impl JobFacts {
@@ -53,13 +54,13 @@ impl JobFacts {
         let info = state.jobs().get(&id)?.info.as_ref().clone();
         let groups = state.groups().range(info.tasks.first..info.tasks.end());
         let groups = groups.filter_map(|(first, group)| {
-            state.spec(*first).map(|spec| (group.tasks, spec.resources, spec.devices.clone()))
+            state.spec(*first).map(|spec| (group.tasks, spec.resources, reservation_of(spec)))
         });
         let groups = groups.collect();
         Some(JobFacts { info, waits: Waits::of_live(state, id), groups })
     }
 
-    fn group(&self, task: TaskId) -> Option<&(TaskRange, Resources, Vec<Devices>)> {
+    fn group(&self, task: TaskId) -> Option<&(TaskRange, Resources, Reservation)> {
         let next = self.groups.partition_point(|(tasks, ..)| tasks.first <= task);
         self.groups.get(next.checked_sub(1)?).filter(|(tasks, ..)| tasks.contains(task))
     }
@@ -69,12 +70,20 @@ impl JobFacts {
         self.group(task).map(|(_, resources, _)| *resources).unwrap_or_default()
     }
 
-    /// The reservation of a task, as a bill has it.
-    pub(super) fn reservation(&self, task: TaskId) -> Reservation {
-        let Resources { cpu_millicores, memory_bytes, .. } = self.resources(task);
-        let devices = self.group(task).into_iter().flat_map(|(.., devices)| devices);
-        let devices = devices.map(|kind| (kind.name.clone(), kind.count)).collect();
-        Reservation { cpu_millicores, memory_bytes, devices }
+    /// The reservation of an attempt, as a bill has it.
+    pub(super) fn reservation(&self, attempt: &ReportedAttempt<'_>) -> Reservation {
+        let reserved = self.group(attempt.task).map(|(.., reserved)| reserved.clone());
+        Reservation { free_us: attempt.free_us, ..reserved.unwrap_or_default() }
+    }
+}
+
+fn reservation_of(spec: &TaskSpec) -> Reservation {
+    Reservation {
+        cpu_millicores: spec.resources.cpu_millicores,
+        memory_bytes: spec.resources.memory_bytes,
+        devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
+        gpu_milli: spec.options.card_part.map(|part| part.milli),
+        free_us: None,
     }
 }
 
@@ -98,7 +107,7 @@ impl JobFinder {
         let groups = record
             .groups
             .iter()
-            .map(|(tasks, spec)| (*tasks, spec.resources, spec.devices.clone()))
+            .map(|(tasks, spec)| (*tasks, spec.resources, reservation_of(spec)))
             .collect();
         Ok(Some(JobFacts { info: record.info, waits: Waits { flow, for_jobs }, groups }))
     }
@@ -115,9 +124,9 @@ impl JobFinder {
         }
     }
 
-    /// The reservation of a task. It is empty if the record of its job is gone.
-    pub(crate) fn reservation(&mut self, job: JobId, task: TaskId) -> Result<Reservation, Problem> {
-        Ok(self.job(job)?.map(|job| job.reservation(task)).unwrap_or_default())
+    /// The reservation of an attempt. It is empty if the record of its job is gone.
+    pub(crate) fn reservation(&mut self, attempt: &ReportedAttempt<'_>) -> Result<Reservation, Problem> {
+        Ok(self.job(attempt.context.job)?.map(|job| job.reservation(attempt)).unwrap_or_default())
     }
 
     /// A job, if its record still exists.

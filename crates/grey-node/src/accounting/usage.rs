@@ -113,7 +113,7 @@ impl Sum {
             // Standard error is not in the signed result.
             output_bytes: files.fold(result.stdout.size_bytes(), u64::saturating_add),
         };
-        let reserved = job.map(|job| job.reservation(attempt.task)).unwrap_or_default();
+        let reserved = job.map(|job| job.reservation(attempt)).unwrap_or_default();
         self.usage.add_attempt(&signed, &reserved, prices);
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_blob::BlobStore;
-use grey_core::{Devices, NodeRole, Signer, Tier, certified_tier, isolation_of, validate};
+use grey_core::{
+    ADDRESS_LABEL, Devices, NodeRole, Signer, Tier, certified_tier, isolation_of, limits, validate,
+};
 use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
 };
@@ -42,10 +44,11 @@ use crate::random::random;
 use crate::spawn::{spawn, spawn_task};
 use crate::startup::runtime;
 use crate::traces::{SpanSource, Traces};
+use crate::worker::devices::cards::offer;
 use crate::worker::{
     BlobCache, DiskPause, Here, Inputs, ItemLists, Leader, LocalLogs, MAX_ATTEMPTS, MAX_PROCESSES, Mounts,
     Trees, Worker, WorkerWiring, cdi_directories, find_servers, follow_mounts, follow_renewal_calls,
-    link_to_leader,
+    link_to_leader, own_address,
 };
 
 /// The socket of the shim that holds the running attempts, in the data directory.
@@ -74,9 +77,7 @@ pub fn run_worker(
     launcher: PathBuf,
     on_ready: impl FnOnce(&WorkerReady),
 ) -> Result<(), NodeError> {
-    let labels: Vec<(String, String)> = config.labels.clone().into_iter().collect();
-    let devices = config.devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count });
-    let devices: Vec<Devices> = devices.collect();
+    let (mut labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
     validate::worker(&crate::config::all_labels(&config.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     let directory = config.data_dir.as_path();
@@ -98,6 +99,12 @@ pub fn run_worker(
     let join = || Join { servers: config.servers.clone(), token: config.token.clone() };
     let join = (!config.servers.is_empty()).then(join);
     let credentials = open_or_join(&runtime, directory, &joining, join.as_ref())?;
+    let has_room = crate::config::all_labels(&config.mounts, &labels).len() < limits::LABELS;
+    if let Err(place) = labels.binary_search_by(|(key, _)| key.as_str().cmp(ADDRESS_LABEL))
+        && let Some(address) = own_address(&credentials.servers()).filter(|_| has_room)
+    {
+        labels.insert(place, (ADDRESS_LABEL.to_owned(), address.to_string()));
+    }
     let served = runtime.block_on(work(config, credentials, joining, launcher, labels, devices, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     served

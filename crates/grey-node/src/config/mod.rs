@@ -27,7 +27,7 @@ use std::time::Duration;
 pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
 use grey_api::DEFAULT_PORT;
-use grey_core::{Devices, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
+use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_proof::PriceList;
@@ -190,6 +190,8 @@ pub struct WorkerConfig {
     pub labels: BTreeMap<String, String>,
     /// Devices that tasks may have: how many of each kind.
     pub devices: BTreeMap<String, u32>,
+    /// Whether it also offers the graphics cards that it finds.
+    pub finds_cards: bool,
     /// Directories that tasks may name.
     pub mounts: Vec<MountConfig>,
     /// Directories with files about devices; empty for the usual ones.
@@ -527,7 +529,13 @@ fn worker(
     let servers = if section.has("servers") { servers(&mut section) } else { Vec::new() };
     let token = token_source(&mut section);
     let labels = section.texts("labels");
-    let devices = section.counts("devices");
+    let counts = section.counts("devices");
+    if counts.iter().any(|(kind, count)| count.is_none() && kind != GPU) {
+        section.wrong("devices", "only `gpu` can be \"auto\"; write a number for other kinds".to_owned());
+    }
+    let finds_cards = counts.get(GPU) == Some(&None);
+    let devices: BTreeMap<String, u32> =
+        counts.into_iter().filter_map(|(kind, count)| Some((kind, count?))).collect();
     let mounts = mounts::mounts(section.section("mounts"), &[data_dir.as_deref(), server_data_dir]);
     let cdi_dirs = section.list("cdi_dirs", directory);
     let trees_bytes = section.parsed("trees_size", size_bytes);
@@ -555,6 +563,7 @@ fn worker(
         token,
         labels,
         devices,
+        finds_cards,
         mounts,
         cdi_dirs,
         trees_bytes,

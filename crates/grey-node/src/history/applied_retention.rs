@@ -1,14 +1,18 @@
 //! The retention settings of the applied state, for threads and handlers that must not wait for the control thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use grey_core::{BlobReference, Content, JobId, ReportRecord, RetentionRow, STORAGE_LEVEL, State};
+use grey_proof::Digest;
 
 /// The assumed age of the deletions in the state with which a process starts. Content that came within this time may
 /// wait for its report.
 const AGE_AT_START: Duration = Duration::from_secs(3_600);
+
+/// Further dropped states expire like content that nothing uses.
+const MAX_DROPPED_STATES: usize = 65_536;
 
 /// Settings of a state.
 #[derive(Debug, Clone, Default)]
@@ -39,15 +43,19 @@ impl RetentionView {
 
 /// The view of the latest applied state that changed it.
 #[derive(Debug, Default)]
-pub(crate) struct AppliedRetention(RwLock<Option<Arc<RetentionView>>>);
+pub(crate) struct AppliedRetention {
+    view: RwLock<Option<Arc<RetentionView>>>,
+    /// The indexes of saved states that tasks have replaced, each with the time of that.
+    dropped_states: Mutex<Vec<(Digest, SystemTime)>>,
+}
 
 impl AppliedRetention {
     pub(crate) fn view(&self) -> Arc<RetentionView> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
+        self.view.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
     }
 
     pub(crate) fn publish(&self, mut view: RetentionView) {
-        let mut published = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.view.write().unwrap_or_else(PoisonError::into_inner);
         let now = SystemTime::now();
         let applied_at = |job: &JobId| match published.as_ref() {
             Some(earlier) => earlier.deleted_at.get(job).copied().unwrap_or(now),
@@ -55,6 +63,18 @@ impl AppliedRetention {
         };
         view.deleted_at = view.deleted.iter().map(|job| (*job, applied_at(job))).collect();
         *published = Some(Arc::new(view));
+    }
+
+    pub(crate) fn dropped_states(&self) -> MutexGuard<'_, Vec<(Digest, SystemTime)>> {
+        self.dropped_states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that no task needs a saved state any more. A task can save gigabytes every few minutes.
+    pub(crate) fn drop_state(&self, index: Digest) {
+        let mut dropped = self.dropped_states();
+        if dropped.len() < MAX_DROPPED_STATES {
+            dropped.push((index, SystemTime::now()));
+        }
     }
 
     /// Whether the content of a job was deleted.

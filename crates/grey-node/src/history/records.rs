@@ -434,7 +434,10 @@ impl Records {
             let Some(Some(report)) = reports.get(&position) else { continue };
             for run in &report.runs {
                 let counts = run.finished.epoch.0 == record.epoch
-                    && !matches!(run.finished.result.outcome, Outcome::Cancelled | Outcome::Infrastructure);
+                    && !matches!(
+                        run.finished.result.outcome,
+                        Outcome::Cancelled | Outcome::Infrastructure | Outcome::Interrupted
+                    );
                 let attempts = run.finished.tasks.tasks().zip(&run.finished.usage);
                 let of_these = attempts
                     .filter(|(task, _)| counts && tasks.contains(*task) && record.tasks.contains(*task));

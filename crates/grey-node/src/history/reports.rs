@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{AttemptResult, Origin, Outcome, ReportRecord, ReportedRun, TaskId};
+use grey_core::{AttemptResult, Interrupted, Origin, Outcome, ReportRecord, ReportedRun, TaskId};
+use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
 
 use super::records::{FoundAttempt, LastBlock, Records};
@@ -81,6 +82,16 @@ impl Attempt {
     /// The attempt that has computed the result, if this is a cache hit.
     pub(crate) fn origin(&self) -> Option<&Origin> {
         self.report.origin(self.found.pointer.leaf)
+    }
+
+    /// The interruption that has ended it.
+    pub(crate) fn interrupted(&self) -> Option<Interrupted> {
+        self.report.interrupted(self.found.pointer.leaf)
+    }
+
+    /// The digest of the saved state with which it began.
+    pub(crate) fn resumed(&self) -> Option<Digest> {
+        self.report.resumed(self.found.pointer.leaf)
     }
 
     /// The attempt's leaf in the report that its worker has signed.

@@ -127,6 +127,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route("/v1/tenants/{name}/isolation", post(task_bounds::of_tenant::<LeastIsolation>))
         .route("/v1/cluster/network", post(task_bounds::of_cluster::<WidestNetwork>))
         .route("/v1/tenants/{name}/network", post(task_bounds::of_tenant::<WidestNetwork>))
+        .route("/v1/cluster/preemption", post(cluster::set_preemption))
         .route("/v1/cluster/disconnect", post(task_bounds::of_cluster::<DisconnectSetting>))
         .route("/v1/tenants/{name}/disconnect", post(task_bounds::of_tenant::<DisconnectSetting>))
         .route("/v1/cluster/load", get(cluster::load))

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::{Agent, AgentOptions, Capabilities, EventSink, Executor};
 use grey_blob::BlobStore;
-use grey_core::{Devices, NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, TaskLimits, validate};
+use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL, TaskLimits, validate};
 use grey_exec::{
     AddressRange, NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources,
     raise_descriptors,
@@ -54,6 +54,7 @@ use crate::spawn::{spawn, spawn_task};
 use crate::startup::{bootstrap, runtime, start_collector, wait_for_end};
 use crate::traces::{SpanSource, Traces};
 use crate::webhooks::Webhooks;
+use crate::worker::devices::cards::{Offer, offer};
 use crate::worker::{
     Gatherer, Inputs, ItemLists, Leader, MAX_ATTEMPTS, MAX_PROCESSES, Mounts, Trees, Worker, WorkerWiring,
     cdi_directories, follow_mounts,
@@ -86,6 +87,8 @@ pub struct LocalOptions {
     pub labels: BTreeMap<String, String>,
     /// Devices of its worker: how many of each kind tasks may have.
     pub devices: BTreeMap<String, u32>,
+    /// Whether its worker also offers the graphics cards that it finds.
+    pub finds_cards: bool,
     /// Directories of this machine that tasks may name.
     pub mounts: Vec<MountConfig>,
     /// Private addresses that its tasks may reach.
@@ -115,13 +118,6 @@ pub struct Ready {
     pub sandbox: String,
 }
 
-/// The worker's labels and devices, sorted.
-fn offered(options: &LocalOptions) -> (Vec<(String, String)>, Vec<Devices>) {
-    let labels = options.labels.clone().into_iter().collect();
-    let devices = options.devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count });
-    (labels, devices.collect())
-}
-
 /// Runs a local cluster until it is stopped, has been idle for long enough, or fails.
 pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
     let plain = [options.listen, options.metrics_listen];
@@ -129,8 +125,8 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
         return Err(NodeError::NotLoopback { address: address.to_string() });
     }
     options.retention.check()?;
-    let (labels, devices) = offered(options);
-    validate::worker(&crate::config::all_labels(&options.mounts, &labels), &devices)
+    let offered = offer(&options.labels, &options.devices, options.finds_cards)?;
+    validate::worker(&crate::config::all_labels(&options.mounts, &offered.0), &offered.1)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
     check_local_directory(&options.data_dir)?;
     let _lock = DirectoryLock::take(&options.data_dir)?;
@@ -164,7 +160,7 @@ pub fn run_local(options: &LocalOptions, on_ready: impl FnOnce(&Ready)) -> Resul
         level = level_after_rollback_copy(&options.data_dir);
         threads = start()?;
     }
-    let served = runtime.block_on(serve(options, identity, disk, &mut threads, level, on_ready));
+    let served = runtime.block_on(serve((options, offered), identity, disk, &mut threads, level, on_ready));
     let ended = end(threads);
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     // The error of a thread says why it has ended.
@@ -205,7 +201,7 @@ fn level_after_rollback_copy(data_dir: &Path) -> u16 {
 }
 
 async fn serve(
-    options: &LocalOptions,
+    (options, offered): (&LocalOptions, Offer),
     identity: Identity,
     disk: Arc<dyn Disk>,
     threads: &mut ServerThreads,
@@ -240,7 +236,8 @@ async fn serve(
     spawn_task("secrets", keyring.clone().follow(control.clone(), cluster, threads.role.clone()));
     let vault = Vault { cluster, control, keyring: keyring.clone() };
     let (capabilities, process) =
-        start_worker(options, &identity, disk, threads, (&blobs, &items, vault), traces.clone()).await?;
+        start_worker((options, offered), &identity, disk, threads, (&blobs, &items, vault), traces.clone())
+            .await?;
     start_collector(threads, &blobs, &retention, options.retention, None)?;
     let cluster = identity.cluster().to_string();
     let (ask_for_loopback, requests) = mpsc::channel(1);
@@ -354,7 +351,7 @@ async fn found(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeE
 }
 
 async fn start_worker(
-    options: &LocalOptions,
+    (options, (labels, devices)): (&LocalOptions, Offer),
     identity: &Identity,
     disk: Arc<dyn Disk>,
     threads: &mut ServerThreads,
@@ -384,7 +381,6 @@ async fn start_worker(
     let process = Arc::new(ProcessExecutor::new(process_options, sink.clone())?);
     let noop: Arc<dyn Executor> = Arc::new(NoopExecutor::new(resources, sink));
     let capabilities = process.capabilities();
-    let (labels, devices) = offered(options);
     let mounts = Arc::new(Mounts::start(&options.mounts, &options.data_dir)?);
     follow_mounts(mounts.clone(), labels.clone(), itself.clone())?;
     let agent_options = AgentOptions {

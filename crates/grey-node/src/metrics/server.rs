@@ -9,7 +9,7 @@ use grey_replica::Server;
 
 use super::exposition::{Exposition, Labels, label};
 use super::followers::FollowersSample;
-use super::tally::{Submitted, Tally};
+use super::tally::{Tally, TenantTally};
 use super::worker::classes;
 
 /// The most tenants with a label of their own: those that were created first.
@@ -275,10 +275,10 @@ impl ServerSample {
         }
     }
 
-    /// Submissions of the first `MAX_TENANTS` tenants, and the sum of all others.
-    fn submitted(&self) -> Vec<(Labels, Submitted)> {
-        let mut found: Vec<(Labels, Submitted)> = Vec::new();
-        let mut others: Option<Submitted> = None;
+    /// The counters of the first `MAX_TENANTS` tenants, and the sum of all others.
+    fn tenant_tallies(&self) -> Vec<(Labels, TenantTally)> {
+        let mut found: Vec<(Labels, TenantTally)> = Vec::new();
+        let mut others: Option<TenantTally> = None;
         for (id, name) in &self.tenants {
             let submitted = self.tally.of(*id);
             if found.len() < MAX_TENANTS {
@@ -288,6 +288,9 @@ impl ServerSample {
             let others = others.get_or_insert_default();
             others.submissions += submitted.submissions;
             others.tasks += submitted.tasks;
+            others.preempted += submitted.preempted;
+            others.lost_ms += submitted.lost_ms;
+            others.victims += submitted.victims;
         }
         found.extend(others.map(|others| (label("tenant", OTHERS), others)));
         found
@@ -321,8 +324,8 @@ impl ServerSample {
             "Pressure level of admission control: 0 normal, 1 warning, 2 critical, 3 blocked",
             level,
         );
-        let submitted = self.submitted();
-        let of_tenants = |value: fn(&Submitted) -> u64| {
+        let submitted = self.tenant_tallies();
+        let of_tenants = |value: fn(&TenantTally) -> u64| {
             submitted.iter().map(move |(labels, submitted)| (labels.clone(), value(submitted)))
         };
         exposition.totals(
@@ -334,6 +337,21 @@ impl ServerSample {
             "submitted_tasks",
             "Tasks of the accepted submissions",
             of_tenants(|submitted| submitted.tasks),
+        );
+        exposition.totals(
+            "preempted_attempts",
+            "Preempted attempts of a tenant",
+            of_tenants(|tally| tally.preempted),
+        );
+        exposition.totals(
+            "preempted_lost_seconds",
+            "Run time of these attempts since their last saved state",
+            of_tenants(|tally| tally.lost_ms / 1_000),
+        );
+        exposition.totals(
+            "preemption_victims",
+            "Attempts that were preempted for the tasks of a tenant",
+            of_tenants(|tally| tally.victims),
         );
         let times = &self.tally.times;
         exposition.times("task_wait", "Time from a submission to a task's first start", times.waits.clone());

@@ -6,13 +6,19 @@ use grey_core::{Counts, TenantId};
 
 use super::task_times::TaskTimes;
 
-/// Submissions of a tenant.
+/// The counters of a tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Submitted {
+pub(crate) struct TenantTally {
     /// Submissions that became jobs.
     pub(crate) submissions: u64,
     /// Their tasks.
     pub(crate) tasks: u64,
+    /// Its attempts that were preempted.
+    pub(crate) preempted: u64,
+    /// Their run time that no saved state has, in milliseconds.
+    pub(crate) lost_ms: u64,
+    /// Attempts that were preempted for its tasks.
+    pub(crate) victims: u64,
 }
 
 /// Plain numbers of one thread. Only a leader counts, so that the sum over all servers is the cluster's.
@@ -25,7 +31,7 @@ pub(crate) struct Tally {
     tasks_completed: u64,
     tasks_failed: u64,
     tasks_cancelled: u64,
-    submitted: BTreeMap<TenantId, Submitted>,
+    tenants: BTreeMap<TenantId, TenantTally>,
     /// How long tasks wait and run.
     pub(crate) times: TaskTimes,
 }
@@ -55,9 +61,17 @@ impl Tally {
 
     /// Counts a submission that has become a job.
     pub(crate) fn submitted(&mut self, tenant: TenantId, tasks: u64) {
-        let submitted = self.submitted.entry(tenant).or_default();
+        let submitted = self.tenants.entry(tenant).or_default();
         submitted.submissions += 1;
         submitted.tasks += tasks;
+    }
+
+    /// Counts an attempt of the first tenant that was preempted for the second one.
+    pub(crate) fn preempted(&mut self, (victim, by): (TenantId, TenantId), lost_ms: u64) {
+        self.tenants.entry(by).or_default().victims += 1;
+        let victim = self.tenants.entry(victim).or_default();
+        victim.preempted += 1;
+        victim.lost_ms = victim.lost_ms.saturating_add(lost_ms);
     }
 
     /// Attempts that ended with an outcome of a class.
@@ -74,9 +88,9 @@ impl Tally {
         ]
     }
 
-    /// The submissions of a tenant.
-    pub(crate) fn of(&self, tenant: TenantId) -> Submitted {
-        self.submitted.get(&tenant).copied().unwrap_or_default()
+    /// The counters of a tenant.
+    pub(crate) fn of(&self, tenant: TenantId) -> TenantTally {
+        self.tenants.get(&tenant).copied().unwrap_or_default()
     }
 }
 
@@ -97,7 +111,7 @@ mod tests {
         let mut tally = Tally::default();
         tally.submitted(TenantId(2), 5);
         tally.submitted(TenantId(2), 1);
-        assert_eq!(tally.of(TenantId(2)), Submitted { submissions: 2, tasks: 6 });
-        assert_eq!(tally.of(TenantId(3)), Submitted::default());
+        assert_eq!(tally.of(TenantId(2)), TenantTally { submissions: 2, tasks: 6, ..TenantTally::default() });
+        assert_eq!(tally.of(TenantId(3)), TenantTally::default());
     }
 }

@@ -8,7 +8,7 @@ use grey_core::Outcome;
 use super::exposition::{Exposition, label};
 
 /// One of each kind of outcome.
-const OUTCOMES: [Outcome; 11] = [
+const OUTCOMES: [Outcome; 12] = [
     Outcome::Exited(0),
     Outcome::Signaled(0),
     Outcome::TimedOut,
@@ -20,6 +20,7 @@ const OUTCOMES: [Outcome; 11] = [
     Outcome::OutputRefused,
     Outcome::Infrastructure,
     Outcome::InputRefused,
+    Outcome::Interrupted,
 ];
 
 /// The class of every outcome.
@@ -74,8 +75,9 @@ impl WorkerSample {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeSet;
+
+    use super::*;
 
     #[test]
     fn every_outcome_class_is_listed_once() {
@@ -94,6 +96,7 @@ mod tests {
                 | Outcome::CommandNotExecutable
                 | Outcome::OutputRefused
                 | Outcome::Infrastructure
+                | Outcome::Interrupted
                 | Outcome::InputRefused => {}
             }
         }

@@ -114,6 +114,10 @@ pub(crate) fn page(
                     groups.group(task)?,
                     ManifestSalts::of(&attempt.report.signed.salt, attempt.signed_leaf()),
                 );
+                if spec.options.resume.is_some() {
+                    group.definition.resume_from(attempt.resumed());
+                    shared = None;
+                }
                 let definition = &group.definition;
                 let (program, given) = shared.get_or_insert_with(|| {
                     (Arc::new(definition.program.clone()), Arc::new(definition.given.clone()))

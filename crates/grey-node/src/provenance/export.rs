@@ -28,6 +28,7 @@ fn signed_inputs(node: &Node, task: TaskId) -> Result<(Attempt, Definition, Task
     node.retention.must_not_be_deleted(facts.job, format_args!("the provenance of task {task}"))?;
     let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
     let group = groups.group(task)?;
+    group.definition.resume_from(attempt.resumed());
     let inputs = group.of(node, task, &mut Results::new(node.records.clone()))?;
     if inputs.manifest != manifest {
         let detail =

@@ -58,6 +58,8 @@ const MIN_PAUSE_FACTOR: u32 = 4;
 const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before the first scan if there are other servers.
 const FIRST_COPIES_AFTER: Duration = Duration::from_secs(1);
+/// The longest scan interval while tasks replace their saved states.
+const DROPPED_STATES_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting collector checks for deleted content.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to remove deleted content. A backup that is being written delays it.
@@ -118,7 +120,7 @@ struct Collector {
     redacted: BTreeSet<JobId>,
     /// For each segment that other jobs keep, the time before which its ended jobs have no content any more.
     redacted_before_ms: BTreeMap<u32, u64>,
-    /// Logs and output files of deleted jobs as of the present scan, with the time of their latest deletion.
+    /// Dropped states, and logs and output files of deleted jobs, as of the present scan, with the time of their latest deletion.
     deleted_blobs: BTreeMap<Digest, SystemTime>,
     /// The admitted servers at the beginning of the latest scan.
     servers: Vec<u64>,
@@ -212,6 +214,8 @@ impl Collector {
             // The retention times may have changed meanwhile.
             let has_filled_gap = self.lacked_history && !self.lacks_history();
             let pause = if is_first || has_filled_gap { self.first_pause() } else { self.pause() };
+            let has_dropped = !self.wiring.retention.applied.dropped_states().is_empty();
+            let pause = if has_dropped { pause.min(DROPPED_STATES_PAUSE) } else { pause };
             let left = pause.max(least).saturating_sub(begun.elapsed());
             // The removal of a server waits for a scan among the present servers.
             let has_other_servers =
@@ -260,6 +264,7 @@ impl Collector {
         let (mut sweep, begin) = (self.wiring.blobs.begin_sweep(), self.begin_bucket_sweep());
         let cutoffs = self.wiring.retention.announce(wall_ms()).past_horizon(&self.records);
         let begun = SystemTime::now();
+        let dropped_states = core::mem::take(&mut *self.wiring.retention.applied.dropped_states());
         let (marks, lists, over, Needed { oldest_started_ms, live, .. }) = loop {
             let (mut marks, mut lists) = (Marks::new(self.marks_bytes, seed()?), Lists::new());
             self.mark_unreported(&mut marks)?;
@@ -271,6 +276,7 @@ impl Collector {
                 break (marks, lists, over, needed);
             }
         };
+        dropped_states.into_iter().for_each(|(index, at)| self.note_deleted(index, true, at));
         let unreported_since = oldest_started_ms.map_or(begun, |created_at_ms| {
             begun.min(
                 SystemTime::UNIX_EPOCH + Duration::from_millis(created_at_ms.saturating_sub(CLOCK_SKEW_MS)),
@@ -434,16 +440,7 @@ impl Collector {
             };
             for named in note.named.iter().filter(is_output) {
                 if let Some(deleted_at) = applied.deleted_at.get(&JobId(named.job)) {
-                    let mut digests = vec![named.blob.digest];
-                    if named.role.is_list() {
-                        // The list is missing once this deletion has been carried out.
-                        let list = self.wiring.blobs.path_of(&named.blob.digest);
-                        drop(item_lists::files(&list, |file| digests.push(file.digest)));
-                    }
-                    for digest in digests {
-                        let latest = self.deleted_blobs.entry(digest).or_insert(*deleted_at);
-                        *latest = (*latest).max(*deleted_at);
-                    }
+                    self.note_deleted(named.blob.digest, named.role.is_list(), *deleted_at);
                 }
             }
             for named in note.named.iter().filter(|named| named.is_wanted(cutoffs, &applied, needed)) {
@@ -462,6 +459,19 @@ impl Collector {
             self.wiring.references.control.send(Message::Checkpoint).map_err(|_| Stop::Ended)?;
         }
         Ok(over)
+    }
+
+    /// Notes the deletion of a blob, or of a list with its files.
+    fn note_deleted(&mut self, digest: Digest, is_list: bool, at: SystemTime) {
+        let mut digests = vec![digest];
+        if is_list {
+            // The list is missing once this deletion has been carried out.
+            drop(item_lists::files(&self.wiring.blobs.path_of(&digest), |file| digests.push(file.digest)));
+        }
+        for digest in digests {
+            let latest = self.deleted_blobs.entry(digest).or_insert(at);
+            *latest = (*latest).max(at);
+        }
     }
 
     /// Fetches a blob that this server should have and lacks: it was down when the blob was stored, or has lost it.

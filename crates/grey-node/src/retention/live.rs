@@ -67,6 +67,10 @@ impl Needed {
                     );
                 }
             }
+            WorkRow::SavedState(state) => {
+                self.blobs.extend(state.contents().map(|content| content.index.digest));
+                self.lists.extend(state.contents().map(|content| content.index.digest));
+            }
             WorkRow::Schedule(schedule) => {
                 let job = schedule.definition.submission().ok_or("a schedule does not decode")?;
                 job.groups.iter().for_each(|group| self.add_spec(&group.spec));
@@ -106,6 +110,8 @@ fn part(state: &State, from: JobId) -> Part {
             let names_some = |spec: &&Arc<TaskSpec>| spec.blobs().next().is_some();
             part.rows.extend(state.spec(first).filter(names_some).cloned().map(WorkRow::Spec));
         }
+        let saved = state.saved_states().range(tasks.first..tasks.end()).inspect(|_| looked_at += 1);
+        part.rows.extend(saved.map(|(_, saved)| WorkRow::SavedState(*saved)));
         looked_at += 1;
         part.rows.extend(state.flow(*id).cloned().map(WorkRow::Flow));
     }

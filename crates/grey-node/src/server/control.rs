@@ -450,9 +450,13 @@ impl Control {
                     kept.push(Effect::History(record));
                 }
                 Effect::LogGrew { .. } => kept.push(effect),
+                Effect::StateDropped(index) => self.wiring.retention.drop_state(index),
                 // The server has already sent these to the worker.
                 Effect::Assign(_)
                 | Effect::Stop { .. }
+                | Effect::Interrupt { .. }
+                | Effect::Revoke { .. }
+                | Effect::StateSaved { .. }
                 | Effect::ChangeTimeout { .. }
                 | Effect::Tolerate { .. } => {}
             }
@@ -516,6 +520,11 @@ impl Control {
                     self.tally.submitted(job.info.tenant, job.counts.total());
                 }
             }
+            EventKind::Preempted { by: (_, by), lost_ms, .. } => {
+                if let Some(job) = self.server.state().jobs().get(&event.job) {
+                    self.tally.preempted((job.info.tenant, *by), *lost_ms);
+                }
+            }
             EventKind::AttemptStarted(_) | EventKind::Cancelled(_) | EventKind::Verified { .. } => {}
         }
     }
@@ -535,6 +544,8 @@ pub(crate) fn event_message(event: &Event) -> grey_api::EventMessage {
         tasks: None,
         failed: None,
         verdict: None,
+        for_task: None,
+        lost_ms: None,
     };
     let kind = match &event.kind {
         EventKind::Submitted => "submitted",
@@ -549,6 +560,11 @@ pub(crate) fn event_message(event: &Event) -> grey_api::EventMessage {
             message.outcome = Some((*outcome).to_owned());
             message.retry = Some(*retry);
             "attempt_ended"
+        }
+        EventKind::Preempted { attempt, by: (task, _), lost_ms } => {
+            (message.task, message.attempt) = (Some(attempt.task.to_string()), Some(attempt.epoch.0));
+            (message.for_task, message.lost_ms) = (Some(task.to_string()), Some(*lost_ms));
+            "preempted"
         }
         EventKind::Cancelled(tasks) => {
             message.tasks = Some(*tasks);

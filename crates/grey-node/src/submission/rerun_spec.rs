@@ -13,7 +13,7 @@ pub(crate) fn anywhere(mut spec: TaskSpec) -> TaskSpec {
     // The new job starts at once.
     (spec.options.after_jobs, spec.options.unmet_job) = (None, None);
     (spec.options.listed_bytes, spec.options.listed_blobs, spec.options.output_bytes) = (None, None, None);
-    spec.options.cached_tasks = None;
+    (spec.options.cached_tasks, spec.options.gang_end) = (None, None);
     spec
 }
 

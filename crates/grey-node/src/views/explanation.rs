@@ -60,7 +60,12 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
 /// Whether any worker could run a live task if it were empty.
 fn is_feasible(state: &State, task: TaskId) -> Option<bool> {
     let spec = state.spec(state.group_of(task)?.0)?;
-    Some(state.workers().values().any(|worker| worker.suits(spec)))
+    let suited = state.workers().values().filter(|worker| worker.suits(spec));
+    let mut fitting = suited.scan(0u32, |sum, worker| {
+        *sum = sum.saturating_add(worker.most_members(spec));
+        Some(*sum)
+    });
+    Some(fitting.any(|members| members >= spec.members()))
 }
 
 /// How many tasks of its tenant are ahead of a waiting one in the queue, and whether that is only a lower bound. Tasks

@@ -3,20 +3,24 @@
 use grey_core::{LimitUsage, QuotaResource, State as Replicated, TaskId, TenantId};
 
 /// An amount with its unit.
-fn amount(limited: &QuotaResource, amount: u64) -> String {
+pub(super) fn amount(limited: &QuotaResource, amount: u64) -> String {
     match limited {
-        QuotaResource::Memory | QuotaResource::Storage => grey_core::amount::size(amount),
-        QuotaResource::Cpu => format!("{}.{:03} cores", amount / 1_000, amount % 1_000),
+        QuotaResource::Memory | QuotaResource::GuaranteedMemory | QuotaResource::Storage => {
+            grey_core::amount::size(amount)
+        }
+        QuotaResource::Cpu | QuotaResource::GuaranteedCpu => {
+            format!("{}.{:03} cores", amount / 1_000, amount % 1_000)
+        }
         _ => amount.to_string(),
     }
 }
 
-fn resource(limited: &QuotaResource) -> String {
+pub(super) fn resource(limited: &QuotaResource) -> String {
     match limited {
-        QuotaResource::Memory => " of memory".to_owned(),
+        QuotaResource::Memory | QuotaResource::GuaranteedMemory => " of memory".to_owned(),
         QuotaResource::Storage => " of storage".to_owned(),
-        QuotaResource::Cpu => String::new(),
-        QuotaResource::Devices(name) => format!(" {name} device(s)"),
+        QuotaResource::Cpu | QuotaResource::GuaranteedCpu => String::new(),
+        QuotaResource::Devices(name) | QuotaResource::GuaranteedDevices(name) => format!(" {name} device(s)"),
         _ => " tasks".to_owned(),
     }
 }
@@ -48,6 +52,7 @@ pub(crate) fn waits_for(state: &Replicated, task: TaskId) -> Option<String> {
             format!(", and the task reserves its output limit of {reserved}{remedy}")
         }
         QuotaResource::ConcurrentTasks => " on workers".to_owned(),
+        _ if limited.is_of_non_preemptible() => " for tasks that are not preemptible".to_owned(),
         _ => String::new(),
     };
     Some(format!("tenant {tenant} {verb} {} of at most {most}{resource}{remedy}", amount(limited, used)))

@@ -168,7 +168,9 @@ pub(crate) fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attem
         attempt: attempt.found.epoch,
         outcome: result.outcome.class().to_owned(),
         exit_code: result.outcome.exit_code(),
-        message: result.message.clone(),
+        message: attempt
+            .interrupted()
+            .map_or_else(|| result.message.clone(), super::sharing::interrupted_message),
         sandbox: result.sandbox.name().to_owned(),
         worker: attempt.report.node.to_string(),
         node: node.worker_name(&attempt.report.node),

@@ -3,7 +3,7 @@
 //! This only advises clients whose tasks can end at any time. The planner decides who gets the freed room.
 
 use grey_api::TenantRoom;
-use grey_core::{Presence, Resources, State, TenantId, Worker};
+use grey_core::{Presence, Resources, State, TenantId, Worker, WorkerId};
 
 use super::waiting_reason::has_room;
 
@@ -42,13 +42,13 @@ fn owed_milli(own: Claim, others: &[Claim]) -> u32 {
 
 pub(crate) fn of_tenant(state: &State, own: TenantId) -> TenantRoom {
     let workers =
-        state.workers().values().filter(|worker| worker.presence == Presence::Present && !worker.cordoned);
-    let workers: Vec<&Worker> = workers.collect();
+        state.workers().iter().filter(|(_, worker)| worker.presence == Presence::Present && !worker.cordoned);
+    let workers: Vec<(&WorkerId, &Worker)> = workers.collect();
     let capacity = workers
         .iter()
-        .fold(Resources::default(), |sum, worker| sum.checked_add(&worker.capacity).unwrap_or(sum));
+        .fold(Resources::default(), |sum, (_, worker)| sum.checked_add(&worker.capacity).unwrap_or(sum));
     // An assigned task waits only on a worker that has taken more than it can run.
-    let has_prefetched = workers.iter().any(|worker| !worker.charged.fits(&worker.capacity));
+    let has_prefetched = workers.iter().any(|(_, worker)| !worker.charged.fits(&worker.capacity));
     let (mut own_claim, mut own_tasks, mut others) = (Claim::default(), 0, Vec::new());
     let mut entries_left = MAX_COMPARISONS / workers.len().max(1);
     for (id, tenant) in state.tenants().iter() {
@@ -71,9 +71,9 @@ pub(crate) fn of_tenant(state: &State, own: TenantId) -> TenantRoom {
                     Some(range) => (range.first, group.pending.count()),
                     None => (key.task, 1),
                 };
-            let mut suited = workers.iter().filter(|worker| worker.suits(spec)).peekable();
+            let mut suited = workers.iter().filter(|(_, worker)| worker.suits(spec)).peekable();
             if suited.peek().is_some()
-                && !suited.any(|worker| has_room(worker, spec))
+                && !suited.any(|worker| has_room(state, *worker, spec))
                 && state.lacking_quota(task).is_none()
             {
                 tasks += count;

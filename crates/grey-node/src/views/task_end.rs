@@ -1,7 +1,7 @@
 //! How and why a task has ended. History keeps its reported attempts, a final loss, and the counts of its job.
 
 use grey_api::{Problem, TaskResult};
-use grey_core::{Outcome, Tier};
+use grey_core::{GangEnd, Outcome, Tier};
 
 use super::task_facts::TaskFacts;
 use crate::history::records::FoundAttempt;
@@ -44,13 +44,18 @@ pub(crate) fn end_of(
     attempts: &[FoundAttempt],
     reports: &mut LastReport,
 ) -> Result<End, Problem> {
+    if facts.spec.options.gang.is_some() {
+        return end_of_member(node, facts, attempts);
+    }
     let (mut failures, mut losses) = (0u32, 0u32);
     // Beside cancelled tasks, only the whole count tells a failed one.
     let most = if facts.counts.cancelled > 0 { attempts.len() } else { MAX_ATTEMPTS_CHECKED };
     for found in attempts.iter().rev().take(most) {
-        match reports.attempt(&node.records, *found)?.outcome() {
+        let attempt = reports.attempt(&node.records, *found)?;
+        match attempt.outcome() {
+            _ if attempt.interrupted().is_some() => {}
             Some(outcome) if outcome.is_success() => return Ok(End::Completed),
-            Some(Outcome::Infrastructure) => losses += 1,
+            Some(Outcome::Infrastructure | Outcome::Interrupted) => losses += 1,
             _ => failures += 1,
         }
     }
@@ -74,6 +79,18 @@ pub(crate) fn end_of(
     Ok(if is_reported || attempts.len() > MAX_ATTEMPTS_CHECKED { End::Failed } else { End::Lost { attempt } })
 }
 
+/// The members of a gang end alike, whatever their own attempts did.
+fn end_of_member(node: &Node, facts: &TaskFacts, attempts: &[FoundAttempt]) -> Result<End, Problem> {
+    let lost =
+        node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?.map(|lost| lost.epoch.0);
+    let lost = lost.filter(|lost| attempts.last().is_none_or(|last| last.epoch < *lost));
+    Ok(match facts.spec.options.gang_end {
+        Some(GangEnd::Completed) => End::Completed,
+        Some(GangEnd::Failed(_)) => lost.map_or(End::Failed, |attempt| End::Lost { attempt }),
+        None => End::Cancelled { lost: lost.unwrap_or(0) },
+    })
+}
+
 /// The reason for the end of a task. `result` is that of its latest reported attempt.
 pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResult>) -> Option<String> {
     let message = result.map(|result| match (result.message.as_str(), result.exit_code) {
@@ -82,10 +99,13 @@ pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResu
     });
     let message = message.filter(|message| !message.is_empty());
     // The result of a cancelled or lost task belongs to an earlier attempt, which did not end the task.
-    let earlier = result.zip(message.as_ref());
+    let earlier = result.filter(|result| result.outcome != "interrupted").zip(message.as_ref());
     let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));
     match end {
-        End::Completed | End::Failed => message,
+        End::Completed | End::Failed => message.or_else(|| match facts.spec.options.gang_end? {
+            GangEnd::Failed(member) => Some(format!("member {member} of its gang did not succeed")),
+            GangEnd::Completed => None,
+        }),
         End::Cancelled { .. } => {
             facts.cancelled_because.clone().or(earlier.map(|earlier| format!("it was cancelled{earlier}")))
         }

@@ -9,6 +9,7 @@ use grey_core::{
 };
 
 use super::jobs::{TaskIds, ended_job, no_such, without_record};
+use super::sharing::{after_preemption, reason_outside_queue, stopping_reason};
 use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, secrets_reason, unmet_job_reason, waiting_reason};
 use crate::auth::{self, Scope};
@@ -127,27 +128,30 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         since_ms: attempt.since_wall_ms,
         given_up_at_ms,
     });
+    // The first member of a gang waits for all of them.
+    let leader = if spec.options.gang.is_some() { first } else { task };
+    let waits = || {
+        let reason = reason_outside_queue(state, leader, first).unwrap_or_else(|| {
+            match state.live().get(&leader).map(|live| live.phase) {
+                Some(Phase::Backoff { .. }) => "its next attempt begins after a pause".to_owned(),
+                _ => waiting_reason(state, leader, &spec, job, group.job),
+            }
+        });
+        Some(after_preemption(state, task, reason))
+    };
     let live = if state.is_unassigned(group, task) {
-        Some(LiveFacts {
-            state: "pending",
-            reason: Some(waiting_reason(state, task, &spec, job, group.job)),
-            attempt: 0,
-            worker: None,
-            node: None,
-        })
+        Some(LiveFacts { state: "pending", reason: waits(), attempt: 0, worker: None, node: None })
     } else {
         state.live().get(&task).and_then(|live| {
             let (name, reason) = match live.phase {
-                Phase::Ready => ("pending", Some(waiting_reason(state, task, &spec, job, group.job))),
-                Phase::Backoff { .. } => {
-                    ("pending", Some("its next attempt begins after a pause".to_owned()))
-                }
+                Phase::Ready | Phase::Backoff { .. } | Phase::InGang => ("pending", waits()),
                 Phase::Assigned { worker } => {
                     let reason = secrets_reason(state, &spec);
                     ("assigned", reason.or_else(|| assigned_reason(state, task, worker)))
                 }
                 Phase::Running { .. } => {
-                    ("running", disconnected.map(|wait| disconnected_reason(state, live, &spec, wait)))
+                    let reason = disconnected.map(|wait| disconnected_reason(state, live, &spec, wait));
+                    ("running", reason.or_else(|| stopping_reason(state, task)))
                 }
                 Phase::Stopping { .. } => return None,
             };

@@ -8,7 +8,7 @@ const MAX_CHECKED: usize = 20_000;
 /// The state of a task with at least 1 attempt, as the API names it. `None` if its user has cancelled it.
 fn name(phase: &Phase) -> Option<&'static str> {
     match phase {
-        Phase::Ready | Phase::Backoff { .. } => Some("pending"),
+        Phase::Ready | Phase::Backoff { .. } | Phase::InGang => Some("pending"),
         Phase::Assigned { .. } => Some("assigned"),
         Phase::Running { .. } => Some("running"),
         Phase::Stopping { .. } => None,

@@ -91,7 +91,7 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
 /// The reason for a task that has room, but whose quota an earlier task has taken with its reservation.
 fn quota_reserved(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String> {
     let (usage, earlier) = state.quota_reserved(task)?;
-    state.workers().values().any(|worker| worker.suits(spec) && has_room(worker, spec)).then(|| {
+    suited(state, spec).any(|worker| has_room(state, worker, spec)).then(|| {
         let limit = usage.limited.name();
         format!(
             "its tenant's quota `{limit}` is kept for the earlier task {earlier}, which waits for a worker"
@@ -125,6 +125,10 @@ pub(crate) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> 
     Some(format!("it is next on worker {}, where {running} task(s) run and leave no room", row.name))
 }
 
+fn suited<'a>(state: &'a State, spec: &TaskSpec) -> impl Iterator<Item = (&'a WorkerId, &'a Worker)> {
+    state.workers().iter().filter(move |(_, worker)| worker.suits(spec))
+}
+
 fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     let any = |suits: &dyn Fn(&Worker) -> bool| state.workers().values().any(suits);
     if let Some(reason) = no_other_worker(state, spec) {
@@ -143,12 +147,21 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         }
         return "every worker is lost; `grey node list` shows them".to_owned();
     }
-    if any(&|worker| worker.suits(spec) && has_room(worker, spec)) {
+    if let Some(members) = spec.options.gang.filter(|_| suited(state, spec).next().is_some()) {
+        return match suited(state, spec).map(|(_, worker)| u64::from(worker.most_members(spec))).sum::<u64>()
+        {
+            most if most < members.into() => {
+                format!("its gang has {members} members, and all workers together fit {most}")
+            }
+            _ => format!("its gang waits until all {members} members have room"),
+        };
+    }
+    if suited(state, spec).any(|worker| has_room(state, worker, spec)) {
         // A task has just ended, or a worker has a reservation. Only a plan could tell which.
         return "earlier tasks get the free room, or it is reserved for an earlier task that needs more room"
             .to_owned();
     }
-    if any(&|worker| worker.suits(spec) && has_free_devices(worker, spec)) {
+    if suited(state, spec).any(|(id, worker)| state.has_free_devices((*id, worker), spec)) {
         return "every worker that could run it is full".to_owned();
     }
     if any(&|worker| worker.suits(spec)) {
@@ -161,6 +174,17 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         if !any(&|worker| worker.has(core::slice::from_ref(kind))) {
             return format!("no worker has {} device(s) `{}`", kind.count, kind.name);
         }
+    }
+    const FOUND: &str = "a worker knows its cards with `--device auto`";
+    if let Some(model) =
+        spec.options.gpu_model.as_ref().filter(|_| !any(&|one| spec.options.accepts_gpu_model(&one.labels)))
+    {
+        return format!("no worker has only cards of the model `{model}`; {FOUND}");
+    }
+    if let Some(size) =
+        spec.options.gpu_memory_bytes.filter(|_| !any(&|one| spec.options.accepts_gpu_memory(&one.labels)))
+    {
+        return format!("no worker has only cards with at least {}; {FOUND}", amount::size(size));
     }
     let constraints = &spec.constraints;
     for label in &constraints.labels {
@@ -206,24 +230,17 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     "no single worker meets all its requirements".to_owned()
 }
 
-fn has_free_devices(worker: &Worker, spec: &TaskSpec) -> bool {
-    spec.devices.iter().all(|needed| {
-        let mut kinds = worker.devices.iter().filter(|kind| kind.name == needed.name);
-        kinds.any(|kind| kind.charged.saturating_add(needed.count.into()) <= kind.count.into())
-    })
-}
-
-pub(super) fn has_room(worker: &Worker, spec: &TaskSpec) -> bool {
+pub(super) fn has_room(state: &State, (id, worker): (&WorkerId, &Worker), spec: &TaskSpec) -> bool {
     let needed = worker.charged.checked_add(&spec.resources);
     worker.held < worker.usable_slots()
         && needed.is_some_and(|needed| needed.fits(&worker.capacity))
-        && has_free_devices(worker, spec)
+        && state.has_free_devices((*id, worker), spec)
 }
 
 /// Why no worker that could run a task takes any; `None` if one does, or if there is no such worker.
 pub(crate) fn closed_reason(state: &State, spec: &TaskSpec) -> Option<String> {
     let (mut counts, mut closed) = (BTreeMap::<&str, usize>::new(), None);
-    for (id, worker) in state.workers().iter().filter(|(_, worker)| worker.suits(spec)) {
+    for (id, worker) in suited(state, spec) {
         let is_quarantined = matches!(worker.quarantine.standing, WorkerHealth::Quarantined { .. });
         let why = match worker.presence {
             Presence::Lost => "lost",

@@ -1,8 +1,8 @@
 //! The worker: its thread, the inputs and outputs of attempts, and its connection to the leader.
 
 mod blob_cache;
-mod cdi;
 mod contact;
+pub(crate) mod devices;
 mod disk_pause;
 mod gather;
 mod inputs;
@@ -15,13 +15,14 @@ mod outbox;
 mod outputs;
 mod programs;
 mod room_wait;
+mod saver;
 mod server_list;
 mod silence;
 mod thread;
 mod trees;
 
 pub(crate) use blob_cache::BlobCache;
-pub(crate) use cdi::directories as cdi_directories;
+pub(crate) use devices::cdi::directories as cdi_directories;
 pub(crate) use disk_pause::DiskPause;
 pub(crate) use gather::Gatherer;
 pub(crate) use inputs::Inputs;
@@ -31,6 +32,6 @@ pub(crate) use local_logs::LocalLogs;
 pub(crate) use mounts::{Mounts, follow as follow_mounts};
 pub(crate) use programs::attend;
 pub(crate) use room_wait::is_waiting_for_room;
-pub(crate) use server_list::find_servers;
+pub(crate) use server_list::{find_servers, own_address};
 pub(crate) use thread::{Leader, MAX_ATTEMPTS, MAX_PROCESSES, Worker, WorkerWiring};
 pub(crate) use trees::Trees;

@@ -12,8 +12,8 @@ use grey_proof::Digest;
 
 use super::contact::Contact;
 use super::room_wait::{RoomWait, could_hold, waits_after, waits_for_room};
-use crate::blobs::Blobs;
 use crate::blobs::bucket::Sender;
+use crate::blobs::{Blobs, BlobsError};
 
 /// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -55,7 +55,7 @@ pub(super) fn inline(executed: Executed) -> Result<AttemptResult, Box<Executed>>
 /// Stores the large outputs of an attempt here and on the servers. A cancelled attempt does not wait for disk space,
 /// because its end frees some. `park` is called again and again while the outputs wait for the cluster.
 pub(super) async fn keep(
-    (blobs, contact): (&Blobs, Contact),
+    (blobs, mut contact): (&Blobs, Contact),
     hold: &mut Hold,
     executed: Executed,
     (is_cancelled, park): (&AtomicBool, impl Fn()),
@@ -70,22 +70,42 @@ pub(super) async fn keep(
     let result = store(hold, executed, is_cancelled).await;
     named.retain(|_| result.directory().is_some());
     named.extend(result.blobs().map(|(_, blob)| blob.digest));
-    let mut result = spread((blobs, contact), task, (result, named), (is_cancelled, park)).await;
+    let mut result = match spread((blobs, &mut contact), (task, named), (is_cancelled, park)).await {
+        Ok(()) => result,
+        Err(error) => {
+            tracing::error!(%error, "storing an attempt's outputs in the cluster failed");
+            lost(&result, &format!("its outputs could not be stored: {error}"))
+        }
+    };
     if result.outcome == Outcome::Infrastructure && is_cancelled.load(Ordering::Relaxed) {
         result.outcome = Outcome::Cancelled;
     }
     result
 }
 
-/// Makes the blobs of a result durable, before the result is reported. Failures are retried for `SPREAD_TIMEOUT`, and
+/// Copies the blobs of a task's state, and makes them durable.
+pub(super) async fn keep_state(
+    (blobs, contact): (&Blobs, &mut Contact),
+    hold: &mut Hold,
+    (task, parts): (TaskId, Vec<Captured>),
+) -> Result<(), BlobsError> {
+    let (mut named, is_cancelled) = (Vec::new(), AtomicBool::new(false));
+    for part in parts {
+        if let Content::Blob(blob) = store_one(hold, part, Part::Stream, &is_cancelled).await? {
+            named.push(blob.digest);
+        }
+    }
+    spread((blobs, contact), (task, named), (&is_cancelled, || ())).await
+}
+
+/// Makes the blobs of a task durable, before the cluster learns of them. Failures are retried for `SPREAD_TIMEOUT`, and
 /// without limit while a disk is full or the servers or the bucket are away, because nobody could read blobs that only this
 /// worker has.
 async fn spread(
-    (blobs, mut contact): (&Blobs, Contact),
-    task: TaskId,
-    (result, named): (AttemptResult, Vec<Digest>),
+    (blobs, contact): (&Blobs, &mut Contact),
+    (task, named): (TaskId, Vec<Digest>),
     (is_cancelled, park): (&AtomicBool, impl Fn()),
-) -> AttemptResult {
+) -> Result<(), BlobsError> {
     for digest in named {
         let (mut begun, mut session, mut room) = (Instant::now(), contact.session(), RoomWait::new());
         while let Err(error) = blobs.spread(&digest, Sender::Task(task, 0)).await {
@@ -97,13 +117,12 @@ async fn spread(
                 (begun, session) = (Instant::now(), contact.session());
             }
             if begun.elapsed() >= SPREAD_TIMEOUT || (is_waiting && is_cancelled.load(Ordering::Relaxed)) {
-                tracing::error!(%error, "storing an attempt's outputs in the cluster failed");
-                return lost(&result, &format!("its outputs could not be stored: {error}"));
+                return Err(error);
             }
             if is_waiting { room.wait().await } else { tokio::time::sleep(SPREAD_RETRY_INTERVAL).await }
         }
     }
-    result
+    Ok(())
 }
 
 /// The result of an attempt whose outputs are lost.

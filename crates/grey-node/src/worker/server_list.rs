@@ -1,6 +1,7 @@
 //! A worker's list of the servers. It must be current when the leader fails, because any server may lead next.
 
 use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,6 +18,20 @@ const FIND_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a worker asks the leader for the servers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The address from which this machine reaches the servers. Other workers most likely reach it there. Sends nothing.
+pub(crate) fn own_address(servers: &[ServerPlace]) -> Option<IpAddr> {
+    let source = |server: SocketAddr| {
+        let any =
+            if server.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(server).and_then(|()| socket.local_addr()).ok().map(|address| address.ip())
+    };
+    let resolved = servers.iter().filter_map(|server| server.address.to_socket_addrs().ok()).flatten();
+    let mut sources = resolved.filter_map(source).peekable();
+    let first = sources.peek().copied();
+    sources.find(|source| !source.is_loopback()).or(first)
+}
 
 /// Replaces the list with that of an answer. Returns false if the answer has no servers.
 pub(super) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace>>) -> bool {

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use grey_agent::{
     Agent, Executed, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason,
-    Surroundings,
+    Surroundings, stopped_before_start, unstarted,
 };
 use grey_core::{
-    AttemptId, AttemptResult, Content, ExecutorKind, FromWorker, InputDirectory, InputFile, Items, Outcome,
-    SandboxLevel, Stage, TaskSpec, Usage, UsageSource, limits,
+    AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Outcome,
+    Stage, TaskSpec, Usage,
 };
 use grey_proof::Digest;
 use grey_request::{ListedItem, fill_in};
@@ -23,12 +23,14 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::Instrument;
 
-use super::cdi::{self, CUDA_VARIABLE, GPU};
 use super::contact::Contact;
+use super::devices::cards::show_cards;
+use super::devices::cdi;
 use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
 use super::outputs::{inline, keep};
+use super::saver::{Answers, Saver, Saving};
 use crate::blobs::item_lists;
 use crate::clock::wall_ms;
 use crate::error::{GatherError, NodeError};
@@ -109,6 +111,8 @@ pub(crate) struct Worker {
     preparing: BTreeMap<AttemptId, PendingControl>,
     /// Attempts whose outputs are being stored, and whether they were cancelled.
     storing: BTreeMap<AttemptId, Arc<AtomicBool>>,
+    /// Resumable attempts until they have a result. The saver of an ended one is with its outputs.
+    resumable: BTreeMap<AttemptId, (Option<Saver>, Answers)>,
     /// The end of the lease as last sent to the executor, in microseconds of the agent's clock.
     lease_end_us: Option<u64>,
     /// The sending side of each [`Contact`].
@@ -131,6 +135,7 @@ impl Worker {
             wiring,
             preparing: BTreeMap::new(),
             storing: BTreeMap::new(),
+            resumable: BTreeMap::new(),
             lease_end_us: None,
             renewals: watch::Sender::new(0),
             ended: BTreeMap::new(),
@@ -225,7 +230,17 @@ impl Worker {
 
     fn handle(&mut self, message: WorkerMessage) {
         match message {
-            WorkerMessage::FromLeader(message) => self.agent.receive(message, wall_ms()),
+            WorkerMessage::FromLeader(message) => {
+                if let grey_core::WorkerMessage::Saved(attempt, digest) = &message.message
+                    && let Some((_, answers)) = self.resumable.get(attempt)
+                {
+                    answers.send_replace(Some(*digest));
+                }
+                self.agent.receive(message, wall_ms());
+            }
+            WorkerMessage::SaveState(attempt, content, age) => {
+                self.agent.save_state(attempt, *content, u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+            }
             WorkerMessage::Connected => {
                 self.connected = true;
                 // Earlier messages were lost.
@@ -304,14 +319,18 @@ impl Worker {
     fn finished(&mut self, executed: Executed) {
         let (attempt, usage) = (executed.attempt, executed.usage);
         tracing::debug!(task = %attempt.task, epoch = %attempt.epoch, outcome = ?executed.outcome, "an attempt has ended");
-        match inline(executed) {
+        let saver = self.resumable.get_mut(&attempt).and_then(|(saver, _)| saver.take());
+        match if saver.is_none() { inline(executed) } else { Err(Box::new(executed)) } {
             Ok(result) => self.has_result(attempt, result, usage),
-            Err(executed) => {
+            Err(mut executed) => {
                 let (blobs, itself) = (self.wiring.inputs.blobs.clone(), self.wiring.itself.clone());
                 let is_cancelled = Arc::new(AtomicBool::new(executed.outcome == Outcome::Cancelled));
                 self.storing.insert(attempt, is_cancelled.clone());
                 let contact = self.contact();
                 self.wiring.runtime.spawn(async move {
+                    if let Some(saver) = saver {
+                        saver.finish(&mut executed, &is_cancelled).await;
+                    }
                     let mut hold = blobs.local.hold();
                     let park = || drop(itself.send(WorkerMessage::Park(attempt)));
                     let retention = keep((&blobs, contact), &mut hold, *executed, (&is_cancelled, park));
@@ -329,6 +348,16 @@ impl Worker {
         Contact::new(matches!(self.wiring.leader, Leader::Elsewhere(_)).then(|| self.renewals.subscribe()))
     }
 
+    fn save_states(&mut self, Start { attempt, spec, .. }: &Start) {
+        if spec.options.resume.is_some() {
+            let WorkerWiring { process, inputs, itself, runtime, .. } = &self.wiring;
+            let (executor, blobs) = (process.clone(), inputs.blobs.clone());
+            let saving = Saving { executor, blobs, contact: self.contact(), worker: itself.clone() };
+            let (saver, answers) = Saver::start(saving, (*attempt, spec), runtime);
+            self.resumable.insert(*attempt, (Some(saver), answers));
+        }
+    }
+
     fn waits_no_more(&mut self, attempt: &AttemptId) {
         if let Some(pause) = &mut self.wiring.disk_pause {
             pause.waits_no_more(attempt);
@@ -337,6 +366,7 @@ impl Worker {
 
     fn has_result(&mut self, attempt: AttemptId, result: AttemptResult, usage: Usage) {
         self.waits_no_more(&attempt);
+        self.resumable.remove(&attempt);
         *self.ended.entry(result.outcome.class()).or_default() += 1;
         if let Some(traces) = &self.wiring.traces {
             traces.attempt(attempt, self.agent.job(&attempt), &result, &usage);
@@ -399,6 +429,7 @@ impl Worker {
             },
             Output::Execute(start) => self.execute(start),
             Output::Adopt(start) => {
+                self.save_states(&start);
                 let mut execution = execution(start);
                 self.wiring.inputs.trees.hold(&mut execution);
                 self.wiring.process.adopt(execution);
@@ -427,6 +458,7 @@ impl Worker {
     }
 
     fn execute(&mut self, start: Start) {
+        self.save_states(&start);
         let (stage, assigned_index) = (start.stage.clone(), start.assigned_index);
         let is_full = start.spec.options.full_isolation.is_some();
         let devices = if is_full { start.devices.clone() } else { Vec::new() };
@@ -485,47 +517,24 @@ impl Worker {
         if let Some(timeout_ms) = pending.timeout_ms {
             Arc::make_mut(&mut execution.spec).timeout_ms = timeout_ms;
         }
-        let (reason, message) = match (pending.stop, outcome) {
+        let (result, usage) = match (pending.stop, outcome) {
             (None, Ok(Received { item, gathered })) => {
                 if let Some(record) = self.agent.received(execution.attempt, item.as_ref(), &gathered) {
                     execution.record = record;
                 }
                 return self.wiring.process.start(execution);
             }
-            (Some(StopReason::Cancelled), _) => {
-                (Outcome::Cancelled, "cancelled before it started".to_owned())
+            (Some(reason), _) => stopped_before_start(reason, wall_ms()),
+            (None, Err(GatherError::Refused(reason))) => unstarted(Outcome::InputRefused, &reason, wall_ms()),
+            (None, Err(GatherError::Absent(reason))) => {
+                unstarted(Outcome::Infrastructure, &reason, wall_ms())
             }
-            (Some(StopReason::LeaseEnded), _) => {
-                (Outcome::Infrastructure, AttemptResult::LEASE_EXPIRED.to_owned())
-            }
-            (Some(StopReason::Infrastructure | StopReason::Drained), _) => {
-                (Outcome::Infrastructure, "stopped before it started".to_owned())
-            }
-            (None, Err(GatherError::Refused(reason))) => (Outcome::InputRefused, reason),
-            (None, Err(GatherError::Absent(reason))) => (Outcome::Infrastructure, reason),
             (None, Err(GatherError::Failed(reason))) => {
-                (Outcome::Infrastructure, format!("an input cannot be read: {reason}"))
+                unstarted(Outcome::Infrastructure, &format!("an input cannot be read: {reason}"), wall_ms())
             }
         };
-        let (result, usage) = unstarted(reason, &message);
         self.has_result(execution.attempt, result, usage);
     }
-}
-
-/// The entries at these positions of the worker's own [`CUDA_VARIABLE`], if it has one. Other cards belong to other users
-/// of the machine.
-fn cards_of_worker(numbers: &[u32]) -> Option<String> {
-    let own = std::env::var(CUDA_VARIABLE).ok()?;
-    let own: Vec<&str> = own.split(',').map(str::trim).filter(|card| !card.is_empty()).collect();
-    let cards: Vec<&str> = numbers.iter().filter_map(|number| own.get(*number as usize).copied()).collect();
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    if cards.len() < numbers.len() && !HAS_WARNED.swap(true, Ordering::Relaxed) {
-        tracing::warn!(
-            cards = own.len(),
-            "the worker offers more GPUs than its {CUDA_VARIABLE} has, so a task gets too few; lower `--device gpu`"
-        );
-    }
-    Some(cards.join(","))
 }
 
 /// The execution of an attempt, still without its inputs.
@@ -535,15 +544,13 @@ fn execution(start: Start) -> Execution {
         Arc::make_mut(&mut spec).timeout_ms = start.timeout_ms;
     }
     for (kind, numbers) in start.devices {
-        // At the level `full`, the numbers select device nodes instead.
-        let cards = (kind == GPU && spec.options.full_isolation.is_none()).then(|| cards_of_worker(&numbers));
-        let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
-        let numbers = numbers.join(",");
-        let environment = &mut Arc::make_mut(&mut spec).environment;
-        if kind == GPU && !environment.iter().any(|(name, _)| name == CUDA_VARIABLE) {
-            environment.push((CUDA_VARIABLE.to_owned(), cards.flatten().unwrap_or_else(|| numbers.clone())));
+        if kind == GPU {
+            show_cards(Arc::make_mut(&mut spec), &numbers);
         }
-        environment.push((format!("GREY_DEVICE_{}", kind.to_uppercase()), numbers));
+        let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
+        Arc::make_mut(&mut spec)
+            .environment
+            .push((format!("GREY_DEVICE_{}", kind.to_uppercase()), numbers.join(",")));
     }
     let (attempt, tenant, job) = (start.attempt, start.tenant, start.job);
     let (index, record) = (start.index, start.record);
@@ -568,7 +575,7 @@ fn execution(start: Start) -> Execution {
 /// Whether a task needs files or directories before its start.
 fn needs_preparation(spec: &TaskSpec) -> bool {
     let has_surroundings = spec.options.mounts.is_some() || spec.options.trees.is_some();
-    let has_files = spec.blobs().next().is_some();
+    let has_files = spec.blobs().next().is_some() || spec.options.saved_state.is_some();
     has_files || has_surroundings || spec.options.secrets.is_some() || spec.options.placeholders.is_some()
 }
 
@@ -613,6 +620,9 @@ async fn prepare(
     for directory in execution.spec.options.directories.iter().flatten() {
         execution.blobs.extend(inputs.directory(&directory.content, &mut hold).await?);
     }
+    if let Some(state) = &execution.spec.options.saved_state {
+        execution.blobs.extend(inputs.directory(state, &mut hold).await?);
+    }
     execution.held.push(Arc::new(hold));
     let mounts = execution.spec.options.mounts.as_ref();
     execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;
@@ -623,19 +633,4 @@ async fn prepare(
         execution.secrets = inputs.secrets(execution.attempt).await?;
     }
     Ok(received)
-}
-
-/// The result of an attempt that never ran.
-fn unstarted(outcome: Outcome, message: &str) -> (AttemptResult, Usage) {
-    let message = message.get(..message.floor_char_boundary(limits::MESSAGE_BYTES)).unwrap_or_default();
-    let result = AttemptResult {
-        outcome,
-        sandbox: SandboxLevel::None,
-        usage_source: UsageSource::None,
-        stdout: Content::EMPTY,
-        stderr: Content::EMPTY,
-        files: Vec::new(),
-        message: message.to_owned(),
-    };
-    (result, Usage { started_at_ms: wall_ms(), duration_us: 0, cpu_time_us: 0, peak_memory_bytes: 0 })
 }

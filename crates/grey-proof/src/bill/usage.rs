@@ -18,6 +18,12 @@ pub struct Reservation {
     /// Devices by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, u32>,
+    /// The thousandths of its graphics card, if it had only a part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_milli: Option<u16>,
+    /// The run time that is free because the cluster has interrupted the attempt, in microseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_us: Option<u64>,
 }
 
 /// The content that a tenant had stored during a day. The cluster states it.
@@ -39,7 +45,7 @@ pub enum Ending {
     Completed,
     /// The task is at fault.
     Failed,
-    /// The task was cancelled before the cluster had its result.
+    /// The task was cancelled before the cluster had its result, or the cluster has interrupted the attempt.
     Cancelled,
     /// The cluster is at fault, so the attempt is free.
     Infrastructure,
@@ -68,7 +74,7 @@ impl Ending {
         match (outcome, exit_code) {
             ("infrastructure", _) => Ending::Infrastructure,
             _ if is_refused => Ending::Cancelled,
-            ("cancelled", _) => Ending::Cancelled,
+            ("cancelled" | "interrupted", _) => Ending::Cancelled,
             ("exited", Some(0)) => Ending::Completed,
             _ => Ending::Failed,
         }
@@ -98,7 +104,7 @@ pub struct UsageSum {
     pub completed: u64,
     /// Attempts that failed, by their own fault or by the cluster's.
     pub failed: u64,
-    /// Attempts that were cancelled after their start.
+    /// Attempts that were cancelled or interrupted after their start.
     pub cancelled: u64,
     /// The used and the reserved resources.
     pub amounts: Amounts,
@@ -116,14 +122,18 @@ impl UsageSum {
             return;
         }
         let list = PriceList::in_force(prices, usage.completed_at_ms);
-        let over_time = |amount: u64| u128::from(amount) * u128::from(usage.duration_us);
-        self.amounts.add(Priced::Cpu, list, usage.cpu_time_us.into());
+        let billed_us = usage.duration_us.saturating_sub(reserved.free_us.unwrap_or(0));
+        let over_time = |amount: u64| u128::from(amount) * u128::from(billed_us);
+        let cpu_us = over_time(usage.cpu_time_us).checked_div(usage.duration_us.into());
+        self.amounts.add(Priced::Cpu, list, cpu_us.unwrap_or(usage.cpu_time_us.into()));
         self.amounts.add(Priced::Memory, list, over_time(usage.peak_memory_bytes));
         self.amounts.add(Priced::Output, list, usage.output_bytes.into());
         self.amounts.add(Priced::ReservedCpu, list, over_time(reserved.cpu_millicores));
         self.amounts.add(Priced::ReservedMemory, list, over_time(reserved.memory_bytes));
         for (kind, count) in &reserved.devices {
-            self.amounts.add(Priced::Device(kind.clone()), list, over_time((*count).into()));
+            let part =
+                reserved.gpu_milli.filter(|_| kind == "gpu").map(|milli| over_time(milli.into()) / 1_000);
+            self.amounts.add(Priced::Device(kind.clone()), list, part.unwrap_or(over_time((*count).into())));
         }
     }
 

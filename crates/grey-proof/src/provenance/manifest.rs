@@ -66,6 +66,8 @@ pub enum InputKind {
     Executable,
     /// Any other file.
     File,
+    /// The saved state with which the attempt began, as a directory. Its path is empty.
+    State,
     /// Standard input. Its path is empty.
     Stdin,
 }
@@ -83,6 +85,7 @@ impl InputKind {
             InputKind::Directory => "directory",
             InputKind::Executable => "executable",
             InputKind::File => "file",
+            InputKind::State => "state",
             InputKind::Stdin => "stdin",
         }
     }
@@ -98,6 +101,13 @@ pub struct Input {
     pub kind: InputKind,
     /// Its digest.
     pub digest: Digest,
+}
+
+impl Input {
+    /// The saved state with this digest.
+    pub fn of_state(digest: Digest) -> Input {
+        Input { path: String::new(), kind: InputKind::State, digest }
+    }
 }
 
 /// The digest of a set of inputs. Their order and repetitions do not count.

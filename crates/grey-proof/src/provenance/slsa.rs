@@ -43,6 +43,7 @@ pub struct Provenance<'a> {
 fn dependency(input: &Input) -> Value {
     let name = match (input.kind, input.path.as_str()) {
         (InputKind::Stdin, _) => "stdin",
+        (InputKind::State, _) => "state",
         (InputKind::Archive, "/") => "image",
         (_, "") => ".",
         (_, path) => path,

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use grey_agent::{Agent, AgentOptions, Output as AgentOutput, StopReason, WorkerLeaseOptions};
+use grey_agent::{Agent, AgentOptions, Output as AgentOutput, WorkerLeaseOptions};
 use grey_core::{
     AttemptId, AttemptResult, Bootstrap, Cancel, Command, FromWorker, GroupSubmission, LoseWorker,
     NodeVersion, OPTIONS_LEVEL, Outcome, Presence, RaiseFeatureLevel, RegisterWorker, Report, Resources,
@@ -252,12 +252,7 @@ impl TestCluster {
                 self.agent.started(start.attempt);
             }
             AgentOutput::Stop(attempt, reason) => {
-                let outcome = match reason {
-                    StopReason::Cancelled => Outcome::Cancelled,
-                    StopReason::Infrastructure | StopReason::Drained | StopReason::LeaseEnded => {
-                        Outcome::Infrastructure
-                    }
-                };
+                let outcome = reason.outcome();
                 self.stopped.push(attempt);
                 self.finish(attempt, outcome);
             }

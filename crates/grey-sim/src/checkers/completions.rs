@@ -56,7 +56,8 @@ impl Completions {
                 let said = run.finished.result.outcome;
                 let refused = record.refused.binary_search(&leaf).is_ok();
                 leaf += 1;
-                let unstarted = matches!(said, Outcome::Cancelled | Outcome::Infrastructure);
+                let unstarted =
+                    matches!(said, Outcome::Cancelled | Outcome::Infrastructure | Outcome::Interrupted);
                 match self.ran.get(&(record.node, attempt)) {
                     Some(Some(outcome)) if *outcome == said => {}
                     None if unstarted => {}

@@ -8,6 +8,7 @@ mod conservation;
 mod exclusion;
 mod fairness;
 pub(crate) mod forgeries;
+mod gangs;
 mod held_quotas;
 mod history;
 mod leaders;
@@ -72,6 +73,7 @@ impl Checkers {
             Box::new(fairness::Fairness::default()),
             Box::new(starts::Starts::new(planned_tasks)),
             Box::new(leadership::Leadership::default()),
+            Box::new(gangs::Gangs::default()),
             Box::new(turns::Turns),
         ])
     }

@@ -82,8 +82,10 @@ impl Service {
         for run in &record.runs {
             let name = run.context.as_ref().map(|context| context.tenant.as_ref());
             let tenant = name.and_then(|name| state.tenant_named(name));
-            let has_run =
-                !matches!(run.finished.result.outcome, Outcome::Cancelled | Outcome::Infrastructure);
+            let has_run = !matches!(
+                run.finished.result.outcome,
+                Outcome::Cancelled | Outcome::Infrastructure | Outcome::Interrupted
+            );
             for task in run.finished.tasks.tasks() {
                 let attempt = AttemptId { task, epoch: run.finished.epoch };
                 let ran = self.runs.remove(&(record.node, attempt));

@@ -123,7 +123,8 @@ impl Starts {
             let Some(spec) = state.spec(key.group) else { continue };
             let flow = state.groups().get(&key.group).and_then(|group| state.flow(group.job));
             let is_limited = flow.is_some_and(|flow| flow.parallel.is_some());
-            if is_limited {
+            // A gang may need more workers than are idle.
+            if is_limited || spec.options.gang.is_some() {
                 continue;
             }
             let mut suited = idle.iter().filter(|(_, row)| row.suits(spec)).peekable();

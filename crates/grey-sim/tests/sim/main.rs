@@ -6,3 +6,4 @@ mod outages;
 mod protocol;
 mod regressions;
 mod seeds;
+mod sharing;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::problems::{Problems, Step, shown};
-use super::spelling::{kind, meant_key};
+use super::spelling::{kind, meant_key, scalar};
 use super::syntax::{Key, Node, Value};
 use super::typography;
 
@@ -251,9 +251,13 @@ impl<'a> Section<'a> {
     }
 
     /// A table of the user's own keys with whole numbers above 0.
-    pub fn counts(&mut self, name: &'a str) -> BTreeMap<String, u32> {
+    /// The word `auto` is `None`.
+    pub fn counts(&mut self, name: &'a str) -> BTreeMap<String, Option<u32>> {
         let expected = format!("a whole number from 1 to {}", u32::MAX);
-        self.map(name, &expected, |node| u32::try_from(integer(node)?).ok().filter(|count| *count > 0))
+        self.map(name, &expected, |node| match scalar(node) {
+            Some("auto") => Some(None),
+            _ => u32::try_from(integer(node)?).ok().filter(|count| *count > 0).map(Some),
+        })
     }
 
     fn map<T>(

@@ -10,7 +10,9 @@ use crate::inputs::Inputs;
 use crate::keys::schema::schema;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 55] = [
+const GOOD: [&str; 57] = [
+    r#"{"command":["x"],"gpu":0.25,"gpu_model":"a100","gpu_memory":"40GB","preempt":true}"#,
+    r#"{"command":["x"],"gpu":"2","gang":4,"resume":true,"preemptible":false}"#,
     r#"{"command":["x"],"cache":true}"#,
     r#"{"command":["x"],"cache":"always"}"#,
     r#"{"command":["x","{a}"],"each":{"grid":{"a":[1,"b"],"seed":"1..3","c":0.5}}}"#,
@@ -92,7 +94,7 @@ const BAD: [(&str, &str); 80] = [
     (r#"{"command":["x\u0000"]}"#, "NUL"),
     (r#"{"command":["x"],"comand":["x"]}"#, "did you mean `command`?"),
     (r#"{"run":"make"}"#, "`command` has the program"),
-    (r#"{"command":["x"],"gpu":2}"#, "`devices`"),
+    (r#"{"command":["x"],"gpus":2}"#, "gpu"),
     (r#"{"command":["x"],"container":"ubuntu"}"#, "docker save"),
     (r#"{"image":null}"#, "names no program"),
     (r#"{"command":["x"],"trees":{"opt":"data.csv"}}"#, "absolute path"),

@@ -36,8 +36,7 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
             .items_after
             .first()
             .and_then(|name| tasks.iter().find(|other| other.name.as_ref() == Some(name)));
-        let (source, count) =
-            (sources.entry(name).or_default(), u64::from(followed.unwrap_or(task).count.unwrap_or(1)));
+        let (source, count) = (sources.entry(name).or_default(), u64::from(followed.unwrap_or(task).tasks()));
         let names: BTreeSet<&str> =
             task.outputs.iter().map(String::as_str).filter(|pattern| is_name(pattern)).collect();
         source.files += count * (names.len() as u64).max(u64::from(!task.outputs.is_empty()));

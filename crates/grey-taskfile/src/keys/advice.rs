@@ -103,8 +103,9 @@ fn habit(format: Format, is_job: bool, key: &str, text: Option<&str>, count: Opt
             "`image` has the name of an image, or its file as `docker save` writes it: {}",
             write("image", json!("python:3.12-slim"))
         ),
-        "gpu" | "gpus" => {
-            format!("`devices` reserves them: {}", write("devices", json!({ "gpu": count.unwrap_or(1) })))
+        "gpus" => write("gpu", json!(count.unwrap_or(1))),
+        "nodes" | "nnodes" => {
+            format!("`gang` starts tasks together: {}", write("gang", json!(count.unwrap_or(2))))
         }
         "resources" | "limits" | "requests" => {
             format!("`cpu`, `memory` and `disk` are keys of the task: {}", write("memory", json!("256MiB")))

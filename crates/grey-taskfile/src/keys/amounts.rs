@@ -30,6 +30,28 @@ pub static CORES: Amount = Amount {
     pattern: CORES_PATTERN,
 };
 
+pub static CARDS: Amount = Amount {
+    kind: "number of cards",
+    parse: |text| {
+        let milli = words::cpu_millicores(text).ok().filter(|_| !text.ends_with('m'));
+        milli.ok_or_else(|| {
+            "a number of cards such as 2, or a part of 1 card such as 0.25, is expected".to_owned()
+        })
+    },
+    from: 0,
+    to: limits::DEVICES as u64 * 1_000,
+    written: |milli| {
+        format!("{}.{:03}", milli / 1_000, milli % 1_000)
+            .trim_end_matches('0')
+            .trim_end_matches('.')
+            .to_owned()
+    },
+    repaired: |_| None,
+    may_be_number: true,
+    example: "0.25",
+    pattern: "^[0-9]+(\\.[0-9]+)?\\s*$",
+};
+
 const fn size(to: u64) -> Amount {
     Amount {
         kind: "size",

@@ -50,7 +50,7 @@ impl TaskFlag {
 
     /// Its value if it stands without one. Such a flag takes a value only after `=`.
     pub fn value_alone(&self) -> Option<&'static str> {
-        matches!(self.field.shape, Shape::Switch(_)).then_some("on")
+        matches!(self.field.shape, Shape::Switch(_) | Shape::Flag).then_some("on")
     }
 
     pub fn is_repeated(&self) -> bool {
@@ -97,6 +97,11 @@ impl TaskFlag {
                     .map(Json::from)
                     .ok_or_else(|| format!("a whole number from {from} to {to} is expected"))
             }
+            (_, Shape::Flag) => match text.to_lowercase().as_str() {
+                "true" | "on" | "yes" => Ok(true.into()),
+                "false" | "off" | "no" => Ok(false.into()),
+                _ => Err("true or false is expected".to_owned()),
+            },
             _ => Ok(text.into()),
         }
     }

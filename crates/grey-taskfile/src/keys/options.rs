@@ -8,7 +8,7 @@ use grey_api::{MountRequest, TaskRequest};
 use grey_request::limits;
 use serde_json::{Map, Value as Json, json};
 
-use super::amounts::{CORES, DISCONNECT, GRACE, OUTPUT, SIZE, TIMEOUT};
+use super::amounts::{CARDS, CORES, DISCONNECT, GRACE, OUTPUT, SIZE, TIMEOUT};
 use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE, TASK_PATH, VARIABLE};
 use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
 use crate::words;
@@ -118,6 +118,16 @@ pub static OPTIONS: &[Field] = &[
         Shape::Whole(0, u8::MAX as u64),
     )
     .flag(flag("priority", "LEVEL", TIME)),
+    field("preempt", "Preempt running tasks of the same tenant that have a lower priority.", Shape::Flag)
+        .flag(flag("preempt", "false", TIME)),
+    field(
+        "preemptible",
+        "With `false`, no other task preempts it. The tenant needs a guarantee or an allowance for that.",
+        Shape::Flag,
+    )
+    .flag(flag("preemptible", "false", TIME)),
+    field("resume", "Give the next attempt the last state that the task has completed in `$GREY_STATE`.", Shape::Flag)
+        .flag(flag("resume", "false", TIME)),
     field("retries", "Maximum number of retries.", Shape::Table(&RETRIES)),
     field(
         "devices",
@@ -129,6 +139,20 @@ pub static OPTIONS: &[Field] = &[
             .form(Form::Own(|text| words::devices(text).map(entry)))
             .help("Devices for exclusive use, such as gpu=1"),
     ),
+    field("gpu", "Graphics cards, such as `2`, or a part of 1 card, such as `0.25`.", Shape::Amount(&CARDS))
+        .api("gpu_milli")
+        .flag(flag("gpu", "CARDS", RESOURCES)),
+    field("gpu_model", "Words of the name of each card, such as `a100`.", Shape::Text(&LABEL))
+        .flag(flag("gpu-model", "MODEL", RESOURCES)),
+    field("gpu_memory", "The least memory of each card, such as `40GB`.", Shape::Amount(&SIZE))
+        .api("gpu_memory_bytes")
+        .flag(flag("gpu-memory", "SIZE", RESOURCES)),
+    field(
+        "gang",
+        "Number of equal tasks that start together or not at all, and stop together.",
+        Shape::Whole(1, limits::GANG_MEMBERS as u64),
+    )
+    .flag(flag("gang", "MEMBERS", RESOURCES)),
     field("constraints", "Requirements for the worker.", Shape::Table(&CONSTRAINTS))
         .merge(Merge::ReplaceWithNote),
     field(

@@ -11,6 +11,7 @@ use grey_api::{
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
+use super::preemption::{PREEMPTION_EXAMPLES, PreemptionArguments, preemption_text};
 use super::prices::{PRICES_HELP, PriceArguments, prices};
 use super::status::{faded, status};
 use super::tenant_quota::{LimitArguments, limits_text};
@@ -201,6 +202,9 @@ pub enum ClusterCommand {
     /// Show or change the time for which attempts go on while their worker has no contact with the cluster
     #[command(after_help = DISCONNECT_EXAMPLES)]
     Disconnect(DisconnectArguments),
+    /// Show or set whether waiting tasks may stop the attempts of tenants that hold more than their share
+    #[command(after_help = PREEMPTION_EXAMPLES)]
+    Preemption(PreemptionArguments),
     /// Show or change the retention times of the cluster's data. Omitted times stay
     #[command(after_help = RETENTION_EXAMPLES)]
     Retention(RetentionArguments),
@@ -295,7 +299,9 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
 
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    use ClusterCommand::{Caps, Disconnect, HalfLife, Isolation, Network, Prices, Quota, Retention, Upgrade};
+    use ClusterCommand::{
+        Caps, Disconnect, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention, Upgrade,
+    };
     if matches!(
         command,
         Upgrade
@@ -303,6 +309,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             | Isolation { .. }
             | Network { .. }
             | Disconnect(_)
+            | Preemption(_)
             | Retention(_)
             | Quota(_)
             | Caps { .. }
@@ -367,6 +374,13 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
                     None => before.unwrap_or_default(),
                 };
                 output.result(&now, || format!("{}\n", tolerated(now, "as long as they have run, up to 10 min")))?;
+            }
+            ClusterCommand::Preemption(arguments) => {
+                let now = match arguments.request()? {
+                    Some(wanted) => client.post_repeatable("/v1/cluster/preemption", &wanted).await?,
+                    None => client.get::<ClusterStatus>("/v1/cluster").await?.preemption.unwrap_or_default(),
+                };
+                output.result(&now, || format!("{}\n", preemption_text(&now)))?;
             }
             ClusterCommand::Retention(arguments) => {
                 let request = arguments.request();

@@ -104,6 +104,7 @@ fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>
             findings.push(finding("tenants", true, warning));
         }
         findings.extend(uncapped(status).map(|warning| finding("quotas", true, warning)));
+        findings.extend(status.guarantee_warning.clone().map(|warning| finding("quotas", true, warning)));
         if !status.servers.is_empty() {
             findings.push(workers(status));
             findings.push(finding(

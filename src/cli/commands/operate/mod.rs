@@ -6,6 +6,7 @@ pub mod cluster;
 mod disconnect;
 pub mod doctor;
 pub mod node;
+mod preemption;
 pub mod prices;
 mod servers;
 pub mod simulation;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{Outlook, TenantWhatIf, WhatIf, WhatIfRequest};
+use grey_api::{Outlook, Preemption, TenantWhatIf, WhatIf, WhatIfRequest};
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
@@ -15,6 +15,7 @@ Examples:
   grey whatif --weight team-a=2000                  if team-a had the weight 2000
   grey whatif --more worker1=3 --over 8h            with 3 more workers like worker1
   grey whatif --without worker2
+  grey whatif --preemption on
 
 The cluster simulates its planner on a copy of the present state, and changes nothing. Each task takes the mean duration
 of its job's earlier tasks, or 1 s.";
@@ -32,6 +33,9 @@ pub struct SimulationArguments {
     /// A worker that gets no more tasks; may be repeated
     #[arg(long = "without", value_delimiter = ',', value_name = "WORKER")]
     without: Vec<String>,
+    /// Another setting of preemption
+    #[arg(long, value_parser = ["on", "off"], value_name = "SETTING")]
+    preemption: Option<String>,
     /// The time to simulate, up to 7d
     #[arg(long, value_parser = units::duration_ms, default_value = "1h", value_name = "TIME")]
     over: u64,
@@ -53,17 +57,23 @@ fn shown(result: &WhatIf) -> String {
         let (now, then) = (of(&tenant.now), of(&tenant.then));
         if now == then { now } else { format!("{now} -> {then}") }
     };
+    let has_victims =
+        result.tenants.iter().any(|tenant| tenant.now.preempted.or(tenant.then.preempted).is_some());
     let row = |tenant: &TenantWhatIf| {
-        vec![
+        let mut cells = vec![
             harmless(&tenant.name),
             pair(tenant, |outlook| outlook.started.to_string()),
             pair(tenant, |outlook| time(outlook.mean_wait_ms)),
             pair(tenant, |outlook| time(outlook.last_start_ms)),
             pair(tenant, |outlook| outlook.waiting.to_string()),
-        ]
+        ];
+        cells.extend(has_victims.then(|| pair(tenant, |outlook| outlook.preempted.unwrap_or(0).to_string())));
+        cells
     };
     let rows: Vec<Vec<String>> = result.tenants.iter().map(row).collect();
-    table(&["TENANT", "STARTS", "MEAN WAIT", "LAST START", "STILL WAITING"], &rows)
+    let mut headings = vec!["TENANT", "STARTS", "MEAN WAIT", "LAST START", "STILL WAITING"];
+    headings.extend(has_victims.then_some("PREEMPTED"));
+    table(&headings, &rows)
 }
 
 /// Runs `grey whatif`.
@@ -77,6 +87,10 @@ pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Outpu
         weights: arguments.weights.iter().cloned().collect::<BTreeMap<_, _>>(),
         more_workers,
         without_workers: arguments.without.clone(),
+        preemption: arguments
+            .preemption
+            .as_ref()
+            .map(|setting| Preemption { on: setting == "on", ..Preemption::default() }),
         over_ms: Some(arguments.over),
     };
     runtime()?.block_on(async {

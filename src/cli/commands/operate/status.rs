@@ -10,6 +10,7 @@ use grey_api::{
 use serde::Serialize;
 
 use super::cluster::{isolated, networked};
+use super::preemption::preemption_text;
 use super::{backup, servers};
 use crate::cli::error::{CliError, UNREACHABLE};
 use crate::cli::keys::issuing_key;
@@ -309,6 +310,8 @@ fn text(shown: &Shown) -> String {
     if status.service_half_life_ms.is_some() {
         text.push_str(&format!("sharing   {}\n", faded(status.service_half_life_ms)));
     }
+    text.extend(status.preemption.iter().map(|setting| format!("sharing   {}\n", preemption_text(setting))));
+    text.extend(status.guarantee_warning.iter().map(|warning| format!("quotas    {}\n", harmless(warning))));
     if status.least_isolation.is_some() {
         text.push_str(&format!("sandbox   {}\n", isolated(status.least_isolation.as_deref())));
     }

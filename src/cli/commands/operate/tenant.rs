@@ -5,7 +5,9 @@ use grey_api::{SandboxName, TenantDefaults, TenantList, TenantRequest, TenantSta
 
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
-use super::tenant_quota::{LimitArguments, QUOTA_EXAMPLES, QuotaArguments, limits_text, parts_text};
+use super::tenant_quota::{
+    LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
+};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
 use crate::cli::connection::routes::path_of;
 use crate::cli::connection::session::{Target, connect};
@@ -156,7 +158,8 @@ fn described(tenant: &TenantStatus) -> String {
         units::shown_size(defaults.output_limit_bytes),
         defaults.priority,
     );
-    text + &tenant.quota_parts.as_ref().map(parts_text).unwrap_or_default() + &least + &widest
+    let guarantee = tenant.quota.guarantee.as_ref().map(guarantee_text).unwrap_or_default();
+    text + &guarantee + &tenant.quota_parts.as_ref().map(parts_text).unwrap_or_default() + &least + &widest
 }
 
 fn listed(tenants: &[TenantStatus]) -> String {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate};
+use grey_api::{Guarantee, GuaranteeRequest, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate};
 
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
@@ -12,6 +12,7 @@ pub const QUOTA_EXAMPLES: &str = "\
 Examples:
   grey tenant quota team-a --max-memory 64GiB --max-cpu 16 --max-concurrent 100
   grey tenant quota team-a --max-devices gpu=2 --max-memory none
+  grey tenant quota team-a --guarantee cpu=64,gpu=8
   grey tenant quota team-a --queued 10000 --rate 500 --burst 5000
   grey tenant quota team-a --weight 2000 --rate none";
 
@@ -75,6 +76,29 @@ fn device_limit(text: &str) -> Result<(String, Limit), String> {
     Ok((kind.to_owned(), count))
 }
 
+/// Reads `none`, or amounts such as `cpu=64,memory=256GiB,gpu=8`.
+fn guarantee(text: &str) -> Result<Choice<GuaranteeRequest>, String> {
+    const HELP: &str =
+        "a guarantee is written as cpu=64,memory=256GiB,gpu=8; `none` removes it, and gpu=none a part";
+    if text == "none" {
+        return Ok(Choice(None));
+    }
+    let mut request = GuaranteeRequest::default();
+    for part in text.split(',') {
+        let (name, amount) = part.split_once('=').ok_or(HELP)?;
+        let read = |limit: fn(&str) -> Result<Limit, String>| {
+            limit(amount.trim()).map(|limit| limit.0.filter(|amount| *amount > 0))
+        };
+        match name.trim().to_lowercase().as_str() {
+            "" => return Err(HELP.to_owned()),
+            "cpu" | "cpus" | "cores" => request.cpu_millicores = Some(read(cpu_limit)?),
+            "memory" | "mem" => request.memory_bytes = Some(read(size_limit)?),
+            kind => drop(request.devices.insert(kind.to_owned(), read(count_or_none)?)),
+        }
+    }
+    Ok(Choice(Some(request)))
+}
+
 /// Limits of a tenant, or of all tenants without their own.
 #[derive(clap::Args)]
 pub struct LimitArguments {
@@ -94,6 +118,9 @@ pub struct LimitArguments {
     /// Maximum devices of the running tasks, such as gpu=2; `gpu=none` for the cluster's default
     #[arg(long, value_parser = device_limit, value_name = "KIND=COUNT", help_heading = "Quota")]
     max_devices: Vec<(String, Limit)>,
+    /// Maximum running tasks with `preemptible = false`; `none` for the cluster's default
+    #[arg(long, value_parser = task_limit, value_name = "TASKS", help_heading = "Quota")]
+    max_non_preemptible: Option<Limit>,
     /// Maximum waiting tasks; `none` for the cluster's default
     #[arg(long, value_parser = count_or_none, value_name = "TASKS", help_heading = "Submissions")]
     queued: Option<Limit>,
@@ -120,6 +147,7 @@ impl LimitArguments {
             max_cpu_units: self.max_cpu.map(|limit| limit.0),
             max_concurrent_tasks: self.max_concurrent.map(|limit| limit.0),
             max_storage_bytes: self.max_storage.map(|limit| limit.0),
+            max_non_preemptible_tasks: self.max_non_preemptible.map(|limit| limit.0),
             max_devices: devices.collect::<BTreeMap<_, _>>(),
             ..QuotaRequest::default()
         })
@@ -134,13 +162,17 @@ pub struct QuotaArguments {
     /// Weight in the fair share, in thousandths
     #[arg(long, value_parser = units::weight, value_name = "THOUSANDTHS", help_heading = "Fair share")]
     weight: Option<u32>,
+    /// Resources that the tenant gets back by preemption, such as cpu=64,memory=256GiB,gpu=8; `none` removes them
+    #[arg(long, value_parser = guarantee, value_name = "AMOUNTS", help_heading = "Fair share")]
+    guarantee: Option<Choice<GuaranteeRequest>>,
     #[command(flatten)]
     limits: LimitArguments,
 }
 
 impl QuotaArguments {
     pub fn request(&self) -> Result<QuotaRequest, CliError> {
-        let request = QuotaRequest { weight_milli: self.weight, ..self.limits.request()? };
+        let guarantee = self.guarantee.clone().map(|given| given.0);
+        let request = QuotaRequest { weight_milli: self.weight, guarantee, ..self.limits.request()? };
         if request.is_empty() {
             let error = CliError::usage("give at least one limit, or --weight".to_owned());
             return Err(error.hint("`grey tenant show NAME` shows the limits in force"));
@@ -161,6 +193,16 @@ pub fn parts_text(parts: &QuotaParts) -> String {
     caps.into_iter().chain(warning).collect()
 }
 
+/// A guarantee and its warning, as lines of `grey tenant show`.
+pub fn guarantee_text(guarantee: &Guarantee) -> String {
+    let cpu = guarantee.cpu_millicores.map(|cpu| format!("{cpu}m of processors"));
+    let memory = guarantee.memory_bytes.map(|size| format!("{} of memory", units::shown_size(size)));
+    let devices = guarantee.devices.iter().map(|(kind, count)| format!("{count} {}", harmless(kind)));
+    let amounts: Vec<String> = cpu.into_iter().chain(memory).chain(devices).collect();
+    let warning = guarantee.warning.iter().map(|warning| format!("warning   {}\n", harmless(warning)));
+    core::iter::once(format!("guarantee {}\n", amounts.join("; "))).chain(warning).collect()
+}
+
 /// The limits in force, in words.
 pub fn limits_text(limits: &QuotaLimits) -> String {
     let within = |limit: Option<u64>| limit.filter(|limit| *limit < UNLIMITED);
@@ -173,6 +215,9 @@ pub fn limits_text(limits: &QuotaLimits) -> String {
     );
     let devices = limits.max_devices.iter().filter(|(_, count)| **count < UNLIMITED);
     said.extend(devices.map(|(kind, count)| format!("{count} {kind}")));
+    said.extend(
+        limits.max_non_preemptible_tasks.map(|tasks| format!("{tasks} task(s) may be non-preemptible")),
+    );
     let queued = limits.max_queued_tasks.filter(|queued| *queued < MAX_QUEUED_TASKS);
     said.extend(queued.map(|queued| format!("{queued} task(s) may wait")));
     said.extend(limits.max_tasks_per_second.map(|rate| format!("{rate} task(s) a second")));
@@ -191,6 +236,9 @@ mod tests {
             assert_eq!(cpu_limit(cores), Ok(Choice(Some(2_500))), "{cores}");
         }
         assert_eq!(task_limit("none"), Ok(Choice(None)));
+        let read = serde_json::to_string(&guarantee("CPU=1.5, mem=none,gpu=8").unwrap().0).unwrap();
+        assert_eq!(read, r#"{"cpu_millicores":1500,"memory_bytes":null,"devices":{"gpu":8}}"#);
+        assert!(["64", "cpu=", "gpu=0.5", "=1"].iter().all(|wrong| guarantee(wrong).is_err()));
         assert_eq!(device_limit("gpu=unlimited"), Ok(("gpu".to_owned(), Choice(Some(UNLIMITED)))));
         for wrong in ["64", "all", ""] {
             assert!(size_limit(wrong).is_err(), "{wrong}");

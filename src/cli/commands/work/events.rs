@@ -70,6 +70,15 @@ pub fn told(event: &EventMessage) -> String {
         ("attempt_ended", Some("exited")) if event.exit_code.is_none_or(|code| code == 0) => {
             format!("{task} completed")
         }
+        ("attempt_ended", Some("interrupted")) => format!("{task} was interrupted"),
+        ("preempted", _) => {
+            let (other, lost_ms) =
+                (event.for_task.as_deref().unwrap_or_default(), event.lost_ms.unwrap_or(0));
+            format!(
+                "{task} was preempted for {other}, and lost {} of work",
+                grey_request::amount::time(lost_ms)
+            )
+        }
         ("attempt_ended", Some("lost")) => format!("{task} lost its worker"),
         ("attempt_ended", Some("cancelled")) => format!("{task} has stopped after its cancel"),
         ("attempt_ended", Some(outcome)) => {
@@ -206,8 +215,9 @@ pub fn events(target: &Target, output: &Output) -> Result<u8, CliError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_api::{ErrorCode, Problem};
+
+    use super::*;
 
     #[test]
     fn event_text_names_kind_task_and_outcome() {
@@ -223,6 +233,8 @@ mod tests {
             tasks: None,
             failed: None,
             verdict: None,
+            for_task: None,
+            lost_ms: None,
         };
         assert_eq!(told(&event), "t2 lost its worker, another attempt follows");
         for (outcome, exit_code, expected) in [

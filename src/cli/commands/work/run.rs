@@ -1,7 +1,6 @@
 //! `grey run`: one task, its streams, its exit status.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -62,7 +61,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     let ran = runtime.block_on(async {
         let client = connect(target, output).await?;
         if let Target::Local(_) = target {
-            check_devices(&client, &asked.devices).await?;
+            check_devices(&client, &asked).await?;
         }
         if let Some(results) = &results {
             results.check().await?;
@@ -83,7 +82,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         output.note(&format!("task {} (job {})", created.first_task, created.job));
         let is_over = Cell::new(false);
         let left = async {
-            let mut live = LiveOutput::new(&client, &created.first_task, output);
+            let mut live = LiveOutput::new(&client, &created.first_task, asked.resume, output);
             let task = &created.first_task;
             let status = if arguments.buffered {
                 wait(&client, task, &mut stops, output).await?
@@ -101,7 +100,9 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             client.outlast_restarts();
             is_over.set(true);
             let rest = async {
-                if let Some(result) = status.last_result().filter(|_| status.state != "cancelled") {
+                // The first member of a gang may have succeeded although its gang has failed.
+                let is_final = |result: &&TaskResult| status.state == "completed" || result.exit_code != 0;
+                if let Some(result) = status.last_result().filter(|_| status.state != "cancelled").filter(is_final) {
                     live.complete(result).await?;
                     return finish(arguments, results.as_ref(), &asked, &client, result, output).await;
                 }
@@ -144,12 +145,14 @@ fn still_running(error: CliError, task: &str) -> CliError {
 
 /// Refuses devices that the running local cluster does not have: no other worker can join it, so the task would wait
 /// for ever.
-async fn check_devices(client: &Client, asked: &BTreeMap<String, u32>) -> Result<(), CliError> {
+async fn check_devices(client: &Client, task: &TaskRequest) -> Result<(), CliError> {
+    // The server refuses wrong numbers.
+    let (asked, _) = grey_request::devices(task).unwrap_or_default();
     if asked.is_empty() {
         return Ok(());
     }
     let status: ClusterStatus = client.get("/v1/cluster").await?;
-    for (kind, count) in asked {
+    for (kind, count) in asked.iter().map(|devices| (&devices.name, &devices.count)) {
         let devices = status.workers.iter().filter_map(|worker| worker.devices.get(kind));
         let most = devices.map(|devices| devices.count).max().unwrap_or(0);
         if *count > most && !status.workers.is_empty() {

@@ -124,7 +124,7 @@ impl Source {
 fn check(file: &Path, output: &Output) -> Result<u8, CliError> {
     let count = |prepared: Prepared| {
         prepared.notes.iter().for_each(|note| output.note(note));
-        prepared.request.tasks.iter().map(|task| u64::from(task.count.unwrap_or(1))).sum()
+        prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum()
     };
     let checked = Source::of(file).and_then(|source| match source {
         Source::File => Ok(count(grey_taskfile::read(file, with_objects().without_content())?)),

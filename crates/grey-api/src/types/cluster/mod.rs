@@ -2,6 +2,7 @@
 
 pub(crate) mod authority;
 pub(crate) mod backup;
+pub(crate) mod preemption;
 pub(crate) mod servers;
 pub(crate) mod trust;
 
@@ -12,6 +13,7 @@ use utoipa::ToSchema;
 
 use self::authority::IssuingKeyStatus;
 use self::backup::BackupStatus;
+use self::preemption::Preemption;
 use self::servers::ServerStatus;
 use crate::types::disconnect::DisconnectSetting;
 use crate::types::page::CommitTimes;
@@ -79,6 +81,9 @@ pub struct WorkerStatus {
     /// Its labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The address at which the members of a gang reach each other.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// Its devices by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, DeviceStatus>,
@@ -139,6 +144,12 @@ pub struct ClusterStatus {
     /// The default and the cap of the tolerance for lost contact, if one of them is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disconnect: Option<DisconnectSetting>,
+    /// The times of preemption; absent while it is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preemption: Option<Preemption>,
+    /// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guarantee_warning: Option<String>,
     /// Number of tenants whose tasks may run below the sandbox level `full`, and so may read files of other tenants.
     /// Absent if there is none, or only 1 tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]

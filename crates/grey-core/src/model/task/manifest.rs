@@ -64,6 +64,7 @@ impl Definition {
         let input = |kind, path: &str, digest| Input { path: path.to_owned(), kind, digest };
         files.extend(spec.stdin.map(|blob| input(InputKind::Stdin, "", blob.digest)));
         files.extend(options.directories.iter().flatten().map(InputDirectory::as_input));
+        files.extend(options.saved_state.map(|state| Input::of_state(state.digest)));
         files.extend(
             options
                 .trees
@@ -88,6 +89,16 @@ impl Definition {
             given,
             index,
             item,
+        }
+    }
+
+    /// Makes it the definition of an attempt that began with this saved state, or with none.
+    pub fn resume_from(&mut self, state: Option<Digest>) {
+        let is_state = |file: &Input| file.kind == InputKind::State;
+        if state.is_some() || self.given.files.iter().any(is_state) {
+            self.given.files.retain(|file| !is_state(file));
+            self.given.files.extend(state.map(Input::of_state));
+            self.given_digest = self.given.digest();
         }
     }
 

@@ -9,7 +9,9 @@ use grey_proof::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::array_part::ArrayPart;
-use super::directories::InputDirectory;
+use super::directories::{DirectoryReference, InputDirectory};
+use super::gang::{GangEnd, Rendezvous};
+use super::gpu::CardPart;
 use super::job_options::{AfterJob, JobWebhook};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
@@ -17,11 +19,11 @@ use super::sandbox::TaskLimits;
 use super::secrets::TaskSecrets;
 use super::spec::{BlobReference, TaskSpec};
 use super::trees::TaskTree;
-use crate::model::ids::JobId;
+use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
     ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
     LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL,
-    TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
+    SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -103,6 +105,18 @@ task_options! {
         links: StageLinks = 27, since PIPELINE_LEVEL;
         /// Gives the task its item in variables and in words of its command.
         placeholders: Placeholders = 28, since PIPELINE_LEVEL;
+        /// Makes the group a gang of this many members.
+        gang: u32 = 31, since SHARING_LEVEL;
+        /// Gives the task a directory whose last complete state its next attempt finds.
+        resume: () = 32, since SHARING_LEVEL;
+        /// The task needs only a part of its 1 card.
+        card_part: CardPart = 33, since SHARING_LEVEL;
+        /// The addresses of the gang's members. Only assignments have it.
+        rendezvous: Rendezvous = 34, since SHARING_LEVEL;
+        /// The state with which the attempt begins. Only assignments have it.
+        saved_state: DirectoryReference = 35, since SHARING_LEVEL;
+        /// The card of which the attempt has a part, named by the first attempt on it. Only assignments have it.
+        shared_card: AttemptId = 36, since SHARING_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -135,6 +149,16 @@ task_options! {
         cache: () = 29, since PIPELINE_LEVEL;
         /// The number of the job's cache hits. The state sets it in the first group of its record.
         cached_tasks: u64 = 30, since PIPELINE_LEVEL;
+        /// No other task preempts its attempts.
+        non_preemptible: () = 37, since SHARING_LEVEL;
+        /// The task may preempt attempts of its own tenant that have a lower priority.
+        preempts: () = 38, since SHARING_LEVEL;
+        /// Words that the model of its cards must have.
+        gpu_model: String = 39, since SHARING_LEVEL;
+        /// The least memory of each of its cards, in bytes.
+        gpu_memory_bytes: u64 = 40, since SHARING_LEVEL;
+        /// The result of its gang. The state sets it.
+        gang_end: GangEnd = 41, since SHARING_LEVEL;
     }
 }
 
@@ -222,6 +246,17 @@ impl TaskOptions {
         self.tags().eq(other.tags())
             && self.avoided_nodes == other.avoided_nodes
             && self.mounts == other.mounts
+            && self.cards() == other.cards()
+    }
+
+    /// The task's requirements for its cards, beside their number.
+    pub(crate) fn cards(&self) -> (Option<CardPart>, Option<&str>, Option<u64>) {
+        (self.card_part, self.gpu_model.as_deref(), self.gpu_memory_bytes)
+    }
+
+    /// Whether the assignment of an attempt has options that the others of its group do not share.
+    pub fn is_of_one_attempt(&self) -> bool {
+        self.rendezvous.is_some() || self.saved_state.is_some() || self.shared_card.is_some()
     }
 
     pub(crate) fn avoids(&self, node: &Digest) -> bool {

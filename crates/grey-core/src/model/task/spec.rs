@@ -264,3 +264,12 @@ pub(crate) fn multiplied(resources: &Resources, count: u32) -> Option<Resources>
         disk_bytes: resources.disk_bytes.checked_mul(count)?,
     })
 }
+
+/// The number of times that `resources` fits into `room`. At least 1, because the caller has checked that it fits.
+pub(crate) fn times_fitting(resources: &Resources, room: &Resources) -> u32 {
+    let times = |need: u64, have: u64| have.checked_div(need).unwrap_or(u64::MAX);
+    let lowest = times(resources.cpu_millicores, room.cpu_millicores)
+        .min(times(resources.memory_bytes, room.memory_bytes))
+        .min(times(resources.disk_bytes, room.disk_bytes));
+    u32::try_from(lowest).unwrap_or(u32::MAX).max(1)
+}

@@ -3,6 +3,7 @@
 mod automation;
 mod random;
 mod random_contact;
+mod random_sharing;
 pub mod secrets_key;
 pub mod upgrading;
 

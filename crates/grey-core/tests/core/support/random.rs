@@ -4,23 +4,23 @@ use grey_core::{
     APPRAISAL_LEVEL, AUTOMATION_LEVEL, AbandonVerification, AdmitNode, AppraiseNode, AttemptId,
     BlobReference, Cancel, Command, Content, CordonNode, CreateJoinToken, CreateTenant, CreateToken,
     DeleteContent, EnrolFounder, Entry, Epoch, FinishSecretsKey, Finished, FlowSubmission, ForgetNode,
-    GroupSubmission, IdempotencyKey, JobId, JobWebhook, JoinTokenRow, LockSecrets, LoseWorker, MOUNTS_LEVEL,
-    NodeRole, NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, QuotaResource, RESOURCE_QUOTA_LEVEL,
-    RaiseFeatureLevel, RateLimit, Recover, RecoverySource, ReleaseStorage, RemoveSecret, RenewNode,
-    ReplaceSecretsKey, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked, SECRETS_LEVEL,
-    STORAGE_LEVEL, SUCCESSOR_TAG, SandboxLevel, SetIsolation, SetIssuingAuthority, SetNetwork,
-    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
-    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, StageSubmission,
-    StartVerification, State, StoredBytes, Submit, SuspectWorker, TOLERANCE_LEVEL, TOLERANCE_TAG, Target,
-    TaskId, TaskNetwork, TaskOptions, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole, TokenRow,
-    VERIFICATION_LEVEL, VerifyTask, Worker, WorkerId, plan,
+    GroupSubmission, INTERRUPTION_TAG, IdempotencyKey, JobId, JobWebhook, JoinTokenRow, LockSecrets,
+    LoseWorker, MOUNTS_LEVEL, NodeRole, NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, QuotaResource,
+    RESOURCE_QUOTA_LEVEL, RaiseFeatureLevel, RateLimit, Recover, RecoverySource, ReleaseStorage,
+    RemoveSecret, RenewNode, ReplaceSecretsKey, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked,
+    SECRETS_LEVEL, SHARING_LEVEL, STORAGE_LEVEL, SUCCESSOR_TAG, SandboxLevel, SetIsolation,
+    SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota,
+    SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended,
+    SetTrustPolicy, StageSubmission, StartVerification, State, StoredBytes, Submit, SuspectWorker,
+    TOLERANCE_LEVEL, TOLERANCE_TAG, Target, TaskId, TaskNetwork, TaskOptions, TaskRange, TaskSecrets,
+    TaskTree, TenantId, Tier, TokenRole, TokenRow, VERIFICATION_LEVEL, VerifyTask, Worker, WorkerId, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
 
 use super::{
     TENANT, announce, announcement, appraisal, automation, blob, bootstrap, compared, finished, mounting,
-    new_node, random_contact, report, sealed, secrets_key, spec, submit,
+    new_node, random_contact, random_sharing, report, sealed, secrets_key, spec, submit,
 };
 
 /// A random step. Its numbers select rows of the state at the time of the step.
@@ -46,6 +46,7 @@ pub enum Step {
     Schedule { kind: u8, name: u8, number: u8 },
     Webhook { number: u8, kind: u8 },
     Contact { kind: u8, worker: u8, ms: u64 },
+    Share { kind: u8, number: u8 },
     Tick { ms: u32 },
 }
 
@@ -82,6 +83,7 @@ pub fn step() -> impl Strategy<Value = Step> {
         3 => (0u8..12, 0u8..3, any::<u8>()).prop_map(|(kind, name, number)| Step::Schedule { kind, name, number }),
         1 => (any::<u8>(), 0u8..4).prop_map(|(number, kind)| Step::Webhook { number, kind }),
         4 => (0u8..15, 0u8..4, 0u64..60_000).prop_map(|(kind, worker, ms)| Step::Contact { kind, worker, ms }),
+        8 => (0u8..16, any::<u8>()).prop_map(|(kind, number)| Step::Share { kind, number }),
         1 => any::<u32>().prop_map(|ms| Step::Tick { ms }),
     ]
 }
@@ -175,10 +177,16 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
         Step::Webhook { number, kind } => automation::random_webhook(state, *number, *kind),
         Step::Contact { .. } if state.feature_level() < TOLERANCE_LEVEL => Command::Tick,
         Step::Contact { kind, worker, ms } => random_contact::command(state, *kind, *worker, *ms),
+        Step::Share { .. } if state.feature_level() < SHARING_LEVEL => Command::Tick,
+        Step::Share { kind, number } => random_sharing::command(state, *kind, *number),
         Step::Tick { .. } => Command::Tick,
     };
     let level = state.feature_level();
-    let command = if level < OPTIONS_LEVEL { command } else { with_options(command, level) };
+    let command = if level < OPTIONS_LEVEL || matches!(step, Step::Share { .. }) {
+        command
+    } else {
+        with_options(command, level)
+    };
     let ms = if let Step::Tick { ms } = step { u64::from(*ms) } else { number };
     Entry { time_ms: state.meta().time_ms + ms, command }
 }
@@ -293,6 +301,8 @@ fn with_options(mut command: Command, level: u16) -> Command {
                 body.options.push(TOLERANCE_TAG);
                 body.options.extend(body.slots.is_multiple_of(2).then_some(SUCCESSOR_TAG));
             }
+            body.options.extend((level >= SHARING_LEVEL).then_some(INTERRUPTION_TAG));
+            body.options.sort_unstable();
             body.labels.insert(0, ("grey.mount/data".to_owned(), "ro one *".to_owned()));
         }
         _ => {}

@@ -17,8 +17,11 @@ use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Query, State};
 use axum::response::Response;
-use grey_api::{ClusterStatus, DeviceStatus, ErrorCode, Problem, ServiceHalfLife, WorkerStatus};
-use grey_core::{Command, SandboxLevel, SetServiceHalfLife, TenantId, WorkerDevices};
+use grey_api::{ClusterStatus, DeviceStatus, ErrorCode, Preemption, Problem, ServiceHalfLife, WorkerStatus};
+use grey_core::{
+    ADDRESS_LABEL, Command, SandboxLevel, SetPreemption, SetServiceHalfLife, TenantId, WorkerDevices,
+    label_value,
+};
 use grey_replica::Replica;
 
 use super::query::Parameters;
@@ -28,6 +31,7 @@ use crate::followers;
 use crate::messages::Role;
 use crate::metrics::known_workers;
 use crate::node::Node;
+use crate::views::sharing;
 
 /// The most committed entries that a ready server may still have to apply.
 const READY_BEHIND: u64 = 1_000;
@@ -91,7 +95,8 @@ pub(crate) async fn show(
             asked_cpu_millicores: worker.charged.cpu_millicores,
             asked_memory_bytes: worker.charged.memory_bytes,
             tier: worker.tier.name().to_owned(),
-            labels: worker.labels.iter().cloned().collect(),
+            labels: worker.labels.iter().filter(|(key, _)| key != ADDRESS_LABEL).cloned().collect(),
+            address: label_value(&worker.labels, ADDRESS_LABEL).map(str::to_owned),
             devices: worker.devices.iter().map(devices).collect(),
         });
         ClusterStatus {
@@ -110,6 +115,8 @@ pub(crate) async fn show(
             least_isolation: state.isolation_setting(None).map(|least| least.name().to_owned()),
             widest_network: state.network_setting(None).map(|widest| widest.name().to_owned()),
             disconnect: crate::views::disconnect::setting(state, None),
+            preemption: Some(sharing::preemption(state.preemption())).filter(|setting| setting.on),
+            guarantee_warning: sharing::guarantee_warning(state),
             unisolated_tenants: unisolated_tenants(state),
             uncapped_tenants: crate::views::quota_caps::uncapped_tenants(state),
             understood_by_all: state.understood_by_all(),
@@ -141,6 +148,18 @@ pub(crate) async fn show(
     } else {
         node.control.read_linearizable(read).await?
     })
+}
+
+/// `POST /v1/cluster/preemption`.
+pub(crate) async fn set_preemption(
+    State(node): State<Arc<Node>>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let wanted: Preemption = parse(&whole(body)?, "the setting")?;
+    let changed = move |replica: &Replica| sharing::changed_preemption(replica.state(), wanted);
+    let setting = node.control.read_linearizable(changed).await?;
+    node.control.propose(Command::SetPreemption(SetPreemption { setting })).await?;
+    json(&sharing::preemption(setting))
 }
 
 /// `POST /v1/cluster/half-life`.

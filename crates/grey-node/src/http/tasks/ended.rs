@@ -91,7 +91,10 @@ fn may_end(event: &Event, tasks: &BTreeSet<TaskId>, jobs: &BTreeSet<JobId>) -> b
     match &event.kind {
         EventKind::AttemptEnded { task, retry, .. } => !retry && tasks.contains(task),
         EventKind::Cancelled(_) | EventKind::Ended(_) => jobs.contains(&event.job),
-        EventKind::Submitted | EventKind::AttemptStarted(_) | EventKind::Verified { .. } => false,
+        EventKind::Submitted
+        | EventKind::AttemptStarted(_)
+        | EventKind::Verified { .. }
+        | EventKind::Preempted { .. } => false,
     }
 }
 

@@ -76,7 +76,11 @@ async fn of_scope(node: &Node, scope: Scope) -> Result<Vec<TenantStatus>, Proble
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
         let tenants = state.tenants().iter().filter(|(id, _)| scope.has(**id));
-        tenants.map(|(id, tenant)| status(state, *id, tenant, rate)).collect::<Vec<_>>()
+        let mut found: Vec<_> = tenants.map(|(id, tenant)| status(state, *id, tenant, rate)).collect();
+        let warning = std::cell::LazyCell::new(|| crate::views::sharing::guarantee_warning(state));
+        let guarantees = found.iter_mut().filter_map(|tenant| tenant.quota.guarantee.as_mut());
+        guarantees.for_each(|guarantee| guarantee.warning.clone_from(&warning));
+        found
     });
     let mut found = found.await?;
     found.sort_by(|left, right| left.name.cmp(&right.name));

@@ -8,16 +8,18 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{
-    ErrorCode, PriorityWeight, Problem, QuotaCaps, QuotaLimits, QuotaRequest, SubmissionRate, TenantQuota,
+    ErrorCode, GuaranteeRequest, PriorityWeight, Problem, QuotaCaps, QuotaLimits, QuotaRequest,
+    SubmissionRate, TenantQuota,
 };
 use grey_core::{
-    Command, QuotaResource, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, ResourceQuota, STORAGE_LEVEL,
-    SetQuotaCaps, SetResourceQuota, SetTenantQuota, State as Replicated, Tenant, TenantId, limits,
+    Command, QuotaResource, RateLimit, Rejection, ResourceQuota, SetQuotaCaps, SetResourceQuota,
+    SetTenantQuota, State as Replicated, Tenant, TenantId, limits,
 };
 use grey_request::rejected;
 
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::node::Node;
+use crate::views::sharing;
 
 /// The quota of a tenant, with the limits in force.
 pub(crate) fn shown(
@@ -41,6 +43,7 @@ pub(crate) fn shown(
         rate: own.rate.map(shown_rate),
         tenant_id: tenant.name.as_ref().to_owned(),
         priority_weight: PriorityWeight { milli: tenant.weight_milli },
+        guarantee: sharing::guarantee(state, id),
         limits,
     }
 }
@@ -51,6 +54,7 @@ fn held_limits(limit: impl Fn(&QuotaResource) -> Option<u64>) -> QuotaLimits {
         max_cpu_units: limit(&QuotaResource::Cpu),
         max_concurrent_tasks: limit(&QuotaResource::ConcurrentTasks),
         max_storage_bytes: limit(&QuotaResource::Storage),
+        max_non_preemptible_tasks: limit(&QuotaResource::NonPreemptibleTasks),
         ..QuotaLimits::default()
     }
 }
@@ -83,6 +87,8 @@ pub(crate) struct Change {
     queued_tasks: Option<Option<u64>>,
     rate: Option<Option<RateLimit>>,
     held: BTreeMap<QuotaResource, Option<u64>>,
+    /// Whether it also removes the guarantees of all kinds of devices.
+    removes_guarantee: bool,
 }
 
 /// The value of a field with two names.
@@ -108,14 +114,29 @@ impl Change {
         let plain_rate = request.max_tasks_per_second.map(|given| {
             given.map(|tasks_per_second| RateLimit { tasks_per_second, burst: tasks_per_second })
         });
+        let removes_guarantee = request.guarantee == Some(None);
+        let removal = || GuaranteeRequest {
+            cpu_millicores: Some(None),
+            memory_bytes: Some(None),
+            devices: BTreeMap::new(),
+        };
+        let guarantee = request.guarantee.map(|given| given.unwrap_or_else(removal)).unwrap_or_default();
         let held = [
+            (QuotaResource::NonPreemptibleTasks, request.max_non_preemptible_tasks),
+            (QuotaResource::GuaranteedCpu, guarantee.cpu_millicores),
+            (QuotaResource::GuaranteedMemory, guarantee.memory_bytes),
             (QuotaResource::Memory, request.max_memory_bytes),
             (QuotaResource::Cpu, request.max_cpu_units),
             (QuotaResource::ConcurrentTasks, request.max_concurrent_tasks),
             (QuotaResource::Storage, request.max_storage_bytes),
         ];
         let held = held.into_iter().filter_map(|(limited, given)| Some((limited, given?)));
-        let devices = request.max_devices.into_iter();
+        let devices =
+            request.max_devices.into_iter().map(|(name, count)| (QuotaResource::Devices(name), count));
+        let guaranteed = guarantee
+            .devices
+            .into_iter()
+            .map(|(name, count)| (QuotaResource::GuaranteedDevices(name), count));
         Ok(Change {
             weight_milli: either(
                 ("weight_milli", request.weight_milli),
@@ -126,7 +147,8 @@ impl Change {
                 ("max_queued_tasks", request.max_queued_tasks),
             )?,
             rate: either(("rate", rate), ("max_tasks_per_second", plain_rate))?,
-            held: held.chain(devices.map(|(name, count)| (QuotaResource::Devices(name), count))).collect(),
+            held: held.chain(devices).chain(guaranteed).collect(),
+            removes_guarantee,
         })
     }
 
@@ -136,7 +158,7 @@ impl Change {
 
     /// The commands for a tenant.
     fn commands(self, tenant: TenantId) -> (Option<SetResourceQuota>, Option<SetTenantQuota>) {
-        let Change { weight_milli, queued_tasks, rate, held } = self;
+        let Change { weight_milli, queued_tasks, rate, held, .. } = self;
         let changes_held = !held.is_empty();
         let held = changes_held.then_some(SetResourceQuota { tenant: Some(tenant), limits: held });
         // An empty request changes nothing, and is still checked against the tenant.
@@ -155,10 +177,9 @@ impl Change {
         let tenant = TenantId(1);
         let Change { weight_milli, queued_tasks, rate, .. } = *self;
         let others = SetTenantQuota { tenant, weight_milli, queued_tasks, rate }.check();
-        let held = SetResourceQuota { tenant: Some(tenant), limits: self.held.clone() }.check();
-        others.and(held).map_err(|wrong| Refusal(rejected(&wrong)))?;
-        let limits_storage = self.held.contains_key(&QuotaResource::Storage);
-        let needed = if limits_storage { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
+        let held = SetResourceQuota { tenant: Some(tenant), limits: self.held.clone() };
+        others.and(held.check()).map_err(|wrong| Refusal(rejected(&wrong)))?;
+        let needed = held.feature_level();
         if !self.held.is_empty() && feature_level < needed {
             let in_force = feature_level;
             return Err(Refusal(rejected(&Rejection::FeatureLevel { needed, in_force })));
@@ -167,7 +188,15 @@ impl Change {
     }
 
     /// Proposes the change.
-    pub(crate) async fn propose(self, node: &Node, tenant: TenantId) -> Result<(), Refusal> {
+    pub(crate) async fn propose(mut self, node: &Node, tenant: TenantId) -> Result<(), Refusal> {
+        if self.removes_guarantee {
+            let removals = node.control.read_linearizable(move |replica| {
+                Vec::from_iter(
+                    sharing::guaranteed(replica.state(), tenant).map(|(limited, _)| (limited.clone(), None)),
+                )
+            });
+            self.held.extend(removals.await?);
+        }
         let (held, others) = self.commands(tenant);
         if let Some(held) = held {
             node.control.propose(Command::SetResourceQuota(held)).await?;

@@ -10,7 +10,8 @@ use axum::extract::{Extension, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Outlook, Problem, TenantWhatIf, WhatIf, WhatIfRequest, closest_match};
 use grey_core::{
-    Command, Entry, SetTenantQuota, StateLoader, TenantId, TenantOutlook, WorkerId, apply_entry,
+    Command, Entry, SetPreemption, SetTenantQuota, StateLoader, TenantId, TenantOutlook, WorkerId,
+    apply_entry,
 };
 use grey_request::rejected;
 use grey_store::{Frozen, StoreError};
@@ -19,6 +20,7 @@ use crate::auth::Principal;
 use crate::http::reply::{Refusal, blocking, json, parse, whole};
 use crate::node::Node;
 use crate::problems::unreadable;
+use crate::views::sharing::changed_preemption;
 
 pub(crate) const PATH: &str = "/v1/whatif";
 
@@ -69,6 +71,12 @@ fn worker_named(state: &CoreState, name: &str) -> Result<WorkerId, Problem> {
     found.map(|(id, _)| *id).ok_or_else(|| unknown("worker", name, known()))
 }
 
+fn apply(state: &mut CoreState, command: Command) -> Result<(), Problem> {
+    let entry = Entry { time_ms: state.meta().time_ms, command };
+    let (term, index) = (state.applied_term(), state.applied_index().saturating_add(1));
+    apply_entry(state, term, index, entry).answer.map(drop).map_err(|rejection| rejected(&rejection))
+}
+
 /// Makes the changes in the copy.
 fn change(state: &mut CoreState, request: &WhatIfRequest) -> Result<(), Problem> {
     for (name, weight_milli) in &request.weights {
@@ -76,9 +84,11 @@ fn change(state: &mut CoreState, request: &WhatIfRequest) -> Result<(), Problem>
         let (tenant, _) = state.tenant_named(name).ok_or_else(|| unknown("tenant", name, known()))?;
         let weight =
             SetTenantQuota { tenant, weight_milli: Some(*weight_milli), queued_tasks: None, rate: None };
-        let entry = Entry { time_ms: state.meta().time_ms, command: Command::SetTenantQuota(weight) };
-        let (term, index) = (state.applied_term(), state.applied_index().saturating_add(1));
-        apply_entry(state, term, index, entry).answer.map_err(|rejection| rejected(&rejection))?;
+        apply(state, Command::SetTenantQuota(weight))?;
+    }
+    if let Some(wanted) = request.preemption {
+        let setting = changed_preemption(state, wanted);
+        apply(state, Command::SetPreemption(SetPreemption { setting }))?;
     }
     // These come first, because an added worker has the name of its model.
     for name in &request.without_workers {
@@ -101,6 +111,7 @@ fn shown(tenant: Option<&TenantOutlook>) -> Outlook {
         waiting: tenant.waiting,
         mean_wait_ms: tenant.waited_ms.checked_div(tenant.started),
         last_start_ms: tenant.last_start_ms,
+        preempted: Some(tenant.preempted).filter(|attempts| *attempts > 0),
     }
 }
 

@@ -100,7 +100,7 @@ fn page(
                 }
                 Form::Bill(bill) => {
                     let (writer, jobs) = &mut **bill;
-                    let reserved = jobs.reservation(attempt.context.job, attempt.task)?;
+                    let reserved = jobs.reservation(&attempt)?;
                     writer.write(BillEntry::Attempt(Box::new(proof), reserved), lines);
                 }
             }

@@ -33,6 +33,7 @@ pub(super) struct Step {
 pub(super) fn name_of(input: &Input) -> &str {
     match (input.kind, input.path.as_str()) {
         (InputKind::Stdin, _) => "standard input",
+        (InputKind::State, _) => "a saved state",
         (InputKind::Archive, "/") => "the image",
         (_, "") => "the project",
         (_, path) => path,

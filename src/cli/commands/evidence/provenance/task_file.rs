@@ -357,7 +357,12 @@ pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Re
             };
             with_inputs += 1;
             given.get(&inputs.given, || {
-                own.given(step, &definition.given, &inputs.given)
+                // A task that resumes has saved its state itself, so no file names it.
+                let mut signed = GivenInputs::clone(&inputs.given);
+                signed
+                    .files
+                    .retain(|file| file.kind != InputKind::State || step.spec.options.resume.is_none());
+                own.given(step, &definition.given, &signed)
                     .into_iter()
                     .for_each(|found| findings.refuse("inputs", found))
             });

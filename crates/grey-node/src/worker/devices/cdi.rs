@@ -12,15 +12,15 @@ use std::sync::Arc;
 use grey_agent::{Execution, ShownDevice, ShownFile};
 use serde::Deserialize;
 
+use super::cards::CUDA_VARIABLE;
 use crate::error::GatherError;
+use grey_core::GPU;
 
 /// The directories that vendors write to. A later one takes precedence.
 const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// The node of AMD's compute driver, and the directory in which ROCm finds its cards. CDI files name only the node.
 const KFD_NODE: &str = "/dev/kfd";
 const KFD_TOPOLOGY: &str = "/sys/devices/virtual/kfd";
-/// The variable by which CUDA programs know their devices.
-pub(crate) const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
 const LIBRARIES_VARIABLE: &str = "LD_LIBRARY_PATH";
 /// The largest file, in bytes, and the most files of a directory.
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
@@ -72,9 +72,6 @@ struct Mount {
     host_path: PathBuf,
     container_path: PathBuf,
 }
-
-/// The kind of devices that CUDA programs use.
-pub(crate) const GPU: &str = "gpu";
 
 /// Variables, nodes and files for the devices of an attempt.
 #[derive(Debug, Default)]

@@ -1,0 +1,192 @@
+//! The types that the OpenAPI description has.
+
+use utoipa::OpenApi;
+
+use crate::problem::{ErrorCode, Problem};
+use crate::rights::Role;
+use crate::types::access::{
+    FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
+    LeadershipTransferred, LeastIsolation, NodeList, NodeStatus, ServiceHalfLife, TenantDefaults, TenantList,
+    TenantRequest, TenantRoom, TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus,
+    TransferRequest, WidestNetwork,
+};
+use crate::types::audit::{AuditEntry, AuditList};
+use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
+use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
+use crate::types::cluster::backup::BackupStatus;
+use crate::types::cluster::preemption::Preemption;
+use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
+use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
+use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
+use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
+use crate::types::jobs::{
+    BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
+    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
+    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest,
+};
+use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
+use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+use crate::types::prices::{PriceChange, PriceList, PriceLists};
+use crate::types::proof::{ExecutionKey, TaskProvenance};
+use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
+use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
+use crate::types::samples::{
+    ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
+    UsedAmount,
+};
+use crate::types::schedules::{DueTime, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun};
+use crate::types::secrets::{SecretList, SecretRequest, SecretStatus, SecretsKeyStatus};
+use crate::types::storage::{StorageStatus, StorageUser};
+use crate::types::surroundings::{MountRequest, TreeRequest};
+use crate::types::usage::{
+    FairnessReport, Outlook, TenantFairness, TenantWhatIf, UsageReport, UsageRow, WhatIf, WhatIfRequest,
+};
+use crate::types::verification::{TaskVerification, VerdictCounts, VerifiedResult, VerifyRequest};
+use crate::types::webhooks::WebhookStatus;
+use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRule, RerunChoice};
+
+#[derive(OpenApi)]
+#[openapi(components(schemas(
+    AuditEntry,
+    Preemption,
+    AuditOutcomeName,
+    AuditList,
+    BlobCreated,
+    BlobQuery,
+    BlobRequest,
+    BlobsMissing,
+    BlobPart,
+    BlobParts,
+    StorageStatus,
+    StorageUser,
+    InputRequest,
+    CancelResponse,
+    ClusterStatus,
+    ConstraintsRequest,
+    ContentStatus,
+    DeviceStatus,
+    ErrorCode,
+    EventMessage,
+    FileStatus,
+    JobCounts,
+    JobCreated,
+    JobList,
+    JobRequest,
+    JobStatus,
+    MountRequest,
+    OutputsRequest,
+    Problem,
+    RetentionStatus,
+    RetentionTimes,
+    NodeAppraisalStatus,
+    TrustPolicyChange,
+    TrustPolicyStatus,
+    ContentDeleted,
+    StoredContent,
+    RetriesRequest,
+    StreamEnd,
+    StreamName,
+    StreamedJob,
+    TaskExplanation,
+    TaskList,
+    TaskRequest,
+    TaskResult,
+    TaskStatus,
+    TimeoutChanged,
+    TimeoutRequest,
+    TreeRequest,
+    WorkerStatus,
+    Role,
+    TenantDefaults,
+    JoinTokenCreated,
+    JoinTokenList,
+    JoinTokenStatus,
+    JoinTokenRequest,
+    FeatureLevelRaised,
+    LeadershipTransferred,
+    NodeList,
+    NodeStatus,
+    ReplicationStatus,
+    ServerStatus,
+    TenantList,
+    LeastIsolation,
+    WidestNetwork,
+    QuotaLimits,
+    DisconnectSetting,
+    DisconnectedAttempt,
+    ClusterLoad,
+    GroupUsage,
+    JobProgress,
+    JobUsage,
+    LoadPoint,
+    ProgressPoint,
+    TaskUsage,
+    UsageSample,
+    UsedAmount,
+    QuotaRequest,
+    ServiceHalfLife,
+    SubmissionRate,
+    TenantQuota,
+    TenantRequest,
+    TenantRoom,
+    TenantStatus,
+    TokenCreated,
+    TokenList,
+    TokenRequest,
+    TokenStatus,
+    TransferRequest,
+    IssuingKeyAsked,
+    IssuingKeyCertified,
+    IssuingKeyStatus,
+    BackupStatus,
+    SecretList,
+    SecretRequest,
+    SecretStatus,
+    SecretsKeyStatus,
+    EndedTask,
+    EndedTasks,
+    EndedTasksRequest,
+    SmallContent,
+    FairnessReport,
+    TenantFairness,
+    PriceChange,
+    PriceList,
+    PriceLists,
+    QuotaCaps,
+    QuotaParts,
+    UsageReport,
+    UsageRow,
+    WhatIf,
+    WhatIfRequest,
+    TenantWhatIf,
+    Outlook,
+    ExecutionKey,
+    TaskProvenance,
+    CommitTimes,
+    Identity,
+    JobStages,
+    StageStatus,
+    TaskResources,
+    WebPage,
+    VerifyRequest,
+    TaskVerification,
+    VerifiedResult,
+    VerdictCounts,
+    WebhookStatus,
+    LoginProviders,
+    LoginProvider,
+    LoginRequest,
+    RootLoginRequest,
+    JobState,
+    RerunChoice,
+    MissedRunsRule,
+    OverlapRule,
+    DueTime,
+    ScheduleList,
+    ScheduleRequest,
+    ScheduleStatus,
+    ScheduledRun
+)))]
+pub(super) struct Schemas;

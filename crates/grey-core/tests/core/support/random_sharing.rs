@@ -1,0 +1,54 @@
+//! Random preemptions, guarantees, gangs, parts of cards and saved states.
+
+use grey_core::{
+    CardPart, Command, Devices, DirectoryReference, Outcome, PreemptionSetting, QuotaResource, SaveState,
+    SetPreemption, SetResourceQuota, State, TaskRange, TenantId, preempt,
+};
+
+use super::{blob, finished, held_by, pick_worker, report, spec, submit};
+
+pub fn command(state: &State, kind: u8, number: u8) -> Command {
+    let tenant = TenantId(1 + u32::from(number % 2));
+    let held = pick_worker(state, number).map(|(worker, _)| (worker, held_by(state, worker)));
+    match (kind, held) {
+        (0..2, _) => {
+            let setting = PreemptionSetting { wait_ms: 0, min_run_ms: 0, ..PreemptionSetting::default() };
+            Command::SetPreemption(SetPreemption { setting: (number > 30).then_some(setting) })
+        }
+        (2, _) => {
+            let limits = [(QuotaResource::GuaranteedCpu, (number > 50).then_some(500))].into();
+            Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits })
+        }
+        (3..8, _) => {
+            let (mut spec, count) = (spec("shared"), 1 + u32::from(number / 2 % 4));
+            (spec.resources.cpu_millicores, spec.priority) = (300 + u64::from(number % 3) * 200, number);
+            spec.options.gang = (kind < 5).then_some(count);
+            spec.options.resume = number.is_multiple_of(3).then_some(());
+            spec.options.preempts = number.is_multiple_of(5).then_some(());
+            spec.options.non_preemptible = number.is_multiple_of(11).then_some(());
+            if kind == 5 {
+                spec.devices = vec![Devices { name: "gpu".to_owned(), count: 1 }];
+                spec.options.card_part = Some(CardPart { tenant, milli: 400 });
+            }
+            Command::Submit(grey_core::Submit { tenant, ..submit(vec![(spec, count)]) })
+        }
+        (8, Some((worker, held))) if !held.is_empty() => {
+            let index = blob(number, 100);
+            let content =
+                DirectoryReference { digest: index.digest, files: 1, size_bytes: number.into(), index };
+            Command::SaveState(SaveState {
+                worker,
+                attempt: held[usize::from(number) % held.len()],
+                content,
+                age_ms: 5,
+            })
+        }
+        (9..12, Some((worker, mut held))) => {
+            held.retain(|attempt| state.interruption(attempt.task).is_some());
+            let ended =
+                held.iter().map(|one| finished(TaskRange::single(one.task), one.epoch, Outcome::Interrupted));
+            Command::Report(report(state, worker, Vec::new(), ended.collect()))
+        }
+        _ => Command::Preempt(preempt(state, state.meta().time_ms)),
+    }
+}
