@@ -12,6 +12,7 @@ mod cosign;
 mod damaged_blobs;
 mod deletion;
 mod directories;
+mod elastic;
 mod exec;
 mod expired_certificates;
 mod follow;

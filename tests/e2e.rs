@@ -6,7 +6,6 @@ mod chaos;
 mod cluster;
 mod compat;
 mod examples;
-mod interop;
 mod isolation;
 mod operations;
 mod pipelines;

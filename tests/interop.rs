@@ -1,4 +1,8 @@
-//! Foreign programs, unchanged, on Grey. The ignored tests install large packages or run for minutes, and
+//! Foreign programs, unchanged, on Grey. These tests install large packages or start daemons, so only
 //! `cargo xtask interop` runs them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod torch;
+mod interop {
+    mod slurm;
+    mod torch;
+}

@@ -24,6 +24,8 @@ const LIFE_OF_A_CLUSTER: [&str; 11] = [
 ];
 /// Pages that lead another cluster to two teams and their bills.
 const TEAMS: [&str; 2] = ["tenants", "usage"];
+/// Pages that lead a cluster without workers to one that grows and shrinks.
+const ELASTIC: [&str; 2] = ["autoscale", "templates"];
 
 fn path_of(name: &str) -> String {
     format!("docs/operate/{name}.md")
@@ -33,6 +35,8 @@ fn path_of(name: &str) -> String {
 enum Step {
     /// Commands that are typed on a machine.
     Type { machine: String, lines: Vec<String> },
+    /// A file whose first line is `# NAME, on MACHINE`.
+    Write { machine: String, name: String, text: String },
     /// A machine is lost.
     Kill(String),
     /// Wait until there are so many voters or workers.
@@ -48,7 +52,10 @@ fn steps(name: &str) -> Vec<Step> {
             let machine = label.strip_prefix("# on ").expect("a block without a machine").to_owned();
             Some(Step::Type { machine, lines: lines.collect() })
         }
-        Block::Code { .. } => None,
+        Block::Code { text, .. } => {
+            let (name, machine) = text.lines().next()?.strip_prefix("# ")?.split_once(", on ")?;
+            Some(Step::Write { machine: machine.to_owned(), name: name.to_owned(), text: text.clone() })
+        }
         Block::Comment(told) => Some(match told.split(' ').collect::<Vec<_>>()[..] {
             ["kill", machine] => Step::Kill(machine.to_owned()),
             ["until", count, what] => {
@@ -145,7 +152,7 @@ impl Machines {
 
     fn type_in(&mut self, machine: &str, line: &str) {
         let translated = self.translated(machine, line);
-        if ["grey server", "grey worker"].iter().any(|service| line.starts_with(service)) {
+        if ["grey server", "grey worker", "grey autoscale"].iter().any(|service| line.starts_with(service)) {
             let log =
                 std::fs::OpenOptions::new().create(true).append(true).open(self.place(machine).join("log"));
             let mut shell = self.shell(machine, &format!("exec {translated}"));
@@ -199,6 +206,9 @@ fn follow(pages: &[&str]) -> (Machines, usize) {
                     typed += 1;
                 }
             }
+            Step::Write { machine, name, text } => {
+                std::fs::write(machines.place(machine).join(name), text).unwrap()
+            }
             Step::Kill(machine) => {
                 let mut child = machines.running.remove(machine).unwrap();
                 child.kill().unwrap();
@@ -214,7 +224,8 @@ fn follow(pages: &[&str]) -> (Machines, usize) {
 
 #[test]
 fn every_page_with_machines_is_followed() {
-    let followed: Vec<String> = LIFE_OF_A_CLUSTER.into_iter().chain(TEAMS).map(path_of).collect();
+    let followed: Vec<String> =
+        LIFE_OF_A_CLUSTER.into_iter().chain(TEAMS).chain(ELASTIC).map(path_of).collect();
     for page in pages("docs").into_iter().filter(|page| needs_machines(page)) {
         assert!(followed.contains(&page), "no test runs the commands of {page}");
     }
@@ -249,4 +260,12 @@ fn tenants_page_commands_lead_to_two_paying_teams() {
     let rows = usage["rows"].as_array().unwrap();
     let paying = rows.iter().filter(|row| row["cost_micros"].as_u64() > Some(0)).count();
     assert!(paying >= 2, "{usage}");
+}
+
+#[test]
+fn autoscale_page_commands_lead_to_a_cluster_that_grows_and_shrinks() {
+    let (machines, typed) = follow(&ELASTIC);
+    assert!(typed >= 15, "only {typed} commands were found");
+    let log = || std::fs::read_to_string(machines.place("operator").join("log")).unwrap();
+    wait_until("2 machines are stopped", || log().matches("is stopped").count() == 2);
 }

@@ -114,6 +114,15 @@ type TaskRequest struct {
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
 	// out, the operator's default, or else the time that the attempt has run, up to 10 minutes.
 	DisconnectMS *uint64 `json:"disconnect_ms,omitempty"`
+	// Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+	Gang *uint32 `json:"gang,omitempty"`
+	// The least memory of each card in bytes. Without a number of cards, the task gets 1.
+	GPUMemoryBytes *uint64 `json:"gpu_memory_bytes,omitempty"`
+	// Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share.
+	// Nothing enforces a part.
+	GPUMilli *uint64 `json:"gpu_milli,omitempty"`
+	// Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+	GPUModel string `json:"gpu_model,omitempty"`
 	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
 	ImageLayers []Content `json:"image_layers,omitempty"`
 	// Names of arrays with the same items. Each item becomes a task that waits only for the tasks with this item, and
@@ -126,6 +135,12 @@ type TaskRequest struct {
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
 	// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
 	Placeholders bool `json:"placeholders,omitempty"`
+	// Whether it may preempt tasks of its own tenant that have a lower priority.
+	Preempt bool `json:"preempt,omitempty"`
+	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
+	Preemptible *bool `json:"preemptible,omitempty"`
+	// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+	Resume bool `json:"resume,omitempty"`
 }
 
 // Content describes uploaded content, named by its digest. See [Client.Upload].

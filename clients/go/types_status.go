@@ -85,6 +85,8 @@ type ClusterStatus struct {
 	Disconnect *DisconnectSetting `json:"disconnect"`
 	// The feature level in force, which limits the formats that servers write.
 	FeatureLevel uint32 `json:"feature_level"`
+	// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
+	GuaranteeWarning string `json:"guarantee_warning"`
 	// The key that issues certificates; absent in a local cluster, which has none.
 	IssuingKey *IssuingKeyStatus `json:"issuing_key"`
 	// The leader's number; null when this server knows no leader. Older servers send 0 instead.
@@ -95,6 +97,8 @@ type ClusterStatus struct {
 	LeastIsolation string `json:"least_isolation"`
 	// Number of further servers that the cluster can lose without stopping. Only the leader has it.
 	LossesTolerated *uint64 `json:"losses_tolerated"`
+	// The times of preemption; absent while it is off.
+	Preemption *Preemption `json:"preemption"`
 	// Pressure level of this server's admission control: `normal`, `warning`, `critical` or `blocked`.
 	Pressure string `json:"pressure"`
 	// The reason why this server refuses new work; absent when it accepts work.
@@ -253,6 +257,8 @@ type Worker struct {
 	CPUMillicores uint64 `json:"cpu_millicores"`
 	// Memory in bytes.
 	MemoryBytes uint64 `json:"memory_bytes"`
+	// The address at which the members of a gang reach each other.
+	Address string `json:"address"`
 	// Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
 	// wait for others.
 	AskedCPUMillicores uint64 `json:"asked_cpu_millicores"`
@@ -333,6 +339,21 @@ type IssuingKeyStatus struct {
 	SinceMS *uint64 `json:"since_ms"`
 	// The reason to replace the key, if there is one.
 	Warning string `json:"warning"`
+}
+
+// Preemption describes whether waiting tasks may stop running attempts. In a request, omitted times stay while
+// preemption is on.
+type Preemption struct {
+	// The setting.
+	On bool `json:"on"`
+	// An attempt that would lose more run time than this is safe, in milliseconds; 1 hour at first.
+	MaxAgeMS *uint64 `json:"max_age_ms"`
+	// The cap of a victim's stop grace, in milliseconds; at first the longest grace, 10 minutes.
+	MaxGraceMS *uint64 `json:"max_grace_ms"`
+	// The time for which a new attempt is safe, in milliseconds; 1 minute at first.
+	MinRunMS *uint64 `json:"min_run_ms"`
+	// The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
+	WaitMS *uint64 `json:"wait_ms"`
 }
 
 // SecretsKeyStatus is the key with which the servers encrypt the secrets of all tenants.
@@ -476,7 +497,7 @@ type TaskResult struct {
 	// Number of the attempt.
 	Attempt uint32 `json:"attempt"`
 	// `exited`, `signaled`, `timed_out`, `cancelled`, `output_limit`, `out_of_memory`, `command_not_found`,
-	// `command_not_executable`, `output_refused`, `input_refused` or `infrastructure`.
+	// `command_not_executable`, `output_refused`, `input_refused`, `interrupted` or `infrastructure`.
 	Outcome string `json:"outcome"`
 	// Exit code as in a shell: status, 124 for a timeout, 125 for a limit or Grey's failure, 126, 127, 128 + signal.
 	ExitCode int `json:"exit_code"`

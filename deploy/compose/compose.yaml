@@ -1,5 +1,5 @@
 # A development cluster of 3 servers and 2 workers. `deploy/compose/smoke` starts, tests and removes it. The volume
-# `founding` has the cluster's root key, which tasks can read here: use it for tests only.
+# `founding` has the cluster's root key: use it for tests only.
 version: "3.8"
 
 x-node: &node
@@ -23,7 +23,7 @@ x-server: &server
   entrypoint: ["sh", "-c", "grey-join server && exec grey server"]
 x-worker: &worker
   <<: *node
-  entrypoint: ["sh", "-c", "grey-join worker && exec grey worker"]
+  entrypoint: ["sh", "-c", "until test -e /join/token; do sleep 1; done; exec grey worker --ephemeral"]
 
 services:
   found:
@@ -45,12 +45,12 @@ services:
     volumes: ["founding:/founding:ro", "server3:/data"]
   worker1:
     <<: *worker
-    environment: { <<: *environment, GREY_NODE_NAME: worker1 }
-    volumes: ["founding:/founding:ro", "worker1:/data"]
+    environment: { <<: *environment, GREY_NODE_NAME: worker1, GREY_JOIN_TOKEN_FILE: /join/token }
+    volumes: ["join:/join:ro", "worker1:/data"]
   worker2:
     <<: *worker
-    environment: { <<: *environment, GREY_NODE_NAME: worker2 }
-    volumes: ["founding:/founding:ro", "worker2:/data"]
+    environment: { <<: *environment, GREY_NODE_NAME: worker2, GREY_JOIN_TOKEN_FILE: /join/token }
+    volumes: ["join:/join:ro", "worker2:/data"]
   # `docker compose exec client grey cluster status` runs a command as the operator.
   client:
     image: grey-worker:${GREY_TAG:-latest}
@@ -64,10 +64,13 @@ services:
       - -c
       - >-
         grey context add compose https://server1:7654 https://server2:7654 https://server3:7654 --use --replace
-        --ca /founding/ca.pem --token-file /founding/operator.token && exec sleep 1000000
-    volumes: ["founding:/founding:ro"]
+        --ca /founding/ca.pem --token-file /founding/operator.token &&
+        until grey cluster token --role worker --uses unlimited >/join/new; do sleep 1; done &&
+        mv /join/new /join/token && exec sleep 1000000
+    volumes: ["founding:/founding:ro", "join:/join"]
 
 volumes:
+  join:
   founding:
   server1:
   server2:

@@ -7,6 +7,6 @@ skip-check:
   - CKV_K8S_15
   # `kustomize edit set image` adds the digest when an image is released.
   - CKV_K8S_43
-  # The container `leave` only waits for the end of its pod. All others have both probes.
+  # The container `admin` only waits for commands. All others have both probes.
   - CKV_K8S_8
   - CKV_K8S_9

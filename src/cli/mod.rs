@@ -27,7 +27,7 @@ use clap::{CommandFactory, Parser};
 use client_only as hosting;
 use commands::access::{context, login, ui};
 use commands::evidence::{audit, verify};
-use commands::operate::{bench, cluster, doctor, node, simulation, tenant, token, top, trust};
+use commands::operate::{autoscale, bench, cluster, doctor, node, simulation, tenant, token, top, trust};
 use commands::work::{events, job, run, schedule, secret, submit, task};
 use connection::global::node_directory;
 use connection::session::{self, Target};
@@ -147,6 +147,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Ui(arguments) => ui::ui(&arguments, &target()?, output),
         Command::Events => events::events(&target()?, output),
         Command::Node(command) => node::node(&command, &target()?, output),
+        Command::Autoscale(arguments) => autoscale::autoscale(&arguments, &target()?, output),
         Command::Tenant(command) => tenant::tenant(&command, &target()?, output),
         Command::WhatIf(arguments) => simulation::simulate(&arguments, &target()?, output),
         Command::Token(command) => token::token(&command, &target()?, output),

@@ -19,7 +19,6 @@ dist.destroy_process_group()
 "#;
 
 #[test]
-#[ignore = "it installs PyTorch"]
 fn torchrun_trains_across_2_workers_without_flags_for_its_nodes() {
     let Some(torchrun) = conda_program("pytorch-cpu", "2", "torchrun") else { return };
     let cluster = TestCluster::founded(1);

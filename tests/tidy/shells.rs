@@ -7,13 +7,19 @@ use serde_json::Value;
 
 use super::{files, is_test, root, sources};
 
-/// The only production files that start a process. The first 2 start this binary again, the third the credential
-/// helper of the user's Docker, the fourth the tools that list graphics cards, and the others the user's browser.
-const START_PROCESSES: [&str; 6] = [
+/// The only production files that start a process.
+const START_PROCESSES: [&str; 7] = [
+    // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
-    "src/cli/connection/start.rs",
-    "src/cli/files/registry/credentials.rs",
+    // The tools that list graphics cards.
     "crates/grey-node/src/worker/devices/vendor_tools.rs",
+    // The operator's commands for machines.
+    "src/cli/commands/operate/autoscale/provider.rs",
+    // This binary.
+    "src/cli/connection/start.rs",
+    // The credential helper of the user's Docker.
+    "src/cli/files/registry/credentials.rs",
+    // The user's browser.
     "src/cli/system/unix.rs",
     "src/cli/system/windows.rs",
 ];

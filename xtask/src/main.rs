@@ -42,7 +42,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
        cargo xtask deploy gate COMMIT
        cargo xtask deploy rehearse [staging|faults|production]
        cargo xtask fuzz [TARGET] [--seconds N]
-       cargo xtask interop [torch]
+       cargo xtask interop [slurm|torch]
        cargo xtask nightly [PART]
        cargo xtask package [--binary FILE] [--to DIR]
        cargo xtask release [--client] [--trial] [--as-task] [--key FILE] [--to DIR]
@@ -85,7 +85,7 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
 Logs, reports and spans are in target/ci.";
 
 /// The modules of `tests/interop`.
-const FOREIGN_PROGRAMS: [&str; 1] = ["torch"];
+const FOREIGN_PROGRAMS: [&str; 2] = ["slurm", "torch"];
 
 type Work = Box<dyn FnOnce() -> Result<(), String>>;
 
@@ -196,7 +196,7 @@ fn parse(words: &[&str]) -> Option<Work> {
             let (program, []) = split_word(rest) else { return None };
             let program =
                 program.map_or(Some(""), |name| FOREIGN_PROGRAMS.into_iter().find(|known| *known == name))?;
-            Box::new(move || run_tests("e2e", &format!("interop::{program}"), "test", &[]))
+            Box::new(move || run_tests("interop", program, "test", &[]))
         }
         "nightly" => {
             let (part, []) = split_word(rest) else { return None };

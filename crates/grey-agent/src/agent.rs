@@ -6,9 +6,10 @@ use std::sync::Arc;
 use contact::Age;
 use drain::Drain;
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Closure, DirectoryReference, Finished, FromWorker,
-    JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SIGNS_V2_TAG, SUCCESSOR_TAG,
-    SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
+    Assignment, AttemptId, AttemptResult, BlobReference, Closure, DEREGISTER_TAG, DirectoryReference,
+    Finished, FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked,
+    SIGNS_V2_TAG, SUCCESSOR_TAG, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId,
+    WorkerMessage, limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
@@ -128,6 +129,8 @@ pub struct Agent {
     prefetch: Prefetch,
     /// Set once the worker drains.
     drain: Option<Drain>,
+    /// The time at which the worker ends, by the agent's clock.
+    deadline_us: Option<u64>,
     now_us: u64,
     persisting: bool,
     /// Attempts of processes in the records that are being made durable.
@@ -173,6 +176,7 @@ impl Agent {
             announced_slots: prefetch.slots(),
             prefetch,
             drain: None,
+            deadline_us: None,
             now_us: 0,
             persisting: false,
             to_release: Vec::new(),
@@ -391,7 +395,7 @@ impl Agent {
             slots: self.announced_slots,
             // Earlier leaders do not know the levels above. The tags of the options say what more the worker enforces.
             sandbox: self.options.sandbox.min(SandboxLevel::PidNamespace),
-            labels: self.options.labels.clone(),
+            labels: self.announced_labels(),
             devices: self.options.devices.clone(),
             certificate: self.options.signer.certificate,
             holding,
@@ -403,6 +407,7 @@ impl Agent {
                 .chain([SIGNS_V2_TAG])
                 .chain(self.options.is_successor.then_some(SUCCESSOR_TAG))
                 .chain(closure.map(Closure::tag))
+                .chain(self.drain.iter().filter(|drain| drain.deregisters).map(|_| DEREGISTER_TAG))
                 .collect(),
         })));
     }

@@ -44,6 +44,10 @@ pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
 pub use types::cluster::preemption::Preemption;
+pub use types::cluster::scaling::{
+    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
+    WorkerTokenStatus, WorkersRemoved,
+};
 pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};

@@ -205,6 +205,10 @@ pub(crate) enum WorkerMessage {
     Drain(Duration, oneshot::Sender<()>),
     /// Take no more tasks. Return those that have not started, and answer once the leader has them.
     Leave(oneshot::Sender<()>),
+    /// Answer once the worker has held no task for this time.
+    WhenIdle(Duration, oneshot::Sender<()>),
+    /// Ask the cluster to remove the drained worker, and answer once it has agreed.
+    Deregister(oneshot::Sender<()>),
     /// The node ends.
     End,
 }

@@ -32,6 +32,7 @@ use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::samples::{OverTime, RunningSeries};
 use crate::secrets::Keyring;
+use crate::server::machine_pools::StartingPools;
 use crate::server::refusal_recorder::record_refusals;
 use crate::server::successors::Successors;
 use crate::server::worker_versions::WorkerVersions;
@@ -96,6 +97,7 @@ pub(crate) struct Node {
     pub(crate) rate: Arc<EndRate>,
     pub(crate) samples: Arc<RunningSeries>,
     pub(crate) over_time: OverTime,
+    pub(crate) machine_pools: StartingPools,
     pub(crate) data_dir: PathBuf,
     pub(crate) shutdown: Notify,
     /// Wakes the loop that opens gates, when a job with one is submitted.
@@ -258,6 +260,7 @@ impl Node {
             rate: threads.rate.clone(),
             samples: threads.samples.clone(),
             over_time: OverTime::default(),
+            machine_pools: StartingPools::default(),
             data_dir: parts.data_dir,
             shutdown: Notify::new(),
             new_gates: Arc::default(),

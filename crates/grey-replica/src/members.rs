@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use grey_core::{
-    Command, FORGET_REMOVED_NODES_LEVEL, ForgetNode, NodeRole, NodeRow, NodeStanding, SetNodeStanding,
-    SetNodeVersion, SetSpare, limits,
+    Command, ExpireWorker, FORGET_REMOVED_NODES_LEVEL, ForgetNode, NodeRole, NodeRow, NodeStanding,
+    SetNodeStanding, SetNodeVersion, SetSpare, limits,
 };
 use grey_proof::Digest;
 
@@ -77,10 +77,14 @@ impl Server {
     }
 
     /// Takes the next step from the current membership towards the one in the log.
-    pub(crate) fn reconcile_membership(&mut self) -> Result<(), ReplicaError> {
+    pub(crate) fn reconcile_membership(&mut self, now_ms: u64) -> Result<(), ReplicaError> {
         if !self.replica().leads() {
             self.committed_before = u64::MAX;
+            self.expiry.reset();
             return Ok(());
+        }
+        if let Some(node) = self.expiry.next_due(self.replica.state(), now_ms) {
+            self.propose_own(Pending::Member, Command::ExpireWorker(ExpireWorker { node }));
         }
         let step = self.next_step();
         self.committed_before = self.replica().commit_index();

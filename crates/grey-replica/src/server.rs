@@ -13,6 +13,7 @@ use grey_proof::{Digest, VerifyingKey};
 
 use crate::admission::{AdmissionControl, AdmissionOptions, RequestClass};
 use crate::error::ReplicaError;
+use crate::expiry::{Expiry, ExpiryOptions};
 use crate::links::{LinkOptions, Links, OutgoingMessage, Peer, PeerMessage, Waiting};
 use crate::members::RECONCILE_INTERVAL_MS;
 use crate::offers::Offer;
@@ -95,6 +96,8 @@ pub struct ServerOptions {
     pub links: Option<LinkOptions>,
     /// The time in milliseconds until a spare takes the place of a lost voter; never if unset.
     pub replace_lost_after_ms: Option<u64>,
+    /// The removal of lost workers; they stay if it is unset.
+    pub expiry: Option<ExpiryOptions>,
 }
 
 /// A replica with its workers, admission control and links.
@@ -103,6 +106,7 @@ pub struct Server {
     admission: AdmissionControl,
     links: Option<Links>,
     pub(crate) replace_lost_after_ms: Option<u64>,
+    pub(crate) expiry: Expiry,
     /// The versions that other servers have reported.
     pub(crate) versions: BTreeMap<u64, NodeVersion>,
     watch_options: Option<MonitorOptions>,
@@ -137,7 +141,8 @@ impl Server {
     pub fn with_options(replica: Replica, options: ServerOptions) -> Result<Server, ReplicaError> {
         let links = options.links.map(Links::new).transpose()?;
         let server = Server::of(replica, options.watch, AdmissionControl::new(&options.admission)?, links);
-        Ok(Server { replace_lost_after_ms: options.replace_lost_after_ms, ..server })
+        let expiry = Expiry::new(options.expiry);
+        Ok(Server { replace_lost_after_ms: options.replace_lost_after_ms, expiry, ..server })
     }
 
     fn of(
@@ -151,6 +156,7 @@ impl Server {
             admission,
             links,
             replace_lost_after_ms: None,
+            expiry: Expiry::default(),
             versions: BTreeMap::new(),
             watch_options: watch,
             watch: None,
@@ -401,7 +407,7 @@ impl Server {
             self.since_reconcile_ms = 0;
             self.renew_sessions();
             self.make_late_offers();
-            self.reconcile_membership()?;
+            self.reconcile_membership(now_ms)?;
         }
         let Some(watch) = &mut self.watch else { return Ok(()) };
         #[cfg(feature = "mutants")]

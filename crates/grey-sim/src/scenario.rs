@@ -130,6 +130,7 @@ impl Scenario {
             admission: options.admission.clone(),
             links: Some(PeerOptions { seed: options.seed, ..PeerOptions::default() }),
             replace_lost_after_ms: None,
+            expiry: None,
         };
         for identity in &mut world.identities {
             identity.parallel = SLOTS;

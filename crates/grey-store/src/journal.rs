@@ -10,7 +10,8 @@ use std::sync::Arc;
 use crate::disk::{Disk, DiskFile};
 use crate::error::StoreError;
 
-pub(crate) const JOURNAL_FILE: &str = "outbox.journal";
+/// The name of the journal on its disk.
+pub const JOURNAL_FILE: &str = "outbox.journal";
 const NEW_FILE: &str = "outbox.journal.new";
 const MAGIC: &[u8; 8] = b"GREYJNL2";
 /// Bytes to allocate ahead, so that most syncs change neither the file's length nor its blocks.

@@ -30,7 +30,7 @@ pub use error::StoreError;
 pub use history::{HistoryReader, HistoryWriter, RecordKey, RecordKind};
 pub use history_backfill::Backfill;
 pub use incoming::{Incoming, IncomingPosition};
-pub use journal::Journal;
+pub use journal::{JOURNAL_FILE, Journal};
 pub use log::{LOG_FILE, LogStore, LogStoreReader};
 pub use removed_segments::Horizons;
 pub use rewrite::Rewritten;

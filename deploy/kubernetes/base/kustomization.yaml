@@ -8,5 +8,6 @@ resources:
   - namespace.yaml
   - server.yaml
   - worker.yaml
+  - admin.yaml
   - disruption.yaml
   - network.yaml

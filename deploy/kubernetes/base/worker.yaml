@@ -1,4 +1,4 @@
-# Each pod is a new worker. Before it ends, it is drained and removed from the cluster.
+# Each pod is a new worker. Before it ends, it drains and leaves the cluster.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,39 +21,14 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The drain takes at most 600 s (GREY_DRAIN_WAIT).
-      terminationGracePeriodSeconds: 660
+      # GREY_DRAIN_ON_TERM, and the time to return the remaining tasks.
+      terminationGracePeriodSeconds: 670
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
         seccompProfile: { type: RuntimeDefault }
-      initContainers:
-        - name: join
-          image: grey-worker
-          command: ["grey-join", "worker"]
-          env: &node
-            - name: GREY_NODE_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: GREY_ADDR
-              valueFrom: { configMapKeyRef: { name: grey-servers, key: addresses } }
-            - { name: GREY_DATA, value: /var/lib/grey/node }
-            - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/join.token }
-            - { name: GREY_OPERATOR, value: /etc/grey/operator }
-            - { name: GREY_DRAIN_WAIT, value: 600s }
-            - { name: GREY_LEFT, value: /run/grey/left }
-          securityContext: &confined
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: ["ALL"] }
-          resources: &small
-            requests: { cpu: 10m, memory: 32Mi }
-            limits: { memory: 128Mi }
-          volumeMounts: &operator
-            - { name: data, mountPath: /var/lib/grey }
-            - { name: join, mountPath: /run/grey }
-            - { name: operator, mountPath: /etc/grey/operator, readOnly: true }
       containers:
         - name: worker
           image: grey-worker
@@ -70,7 +45,9 @@ spec:
             - { name: GREY_DATA, value: /var/lib/grey/node }
             - name: GREY_JOIN
               valueFrom: { configMapKeyRef: { name: grey-servers, key: join } }
-            - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/join.token }
+            - { name: GREY_JOIN_TOKEN_FILE, value: /run/grey/token }
+            - { name: GREY_EPHEMERAL, value: "true" }
+            - { name: GREY_DRAIN_ON_TERM, value: 600s }
             # Less than the container's limit, which also covers the worker. At that limit, Kubernetes kills all tasks.
             - { name: GREY_WORKER_MEMORY, value: 3584MiB }
             - { name: GREY_METRICS_LISTEN, value: "0.0.0.0:7656" }
@@ -82,16 +59,16 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-            # The pod does not end, so nothing writes the file that `preStop` waits for.
+            # A worker that does not answer cannot drain.
             terminationGracePeriodSeconds: 10
           readinessProbe:
             httpGet: { path: /metrics, port: metrics }
             periodSeconds: 5
             timeoutSeconds: 5
-          lifecycle:
-            preStop:
-              exec: { command: ["sh", "-c", "until [ -e /run/grey/left ]; do sleep 1; done"] }
-          securityContext: *confined
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: ["ALL"] }
           resources:
             requests: { cpu: "1", memory: 1Gi }
             limits: { memory: 4Gi }
@@ -99,23 +76,10 @@ spec:
             - { name: data, mountPath: /var/lib/grey }
             - { name: join, mountPath: /run/grey, readOnly: true }
             - { name: tmp, mountPath: /tmp }
-        # The operator's token is only here, because tasks could read it in the worker's container.
-        - name: leave
-          image: grey-worker
-          command: ["sh", "-c", "trap exit TERM; sleep infinity & wait"]
-          env: *node
-          lifecycle:
-            preStop:
-              exec: { command: ["grey-leave"] }
-          securityContext: *confined
-          resources: *small
-          volumeMounts: *operator
       volumes:
         - name: data
           emptyDir: { sizeLimit: 20Gi }
         - name: join
-          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+          secret: { secretName: grey-worker-token, defaultMode: 0440 }
         - name: tmp
           emptyDir: { sizeLimit: 1Gi }
-        - name: operator
-          secret: { secretName: grey-operator, defaultMode: 0440 }

@@ -234,6 +234,12 @@ pub struct ServerArguments {
     /// Time after which a spare replaces a lost voter [default: 10m]
     #[arg(long, env = "GREY_REPLACE_LOST_AFTER", value_name = "TIME", help_heading = "Replication")]
     replace_lost_after: Option<String>,
+    /// Time after which a lost worker is removed, if it has joined with a token for several workers [default: 1h]
+    #[arg(long, env = "GREY_EXPIRE_WORKERS_AFTER", value_name = "TIME", help_heading = "Joining")]
+    expire_workers_after: Option<String>,
+    /// Remove all lost workers after that time
+    #[arg(long, env = "GREY_EXPIRE_ALL_WORKERS", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Joining")]
+    expire_all_workers: bool,
     /// Log size that triggers a checkpoint; log older than the previous checkpoint is then deleted [default: 64MiB]
     #[arg(long, env = "GREY_CHECKPOINT_EVERY", value_name = "SIZE", help_heading = "Replication")]
     checkpoint_every: Option<String>,
@@ -303,6 +309,9 @@ pub struct WorkerArguments {
         help_heading = "Offers to tasks"
     )]
     cdi_dirs: Vec<PathBuf>,
+    /// Most cores for tasks [default: all of the machine's or the container's]
+    #[arg(long, env = "GREY_WORKER_CPUS", value_name = "COUNT", help_heading = "Offers to tasks")]
+    cpus: Option<u32>,
     /// Most memory for tasks, such as 60GiB [default: all of the machine's or the container's]
     #[arg(long, env = "GREY_WORKER_MEMORY", value_name = "SIZE", help_heading = "Offers to tasks")]
     memory: Option<String>,
@@ -310,6 +319,15 @@ pub struct WorkerArguments {
     /// SIGTERM means a restart, and tasks continue]
     #[arg(long, env = "GREY_DRAIN_ON_TERM", value_name = "TIME", help_heading = "Node")]
     drain_on_term: Option<String>,
+    /// Leave the cluster at the end, and join as a new worker at the next start
+    #[arg(long, env = "GREY_EPHEMERAL", value_parser = clap::builder::BoolishValueParser::new(), help_heading = "Node")]
+    ephemeral: bool,
+    /// Leave the cluster and end after this time without a task
+    #[arg(long, env = "GREY_IDLE_EXIT", value_name = "TIME", help_heading = "Node")]
+    idle_exit: Option<String>,
+    /// Leave the cluster and end this long after the start. Until then, take only tasks that are expected to end in time
+    #[arg(long, env = "GREY_DEADLINE", value_name = "TIME", help_heading = "Node")]
+    deadline: Option<String>,
 }
 
 /// The error for an invalid configuration.
@@ -412,6 +430,7 @@ impl ServerArguments {
             (&["server", "retention", "audit"], &self.retain_audit),
             (&["server", "checkpoint_every"], &self.checkpoint_every),
             (&["server", "replace_lost_after"], &self.replace_lost_after),
+            (&["server", "expire_workers_after"], &self.expire_workers_after),
             (&["server", "failure_detector"], &self.failure_detector),
             (&["server", "heartbeat_timeout"], &self.heartbeat_timeout),
             (&["content", "store"], &self.content_store),
@@ -447,6 +466,9 @@ impl ServerArguments {
         }
         if !self.webhook_allow.is_empty() {
             configuration.set(&["webhooks", "allow"], self.webhook_allow.clone());
+        }
+        if self.expire_all_workers {
+            configuration.set(&["server", "expire_all_workers"], true);
         }
         if self.spare {
             configuration.set(&["server", "spare"], true);
@@ -489,11 +511,21 @@ impl WorkerArguments {
             let directories = self.cdi_dirs.iter().map(|directory| absolute(directory));
             configuration.set(&["worker", "cdi_dirs"], directories.collect::<Result<Vec<_>, _>>()?);
         }
-        if let Some(size) = &self.memory {
-            configuration.set(&["worker", "memory"], size.as_str());
+        for (key, value) in [
+            ("memory", &self.memory),
+            ("drain_on_term", &self.drain_on_term),
+            ("idle_exit", &self.idle_exit),
+            ("deadline", &self.deadline),
+        ] {
+            if let Some(value) = value {
+                configuration.set(&["worker", key], value.as_str());
+            }
         }
-        if let Some(time) = &self.drain_on_term {
-            configuration.set(&["worker", "drain_on_term"], time.as_str());
+        if let Some(cpus) = self.cpus {
+            configuration.set(&["worker", "cpus"], i64::from(cpus));
+        }
+        if self.ephemeral {
+            configuration.set(&["worker", "ephemeral"], true);
         }
         configuration.worker().map_err(|error| wrong(self.node.source(NodeKind::Worker), &error))
     }

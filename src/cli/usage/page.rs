@@ -8,7 +8,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up (users)", &["login", "context", "dev", "down", "doctor", "completions", "schema"]),
     ("Check results (auditors)", &["verify", "audit"]),
     ("Manage tenants (administrators)", &["tenant", "token", "whatif"]),
-    ("Run a cluster (operators)", &["cluster", "server", "worker", "node", "top", "trust", "config"]),
+    (
+        "Run a cluster (operators)",
+        &["cluster", "server", "worker", "node", "autoscale", "top", "trust", "config"],
+    ),
     ("Measure and test (developers)", &["bench", "sim"]),
 ];
 

@@ -12,7 +12,7 @@ use super::engine::{
 use crate::process::{output_of, text_of};
 
 /// Selects all pods of Grey in a namespace.
-const ALL: &str = "app.kubernetes.io/name=grey";
+const ALL: &str = "app.kubernetes.io/name=grey,app.kubernetes.io/component!=admin";
 /// Separates copies from the set that they were made of.
 const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Time for a server's pod to start again.
@@ -176,20 +176,11 @@ impl Kubernetes {
             Ok(self.nodes()?.iter().any(|node| node.name == server && node.is_ready).then_some(()))
         })
     }
-
-    /// A ready worker, whose container `leave` has the operator's token.
-    fn operator(&self) -> Result<String, String> {
-        let found = self.nodes()?.into_iter().find(|node| node.is_ready && kind(&node.set) != "statefulset");
-        found
-            .map(|node| node.name)
-            .ok_or_else(|| "no worker is ready, from which to reach the cluster".to_owned())
-    }
 }
 
 impl Operator for Kubernetes {
     fn operate(&self, script: &str) -> Result<String, String> {
-        let worker = self.operator()?;
-        answer_of(&mut self.kubectl(&["exec", &worker, "--container", "leave", "--", "sh", "-c", script]))
+        answer_of(&mut self.kubectl(&["exec", "deploy/grey-admin", "--", "sh", "-c", script]))
     }
 }
 
@@ -284,7 +275,7 @@ impl Engine for Kubernetes {
     }
 
     fn metrics(&self, worker: &str) -> Result<String, String> {
-        text_of(&mut self.kubectl(&["exec", worker, "--container", "leave", "--", "grey-metrics"]))
+        text_of(&mut self.kubectl(&["exec", worker, "--", "grey-metrics"]))
     }
 }
 
@@ -310,7 +301,7 @@ mod tests {
                                 {"name": "GREY_TRACK", "value": "stable"},
                                 {"name": "GREY_WORKER_LABELS", "value": "track=$(GREY_TRACK)"},
                             ]},
-                            {"name": "leave", "image": "r.example.com:5000/grey-worker:1"},
+                            {"name": "sidecar", "image": "r.example.com:5000/grey-worker:1"},
                         ],
                     },
                 },
@@ -365,7 +356,7 @@ mod tests {
         let image = "r.example.com:5000/grey-worker:2";
         let expected = json!({
             "initContainers": [{"name": "join", "image": image}],
-            "containers": [{"name": "worker", "image": image}, {"name": "leave", "image": image}],
+            "containers": [{"name": "worker", "image": image}, {"name": "sidecar", "image": image}],
         });
         assert_eq!(patch, expected);
     }
@@ -412,11 +403,11 @@ mod tests {
         let pod = |name: &str, owner: &str, hash: Option<&str>| {
             json!({
                 "metadata": {"name": name, "ownerReferences": [{"name": owner}], "labels": {"pod-template-hash": hash}},
-                "spec": {"containers": [{"name": "server", "image": "grey:2"}, {"name": "leave", "image": "grey:2"}]},
+                "spec": {"containers": [{"name": "server", "image": "grey:2"}, {"name": "sidecar", "image": "grey:2"}]},
                 "status": {
                     "conditions": [{"type": "Ready", "status": "False"}],
                     "containerStatuses": [
-                        {"name": "leave", "restartCount": 0},
+                        {"name": "sidecar", "restartCount": 0},
                         {"name": "server", "restartCount": 4, "lastState": {"terminated": {"exitCode": 3}}},
                     ],
                 },

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
         ClusterLoad,
         ClusterStatus,
         ContentDeleted,
+        DemandList,
         DisconnectSetting,
         EndedTasks,
         EventMessage,
@@ -48,8 +49,11 @@ if TYPE_CHECKING:
         LeastIsolation,
         LoginProviders,
         LoginRequest,
+        MachinePools,
+        MachinesWanted,
         NodeList,
         NodeStatus,
+        Preemption,
         PriceChange,
         PriceLists,
         QuotaCaps,
@@ -87,6 +91,8 @@ if TYPE_CHECKING:
         WhatIf,
         WhatIfRequest,
         WidestNetwork,
+        WorkersRemoved,
+        WorkerTokenRequest,
     )
 
 P = ParamSpec("P")
@@ -461,6 +467,14 @@ class AsyncClient:
         """Set whether quotas of memory and processors cap tasks."""
         return await self._run(self.client.set_quota_caps, body)
 
+    async def get_demand(self) -> DemandList:
+        """Get the tasks that wait only for a worker, by kind."""
+        return await self._run(self.client.get_demand)
+
+    async def report_pools(self, body: MachinePools) -> MachinesWanted:
+        """Report pools of machines, and get the number that each needs."""
+        return await self._run(self.client.report_pools, body)
+
     async def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
         return await self._run(self.client.set_disconnect, body)
@@ -480,6 +494,13 @@ class AsyncClient:
     async def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
         return await self._run(self.client.set_network, body)
+
+    async def set_preemption(self, body: Preemption) -> Preemption:
+        """Turn preemption on or off.
+
+        Omitted times stay.
+        """
+        return await self._run(self.client.set_preemption, body)
 
     async def get_default_quota(self) -> QuotaLimits:
         """Get the limits of tenants that have none of their own."""
@@ -553,7 +574,7 @@ class AsyncClient:
         return await self._run(self.client.get_job_usage, job)
 
     async def list_join_tokens(self) -> JoinTokenList:
-        """List the join tokens that no node has used."""
+        """List the join tokens that are not used up."""
         return await self._run(self.client.list_join_tokens)
 
     async def create_join_token(self, body: JoinTokenRequest) -> JoinTokenCreated:
@@ -563,9 +584,20 @@ class AsyncClient:
         """
         return await self._run(self.client.create_join_token, body)
 
+    async def create_worker_token(self, body: WorkerTokenRequest) -> JoinTokenCreated:
+        """Create a join token for several workers.
+
+        Only this response has its secret.
+        """
+        return await self._run(self.client.create_worker_token, body)
+
     async def revoke_join_token(self, token: str) -> JoinTokenStatus:
         """Revoke a join token."""
         return await self._run(self.client.revoke_join_token, token)
+
+    async def remove_workers_of_token(self, token: str) -> WorkersRemoved:
+        """Revoke a join token, and remove its workers."""
+        return await self._run(self.client.remove_workers_of_token, token)
 
     async def list_login_providers(self) -> LoginProviders:
         """List the identity providers whose users can log in."""

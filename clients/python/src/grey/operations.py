@@ -11,6 +11,7 @@ if TYPE_CHECKING:
         BlobParts,
         BlobRequest,
         ClusterLoad,
+        DemandList,
         DisconnectSetting,
         ExecutionKey,
         FeatureLevelRaised,
@@ -30,8 +31,11 @@ if TYPE_CHECKING:
         LeastIsolation,
         LoginProviders,
         LoginRequest,
+        MachinePools,
+        MachinesWanted,
         NodeList,
         NodeStatus,
+        Preemption,
         PriceChange,
         PriceLists,
         QuotaCaps,
@@ -60,6 +64,8 @@ if TYPE_CHECKING:
         WhatIf,
         WhatIfRequest,
         WidestNetwork,
+        WorkersRemoved,
+        WorkerTokenRequest,
     )
 
 
@@ -131,6 +137,14 @@ class Operations:
         """Set whether quotas of memory and processors cap tasks."""
         return cast("QuotaCaps", self.request("POST", "/v1/cluster/caps", json=body, repeatable=True))
 
+    def get_demand(self) -> DemandList:
+        """Get the tasks that wait only for a worker, by kind."""
+        return cast("DemandList", self.request("GET", "/v1/cluster/demand"))
+
+    def report_pools(self, body: MachinePools) -> MachinesWanted:
+        """Report pools of machines, and get the number that each needs."""
+        return cast("MachinesWanted", self.request("POST", "/v1/cluster/demand", json=body))
+
     def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set the default and the cap of all tasks' tolerance for lost contact."""
         return cast("DisconnectSetting", self.request("POST", "/v1/cluster/disconnect", json=body, repeatable=True))
@@ -150,6 +164,13 @@ class Operations:
     def set_network(self, body: WidestNetwork) -> WidestNetwork:
         """Set the widest network of tenants without a setting of their own."""
         return cast("WidestNetwork", self.request("POST", "/v1/cluster/network", json=body, repeatable=True))
+
+    def set_preemption(self, body: Preemption) -> Preemption:
+        """Turn preemption on or off.
+
+        Omitted times stay.
+        """
+        return cast("Preemption", self.request("POST", "/v1/cluster/preemption", json=body, repeatable=True))
 
     def get_default_quota(self) -> QuotaLimits:
         """Get the limits of tenants that have none of their own."""
@@ -223,7 +244,7 @@ class Operations:
         return cast("JobUsage", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/usage"))
 
     def list_join_tokens(self) -> JoinTokenList:
-        """List the join tokens that no node has used."""
+        """List the join tokens that are not used up."""
         return cast("JoinTokenList", self.request("GET", "/v1/join-tokens"))
 
     def create_join_token(self, body: JoinTokenRequest) -> JoinTokenCreated:
@@ -233,9 +254,20 @@ class Operations:
         """
         return cast("JoinTokenCreated", self.request("POST", "/v1/join-tokens", json=body))
 
+    def create_worker_token(self, body: WorkerTokenRequest) -> JoinTokenCreated:
+        """Create a join token for several workers.
+
+        Only this response has its secret.
+        """
+        return cast("JoinTokenCreated", self.request("POST", "/v1/join-tokens/workers", json=body))
+
     def revoke_join_token(self, token: str) -> JoinTokenStatus:
         """Revoke a join token."""
         return cast("JoinTokenStatus", self.request("DELETE", f"/v1/join-tokens/{quote(token, safe='')}"))
+
+    def remove_workers_of_token(self, token: str) -> WorkersRemoved:
+        """Revoke a join token, and remove its workers."""
+        return cast("WorkersRemoved", self.request("DELETE", f"/v1/join-tokens/{quote(token, safe='')}/workers"))
 
     def list_login_providers(self) -> LoginProviders:
         """List the identity providers whose users can log in."""

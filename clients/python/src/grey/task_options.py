@@ -21,6 +21,10 @@ TASK_MEMBERS: dict[str, type] = {
     "env": dict,
     "executor": str,
     "first_item": int,
+    "gang": int,
+    "gpu_memory_bytes": int,
+    "gpu_milli": int,
+    "gpu_model": str,
     "image": dict,
     "image_layers": list,
     "inputs": list,
@@ -37,8 +41,11 @@ TASK_MEMBERS: dict[str, type] = {
     "output_limit_bytes": int,
     "outputs": list,
     "placeholders": bool,
+    "preempt": bool,
+    "preemptible": bool,
     "priority": int,
     "processes": int,
+    "resume": bool,
     "retries": dict,
     "secret_files": list,
     "secrets": list,
@@ -87,3 +94,7 @@ if TYPE_CHECKING:
         inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] | None
         outputs: Sequence[str] | None
         cache: bool | Literal["always"] | None
+        gpu: float | str | None
+        gpu_model: str | None
+        gpu_memory: int | str | None
+        preemptible: bool | None

@@ -290,6 +290,8 @@ class ClusterStatus(_ClusterStatus, total=False):
     disconnect: DisconnectSetting | None
     # The feature level in force, which limits the formats that servers write.
     feature_level: int
+    # The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
+    guarantee_warning: str | None
     issuing_key: IssuingKeyStatus | None
     # The leader's number; null when this server knows no leader. Older servers send 0 instead.
     leader: int | None
@@ -298,6 +300,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     least_isolation: SandboxName | None
     # Number of further servers that the cluster can lose without stopping. Only the leader has it.
     losses_tolerated: int | None
+    preemption: Preemption | None
     # Pressure level of this server's admission control: `normal`, `warning`, `critical` or `blocked`.
     pressure: PressureLevel
     # The reason why this server refuses new work; absent when it accepts work.
@@ -357,6 +360,37 @@ class ContentStatus(TypedDict):
     digest: str
     # Length in bytes.
     size_bytes: int
+
+
+class _DemandKind(TypedDict):
+    # Thousandths of processor cores of each task.
+    cpu_millicores: int
+    # Memory of each task in bytes.
+    memory_bytes: int
+    # Their number.
+    tasks: int
+    # Their tenant.
+    tenant: str
+
+
+class DemandKind(_DemandKind, total=False):
+    """Tasks of a tenant that have the same requirements, and wait only for a worker."""
+
+    # The devices of each task by kind. A part of a card counts as 1.
+    devices: dict[str, int]
+    # The time that each task is expected to need in milliseconds, if it is known.
+    expected_ms: int | None
+    # The number of tasks that must start together, if they are members of gangs.
+    gang: int | None
+    # The labels that a worker must have.
+    labels: dict[str, str]
+
+
+class DemandList(TypedDict):
+    """The tasks that no present worker has room for, without those that wait for a quota, a limit or other tasks."""
+
+    # The demand by kind of task. Of very many jobs, only the first ones count.
+    kinds: list[DemandKind]
 
 
 class DeviceStatus(TypedDict):
@@ -446,19 +480,23 @@ class _EventMessage(TypedDict):
     index: int
     # The job.
     job: str
-    # `submitted`, `attempt_started`, `attempt_ended`, `cancelled`, `job_ended` or `verified`.
+    # `submitted`, `attempt_started`, `attempt_ended`, `preempted`, `cancelled`, `job_ended` or `verified`.
     kind: EventName
 
 
 class EventMessage(_EventMessage, total=False):
     """An event: the `data` of a server-sent event."""
 
-    # Number of the attempt that started.
+    # Number of the attempt that started, or was preempted.
     attempt: int | None
     # The exit code of an attempt that has ended; absent when its worker was lost.
     exit_code: int | None
     # How many tasks of a job that has ended have failed.
     failed: int | None
+    # The task that gets the room of a preempted attempt. It may belong to another tenant.
+    for_task: str | None
+    # The run time of a preempted attempt since its last saved state, in milliseconds.
+    lost_ms: int | None
     outcome: AttemptOutcome | None
     # Whether the task is retried.
     retry: bool | None
@@ -585,6 +623,30 @@ class GroupUsage(_GroupUsage, total=False):
     # The memory to request next time; absent without attempts.
     advised_memory_bytes: int | None
     disk_bytes: UsedAmount | None
+
+
+class Guarantee(TypedDict, total=False):
+    """The resources that a tenant gets back from others by preemption."""
+
+    # Thousandths of processor cores.
+    cpu_millicores: int | None
+    # Devices by kind.
+    devices: dict[str, int]
+    # Memory in bytes. When absent, it is the same part of the cluster as the processors.
+    memory_bytes: int | None
+    # The reason why the cluster cannot keep its guarantees, if there is one.
+    warning: str | None
+
+
+class GuaranteeRequest(TypedDict, total=False):
+    """A change of a guarantee. Omitted fields keep their value, and null removes one."""
+
+    # Thousandths of processor cores.
+    cpu_millicores: int | None
+    # Devices by kind.
+    devices: dict[str, int | None]
+    # Memory in bytes.
+    memory_bytes: int | None
 
 
 class _Identity(TypedDict):
@@ -840,9 +902,7 @@ class JoinTokenRequest(TypedDict):
     valid_ms: int
 
 
-class JoinTokenStatus(TypedDict):
-    """A join token that no node has used, without its secret."""
-
+class _JoinTokenStatus(TypedDict):
     # Creation time, milliseconds since 1970.
     created_at_ms: int
     # Whether it has expired.
@@ -853,6 +913,12 @@ class JoinTokenStatus(TypedDict):
     id: str
     # The role of the joining node.
     role: NodeRoleName
+
+
+class JoinTokenStatus(_JoinTokenStatus, total=False):
+    """A join token that is not used up, without its secret."""
+
+    terms: WorkerTokenStatus | None
 
 
 class LeadershipTransferred(TypedDict):
@@ -930,6 +996,33 @@ class LoginRequest(_LoginRequest, total=False):
     access_token: str | None
     # The nonce of the request that led to the ID token, if it had one. It counts once.
     nonce: str | None
+
+
+class MachinePool(TypedDict):
+    """A pool of machines that an autoscaler can start."""
+
+    # The most machines that it can give to waiting tasks, including those that are idle or starting.
+    available: int
+    # Its name, which explanations of waiting tasks show.
+    name: str
+    # Each of its workers at the start.
+    shape: WorkerShape
+    # The number of its machines that are starting.
+    starting: int
+
+
+class MachinePools(TypedDict):
+    """The pools of an autoscaler. Earlier ones get the waiting tasks first."""
+
+    # At most 64 pools, with at most 10,000 available machines together.
+    pools: list[MachinePool]
+
+
+class MachinesWanted(TypedDict):
+    """The machines that the waiting tasks would fill."""
+
+    # Their number for each pool of the request, in its order.
+    machines: list[int]
 
 
 class _MountRequest(TypedDict):
@@ -1010,6 +1103,8 @@ class NodeStatus(_NodeStatus, total=False):
     health: HealthName | None
     # Attempts that the worker holds.
     held: int | None
+    # The identity of the token with which a worker has joined, if that was one for several workers.
+    join_token: str | None
     # Why the worker cannot enforce the level `limits`, and what to change.
     limits_missing: str | None
     presence: PresenceName | None
@@ -1017,6 +1112,7 @@ class NodeStatus(_NodeStatus, total=False):
     sandbox: SandboxName | None
     # A server's number.
     server: int | None
+    shape: WorkerShape | None
     # Executors of the worker that failed too often recently, such as `process`. They get no work for about 30 s, and
     # then a little as a test.
     shut_executors: list[str]
@@ -1042,6 +1138,8 @@ class Outlook(_Outlook, total=False):
     last_start_ms: int | None
     # The mean time until they start, in milliseconds. Absent if none starts.
     mean_wait_ms: int | None
+    # How many of its attempts are preempted, if any are.
+    preempted: int | None
 
 
 class OutputDirectory(TypedDict):
@@ -1063,6 +1161,24 @@ class OutputsRequest(TypedDict):
     # The name of tasks of the same job. If no task of the job has that name, completed tasks of earlier jobs: `t7`,
     # `t9..t12`, all of a job as in `j7`, or those with one name as in `j7/split`.
     task: str
+
+
+class _Preemption(TypedDict):
+    # The setting.
+    on: bool
+
+
+class Preemption(_Preemption, total=False):
+    """Whether waiting tasks may stop running attempts. In a request, omitted times stay while preemption is on."""
+
+    # An attempt that would lose more run time than this is safe, in milliseconds; 1 hour at first.
+    max_age_ms: int | None
+    # The cap of a victim's stop grace, in milliseconds; at first the longest grace, 10 minutes.
+    max_grace_ms: int | None
+    # The time for which a new attempt is safe, in milliseconds; 1 minute at first.
+    min_run_ms: int | None
+    # The time for which a task waits before it preempts, in milliseconds; 1 minute at first.
+    wait_ms: int | None
 
 
 class PriceChange(TypedDict, total=False):
@@ -1179,6 +1295,8 @@ class QuotaLimits(TypedDict, total=False):
     max_devices: dict[str, int]
     # Memory in bytes of the assigned and running tasks.
     max_memory_bytes: int | None
+    # Assigned and running tasks that are not preemptible. Without this allowance, the guarantee limits them.
+    max_non_preemptible_tasks: int | None
     # Waiting tasks.
     max_queued_tasks: int | None
     # Bytes of stored content, and of the output that running tasks may still store.
@@ -1204,6 +1322,7 @@ class QuotaRequest(TypedDict, total=False):
     Omitted fields keep their value; null restores the cluster's default, or removes a limit of that default.
     """
 
+    guarantee: GuaranteeRequest | None
     # Assigned and running tasks.
     max_concurrent_tasks: int | None
     # Thousandths of processor cores of the assigned and running tasks.
@@ -1212,6 +1331,8 @@ class QuotaRequest(TypedDict, total=False):
     max_devices: dict[str, int | None]
     # Memory in bytes of the assigned and running tasks.
     max_memory_bytes: int | None
+    # Assigned and running tasks that are not preemptible.
+    max_non_preemptible_tasks: int | None
     # Waiting tasks; the same as `queued_tasks`.
     max_queued_tasks: int | None
     # Bytes of stored content, and of the output that running tasks may still store.
@@ -1661,6 +1782,15 @@ class TaskRequest(TypedDict, total=False):
     executor: ExecutorName | None
     # `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     first_item: int | None
+    # Number of equal tasks that start together or not at all, and stop together. It excludes `count` and items.
+    gang: int | None
+    # The least memory of each card in bytes. Without a number of cards, the task gets 1.
+    gpu_memory_bytes: int | None
+    # Thousandths of graphics cards: whole cards, or a part of 1 card that only tasks of the same tenant share.
+    # Nothing enforces a part.
+    gpu_milli: int | None
+    # Words of the name of each card, such as `a100`. Without a number of cards, the task gets 1.
+    gpu_model: str | None
     image: BlobRequest | None
     # Uploaded layers that `image` names by their digests and does not contain. Images share them.
     image_layers: list[BlobRequest]
@@ -1692,10 +1822,16 @@ class TaskRequest(TypedDict, total=False):
     outputs: list[str]
     # Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
     placeholders: bool
+    # Whether it may preempt tasks of its own tenant that have a lower priority.
+    preempt: bool
+    # Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
+    preemptible: bool | None
     # 0–255, higher first.
     priority: int | None
     # The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
     processes: int | None
+    # Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
+    resume: bool
     retries: RetriesRequest | None
     # Secrets of the tenant that the task gets as files of the same names in the directory `GREY_SECRETS`.
     secret_files: list[str]
@@ -1754,7 +1890,7 @@ class _TaskResult(TypedDict):
     # Its job.
     job: str
     # `exited`, `signaled`, `timed_out`, `cancelled`, `output_limit`, `out_of_memory`, `command_not_found`,
-    # `command_not_executable`, `output_refused`, `input_refused` or `infrastructure`.
+    # `command_not_executable`, `output_refused`, `input_refused`, `interrupted` or `infrastructure`.
     outcome: AttemptOutcome
     # Highest resident memory in bytes.
     peak_memory_bytes: int
@@ -1918,12 +2054,15 @@ class TenantQuota(TypedDict, total=False):
     max_devices: dict[str, int]
     # Memory in bytes of the assigned and running tasks.
     max_memory_bytes: int | None
+    # Assigned and running tasks that are not preemptible. Without this allowance, the guarantee limits them.
+    max_non_preemptible_tasks: int | None
     # Waiting tasks.
     max_queued_tasks: int | None
     # Bytes of stored content, and of the output that running tasks may still store.
     max_storage_bytes: int | None
     # Submitted tasks per second in the long run.
     max_tasks_per_second: int | None
+    guarantee: Guarantee | None
     # Share relative to other tenants.
     priority_weight: float
     # The tenant's own limit of waiting tasks.
@@ -2291,6 +2430,7 @@ class WhatIfRequest(TypedDict, total=False):
     more_workers: dict[str, int]
     # The time to simulate, in milliseconds; at most 7 days. 1 hour by default.
     over_ms: int | None
+    preemption: Preemption | None
     # Other weights by tenant, in thousandths.
     weights: dict[str, int]
     # Workers that get no more tasks.
@@ -2301,6 +2441,26 @@ class WidestNetwork(TypedDict):
     """Widest network of tasks at the sandbox level `full`. It applies to jobs that are submitted afterwards."""
 
     widest: NetworkName | None
+
+
+class _WorkerShape(TypedDict):
+    # Thousandths of processor cores.
+    cpu_millicores: int
+    # Memory in bytes.
+    memory_bytes: int
+
+
+class WorkerShape(_WorkerShape, total=False):
+    """The resources that a worker offers, and to whom."""
+
+    # The number of devices of each kind.
+    devices: dict[str, int]
+    # Its labels.
+    labels: dict[str, str]
+    # The only tenants whose tasks it runs; all if there are none.
+    tenants: list[str]
+    # The time until its deadline in milliseconds, if it has one.
+    time_left_ms: int | None
 
 
 class _WorkerStatus(TypedDict):
@@ -2325,6 +2485,8 @@ class _WorkerStatus(TypedDict):
 class WorkerStatus(_WorkerStatus, total=False):
     """A worker."""
 
+    # The address at which the members of a gang reach each other.
+    address: str | None
     # Thousandths of processor cores that the held attempts ask for. They exceed the worker's cores when some attempts
     # wait for others.
     asked_cpu_millicores: int
@@ -2349,3 +2511,44 @@ class WorkerStatus(_WorkerStatus, total=False):
     running: int | None
     # The worker's trust tier.
     tier: TierName
+
+
+class _WorkerTokenRequest(TypedDict):
+    # Validity in milliseconds, at most 5 years.
+    valid_ms: int
+
+
+class WorkerTokenRequest(_WorkerTokenRequest, total=False):
+    """A request for a join token that admits several workers."""
+
+    # Labels that its workers get. They replace a worker's own labels with the same keys.
+    labels: dict[str, str]
+    # The only tenants whose tasks its workers run; all if there are none.
+    tenants: list[str]
+    # The number of workers that it admits; without a limit if absent.
+    uses: int | None
+
+
+class _WorkerTokenStatus(TypedDict):
+    # The number of workers in the cluster that have joined with it.
+    workers: int
+
+
+class WorkerTokenStatus(_WorkerTokenStatus, total=False):
+    """The terms of a join token for several workers."""
+
+    # Labels that its workers get.
+    labels: dict[str, str]
+    # The only tenants whose tasks its workers run; all if there are none.
+    tenants: list[str]
+    # The number of workers that it can still admit; absent without a limit.
+    uses_left: int | None
+
+
+class WorkersRemoved(TypedDict):
+    """The result of revoking a join token together with its workers."""
+
+    # Digest of the token's secret.
+    id: str
+    # The number of workers that leave once their tasks have ended.
+    workers: int

@@ -16,6 +16,8 @@ pub(super) struct Drain {
     pub(super) is_heard: bool,
     /// Unset for a pause without a reason that the cluster shows.
     pub(super) closure: Option<Closure>,
+    /// Whether the worker asks to be removed from the cluster.
+    pub(super) deregisters: bool,
 }
 
 impl Drain {
@@ -32,6 +34,12 @@ impl Agent {
         // The next announcement offers no slots.
         self.announced_slots = 0;
         self.link = Link::Down;
+    }
+
+    /// Asks the cluster to remove a drained worker. It has done so once [`Agent::is_registered`] holds again.
+    pub fn deregister(&mut self) {
+        self.drain();
+        self.drain.get_or_insert_default().deregisters = true;
     }
 
     /// Ends the running attempts of a draining worker. Their tasks run again elsewhere, and no retry is used up.

@@ -356,7 +356,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
         .takes("TokenRequest")
         .gives("TokenCreated").named("create_token"),
     delete("/v1/tokens/{id}", Right::ChangeTokens, "Revoke a token").gives("TokenStatus").named("revoke_token"),
-    get("/v1/join-tokens", Right::ChangeNodes, "List the join tokens that no node has used")
+    get("/v1/join-tokens", Right::ChangeNodes, "List the join tokens that are not used up")
         .gives("JoinTokenList").named("list_join_tokens"),
     delete("/v1/join-tokens/{id}", Right::ChangeNodes, "Revoke a join token")
         .gives("JoinTokenStatus").named("revoke_join_token"),
@@ -367,6 +367,15 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .takes("JoinTokenRequest")
     .gives("JoinTokenCreated").named("create_join_token"),
+    post(
+        "/v1/join-tokens/workers",
+        Right::ChangeNodes,
+        "Create a join token for several workers. Only this response has its secret",
+    )
+    .takes("WorkerTokenRequest")
+    .gives("JoinTokenCreated").named("create_worker_token"),
+    delete("/v1/join-tokens/{id}/workers", Right::ChangeNodes, "Revoke a join token, and remove its workers")
+        .gives("WorkersRemoved").named("remove_workers_of_token"),
     get("/v1/audit", Right::ReadAudit, "List audit records, newest first")
         .query(&[
             ("before", "only records before this number"),
@@ -462,6 +471,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/cluster/preemption", Right::ChangeNodes, "Turn preemption on or off. Omitted times stay")
         .takes("Preemption")
         .gives("Preemption").named("set_preemption"),
+    get("/v1/cluster/demand", Right::ReadCluster, "Get the tasks that wait only for a worker, by kind")
+        .gives("DemandList").named("get_demand"),
+    post("/v1/cluster/demand", Right::ChangeNodes, "Report pools of machines, and get the number that each needs")
+        .takes("MachinePools")
+        .gives("MachinesWanted").named("report_pools"),
     get("/v1/cluster/load", Right::ReadCluster, "Get the load and the queue of the last hour")
         .gives("ClusterLoad").named("get_cluster_load"),
     get("/v1/cluster/retention", Right::ReadCluster, "Get the retention times")

@@ -15,6 +15,10 @@ use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMiss
 use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types::cluster::backup::BackupStatus;
 use crate::types::cluster::preemption::Preemption;
+use crate::types::cluster::scaling::{
+    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
+    WorkerTokenStatus, WorkersRemoved,
+};
 use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
@@ -51,6 +55,15 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
 #[openapi(components(schemas(
     AuditEntry,
     Preemption,
+    DemandKind,
+    DemandList,
+    MachinePool,
+    MachinePools,
+    MachinesWanted,
+    WorkerShape,
+    WorkerTokenRequest,
+    WorkerTokenStatus,
+    WorkersRemoved,
     AuditOutcomeName,
     AuditList,
     BlobCreated,

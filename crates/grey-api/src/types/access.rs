@@ -12,6 +12,7 @@ use super::words::{
     ClosureName, HealthName, NetworkName, NodeRoleName, PresenceName, SandboxName, StandingName, TierName,
 };
 use crate::rights::Role;
+use crate::types::cluster::scaling::{WorkerShape, WorkerTokenStatus};
 
 /// A tenant's defaults for omitted fields of its tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -270,7 +271,7 @@ pub struct JoinTokenCreated {
     pub expires_at_ms: u64,
 }
 
-/// A join token that no node has used, without its secret.
+/// A join token that is not used up, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinTokenStatus {
     /// Digest of its secret. Requests to revoke the token name it.
@@ -284,6 +285,9 @@ pub struct JoinTokenStatus {
     pub expires_at_ms: u64,
     /// Whether it has expired.
     pub expired: bool,
+    /// Its terms, if it is a token for several workers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub terms: Option<WorkerTokenStatus>,
 }
 
 /// Join tokens, by creation time.
@@ -371,6 +375,12 @@ pub struct NodeStatus {
     /// 15.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub appraisal: Option<NodeAppraisalStatus>,
+    /// The resources, devices, labels and restrictions of a worker that has registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shape: Option<WorkerShape>,
+    /// The identity of the token with which a worker has joined, if that was one for several workers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub join_token: Option<String>,
 }
 
 /// Nodes, servers first.

@@ -8,7 +8,7 @@ use crate::audit::{Audited, Description};
 use crate::model::{Answer, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse, too_many};
 
-/// A token that admits 1 node.
+/// A token that admits 1 node, unless it is part of a [`WorkerTokenRow`](super::WorkerTokenRow).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTokenRow {
     /// Digest of the secret.
@@ -21,6 +21,14 @@ pub struct JoinTokenRow {
     pub created_wall_ms: u64,
 }
 
+impl JoinTokenRow {
+    pub(crate) fn describe_creation(&self) -> Description {
+        Description::new("join-token.create", format!("join token {}", self.id))
+            .with("role", self.role.name())
+            .with_expiry(self.expires_wall_ms)
+    }
+}
+
 /// Creates a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateJoinToken {
@@ -29,9 +37,7 @@ pub struct CreateJoinToken {
 
 impl Audited for CreateJoinToken {
     fn describe(&self, _: &Transaction<'_>) -> Description {
-        Description::new("join-token.create", format!("join token {}", self.token.id))
-            .with("role", self.token.role.name())
-            .with_expiry(self.token.expires_wall_ms)
+        self.token.describe_creation()
     }
 }
 
@@ -49,23 +55,31 @@ impl Audited for RevokeJoinToken {
 }
 
 impl State {
-    /// Unused join tokens. Some may have expired.
+    /// Join tokens that are not used up. Some may have expired.
     pub fn join_tokens(&self) -> impl Iterator<Item = &JoinTokenRow> {
         let range = ClusterKey::JoinToken(FIRST)..=ClusterKey::JoinToken(LAST);
-        self.cluster.range(range).filter_map(|(_, row)| match row {
-            ClusterRow::JoinToken(row) => Some(row),
-            _ => None,
-        })
+        self.cluster.range(range).filter_map(|(_, row)| row.join_token())
     }
 }
 
 impl Transaction<'_> {
     pub(crate) fn create_join_token(&mut self, body: CreateJoinToken) -> Result<Answer, Stop> {
-        let JoinTokenRow { id, expires_wall_ms, created_wall_ms, .. } = body.token;
+        let key = self.key_of_new_token(&body.token, limits::JOIN_TOKEN_MS)?;
+        self.rows.cluster.insert(key, ClusterRow::JoinToken(body.token));
+        Ok(Answer::Identity)
+    }
+
+    /// Checks a new token that may be valid for `longest_ms`.
+    pub(crate) fn key_of_new_token(
+        &mut self,
+        token: &JoinTokenRow,
+        longest_ms: u64,
+    ) -> Result<ClusterKey, Stop> {
+        let JoinTokenRow { id, expires_wall_ms, created_wall_ms, .. } = *token;
         self.sweep(created_wall_ms);
-        let longest = created_wall_ms.saturating_add(limits::JOIN_TOKEN_MS);
+        let longest = created_wall_ms.saturating_add(longest_ms);
         if expires_wall_ms <= created_wall_ms || expires_wall_ms > longest {
-            return refuse("expires", "is in the past, or too far in the future", limits::JOIN_TOKEN_MS);
+            return refuse("expires", "is in the past, or too far in the future", longest_ms);
         }
         let key = ClusterKey::JoinToken(id);
         if self.rows.cluster.get(&key).is_some() {
@@ -75,8 +89,7 @@ impl Transaction<'_> {
         if self.rows.base.join_tokens().count().saturating_sub(swept) >= limits::JOIN_TOKENS {
             return Err(too_many("join tokens", limits::JOIN_TOKENS as u64));
         }
-        self.rows.cluster.insert(key, ClusterRow::JoinToken(body.token));
-        Ok(Answer::Identity)
+        Ok(key)
     }
 
     pub(crate) fn revoke_join_token(&mut self, body: RevokeJoinToken) -> Result<Answer, Stop> {

@@ -2,6 +2,7 @@
 
 mod authority;
 mod bootstrap;
+mod expiry;
 mod join_tokens;
 mod meta;
 mod node_rows;
@@ -11,9 +12,11 @@ mod spare;
 mod time;
 mod trust;
 mod upgrade;
+mod worker_tokens;
 
 pub use authority::*;
 pub use bootstrap::*;
+pub use expiry::*;
 pub use join_tokens::*;
 pub use meta::*;
 pub use node_rows::*;
@@ -22,3 +25,4 @@ pub use recover::*;
 pub use spare::*;
 pub use trust::*;
 pub use upgrade::*;
+pub use worker_tokens::*;

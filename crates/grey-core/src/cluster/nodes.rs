@@ -187,7 +187,7 @@ impl Transaction<'_> {
         }
         self.sweep(body.wall_ms);
         let key = ClusterKey::JoinToken(body.token);
-        let Some(ClusterRow::JoinToken(token)) = self.rows.cluster.get(&key).cloned() else {
+        let Some(token) = self.rows.cluster.get(&key).and_then(ClusterRow::join_token) else {
             return not_admitted("the join token is unknown, used up or expired");
         };
         if token.expires_wall_ms < body.wall_ms {
@@ -197,7 +197,7 @@ impl Transaction<'_> {
             return not_admitted("the join token is for another role");
         }
         self.use_nonce(body.nonce, body.wall_ms)?;
-        self.rows.cluster.remove(&key);
+        self.use_join_token(body.token, body.node.node);
         let server = self.add_node(body.node, body.wall_ms)?;
         Ok(Answer::Admitted { server })
     }
@@ -352,6 +352,11 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
+    /// Removes a worker at its own request. A blocked one cannot register, so this lifts no block.
+    pub(crate) fn deregister(&mut self, node: Digest) -> Result<Answer, Stop> {
+        self.set_node_standing(SetNodeStanding { node, standing: NodeStanding::Leaving })
+    }
+
     pub(crate) fn cordon_node(&mut self, body: CordonNode) -> Result<Answer, Stop> {
         let row = self.node_row(body.node)?;
         if row.role != NodeRole::Worker {
@@ -385,11 +390,20 @@ impl Transaction<'_> {
             // A worker that joins again starts without a cordon.
             worker.cordoned = false;
         }
-        self.rows.cluster.remove(&ClusterKey::Node(body.node));
-        self.rows.cluster.remove(&ClusterKey::Version(body.node));
-        self.rows.cluster.remove(&ClusterKey::Spare(body.node));
-        self.rows.cluster.remove(&ClusterKey::Appraisal(body.node));
+        self.remove_node_rows(body.node);
         Ok(Answer::Identity)
+    }
+
+    pub(crate) fn remove_node_rows(&mut self, node: Digest) {
+        for key in [
+            ClusterKey::Node,
+            ClusterKey::Version,
+            ClusterKey::Spare,
+            ClusterKey::Appraisal,
+            ClusterKey::Origin,
+        ] {
+            self.rows.cluster.remove(&key(node));
+        }
     }
 
     /// Removes a worker's rows. Its certificates stay, because proofs of its results need them. A worker that joins
@@ -402,6 +416,7 @@ impl Transaction<'_> {
         }
         self.rows.workers.remove(worker);
         self.rows.breakers.remove(worker);
+        self.rows.restrictions.remove(worker);
         Ok(())
     }
 

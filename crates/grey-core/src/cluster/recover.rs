@@ -70,13 +70,14 @@ impl Transaction<'_> {
         let left =
             others().filter(|row| row.server.is_some() && row.standing == NodeStanding::Admitted).count();
         let nodes = others().flat_map(|row| {
-            [ClusterKey::Node(row.node), ClusterKey::Version(row.node), ClusterKey::Appraisal(row.node)]
+            [ClusterKey::Node, ClusterKey::Version, ClusterKey::Appraisal].map(|key| key(row.node))
         });
         // The remaining server votes, even if it was a spare.
         let spares = self.rows.base.nodes().map(|row| ClusterKey::Spare(row.node));
         // The lost part of the log may have used up any of these join tokens, so none may admit a node again.
         let tokens = self.rows.base.join_tokens().map(|row| ClusterKey::JoinToken(row.id));
-        for key in nodes.chain(spares).chain(tokens).collect::<Vec<ClusterKey>>() {
+        let origins = self.rows.base.origins().map(|(node, _)| ClusterKey::Origin(*node));
+        for key in nodes.chain(spares).chain(tokens).chain(origins).collect::<Vec<ClusterKey>>() {
             self.rows.cluster.remove(&key);
         }
         let server = match body.keeper {

@@ -56,6 +56,9 @@ declare_commands! {
         SetPrices = 92, since BILLING_LEVEL => set_prices;
         SetQuotaCaps = 94, since BILLING_LEVEL => set_quota_caps;
         SetPreemption = 97, since SHARING_LEVEL => set_preemption;
+        CreateWorkerToken = 100, since ELASTIC_LEVEL => create_worker_token;
+        RemoveWorkersOfToken = 101, since ELASTIC_LEVEL => remove_workers_of_token;
+        ExpireWorker = 102, since ELASTIC_LEVEL => expire_worker;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

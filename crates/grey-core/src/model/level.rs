@@ -136,3 +136,6 @@ pub const PIPELINE_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces preemption, guarantees, gangs, saved states, and parts of cards.
 pub const SHARING_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces tokens for many workers, workers with a deadline or for some tenants, and workers that leave or expire.
+pub const ELASTIC_LEVEL: u16 = OPEN_LEVEL;

@@ -153,6 +153,12 @@ pub const JOIN_TOKENS: usize = 1_024;
 /// The longest validity of a join token: 30 days, in milliseconds.
 pub const JOIN_TOKEN_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
+/// The longest validity of a token for many workers: 5 years, in milliseconds.
+pub const WORKER_TOKEN_MS: u64 = 5 * 365 * 24 * 3_600 * 1_000;
+
+/// The tenants that a token for workers names.
+pub const WORKER_TOKEN_TENANTS: usize = 64;
+
 /// Tokens of the client API.
 pub const TOKENS: usize = 65_536;
 
@@ -421,7 +427,7 @@ pub const BACKOFF_LONGEST_MS: u64 = 30_000;
 pub const GANG_MEMBERS: u32 = 1_024;
 
 /// Tasks that wait for the room of preempted attempts at the same time.
-pub const CLAIMS: usize = 1_024;
+pub const CLAIMS: usize = 512;
 
 /// The time for which a claim outlasts the grace of its victims, in milliseconds. Their output and their states are
 /// stored meanwhile.

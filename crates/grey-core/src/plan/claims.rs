@@ -17,6 +17,7 @@ impl<'a> Planner<'a> {
         for (task, claim) in &self.room.state.claims {
             self.place_claim(*task, claim, &mut quotas);
         }
+        self.room.claimed.extend(self.room.state.claims.values().flat_map(|claim| &claim.workers));
         quotas
     }
 
@@ -56,7 +57,6 @@ impl<'a> Planner<'a> {
                 epoch: run.epoch,
             }));
         }
-        self.claimed.extend(&claim.workers);
         Some(())
     }
 }

@@ -4,6 +4,7 @@
 //! not on the number of workers, tenants or tasks.
 
 mod claims;
+mod demand;
 mod forecast;
 mod gang;
 mod holdings;
@@ -20,6 +21,7 @@ mod steal;
 mod victims;
 mod what_if;
 
+pub use demand::{Demand, Shape, demand, machines_for};
 pub use forecast::expected_wait_us;
 pub use preemption::preempt;
 pub use replay::{Replay, ReplayedJob, TraceJob, replay};

@@ -42,8 +42,9 @@ pub(super) struct Candidate<'a> {
     pub(super) service: u128,
     pub(super) spec: &'a TaskSpec,
     pub(super) expected_us: u64,
-    /// Whether the quota of its tenant or the limit of its job allows no further task.
-    pub(super) is_last: bool,
+    /// Whether it must stay in the queue until it can start: it is a victim, or the quota of its tenant or the limit of its
+    /// job allows no further task.
+    pub(super) stays_queued: bool,
 }
 
 /// An attempt whose end makes room.
@@ -93,7 +94,7 @@ impl Planner<'_> {
     pub(super) fn prefetch(&self, seat: &FreeCapacity, task: &Candidate<'_>) -> Option<u32> {
         let Candidate { spec, expected_us, .. } = *task;
         // The task would start in the room of the victims.
-        if self.claimed.contains(&seat.worker) {
+        if self.room.claimed.contains(&seat.worker) {
             return None;
         }
         // Short tasks beyond the first would keep a worker full for ever, so they stop for a task that goes before them.
@@ -138,8 +139,8 @@ impl Planner<'_> {
         if needs.fits(&seat.free) || (task.expected_us <= CONTROL_LOOP_US && fits_beside_long()) {
             return false;
         }
-        // At its limit, its owner could not take the room that becomes free elsewhere.
-        if task.is_last {
+        // It could not take the room that becomes free elsewhere, and nor could another task of its owner.
+        if task.stays_queued {
             return true;
         }
         // The processors would idle until the attempt with the memory or the disk space ends.

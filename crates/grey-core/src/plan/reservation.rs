@@ -8,7 +8,7 @@ use crate::fair_share::expected_us;
 use crate::jobs::Group;
 use crate::model::{Devices, JobId, Resources, TaskId, TaskSpec, WorkerId, times_fitting};
 use crate::state::State;
-use crate::workers::Worker;
+use crate::workers::{Applicant, Worker};
 
 /// Attempts of a worker that are checked at most for a reservation.
 const OCCUPANTS: usize = 1_024;
@@ -76,6 +76,8 @@ pub(super) struct End {
     pub(super) measured_by: Option<JobId>,
     /// The time at which its timeout and its stop grace have passed.
     pub(super) latest_ms: Option<u64>,
+    /// The task, if any worker has a restriction.
+    pub(super) applicant: Option<Applicant>,
 }
 
 /// An attempt on a worker that may be reserved.

@@ -159,14 +159,14 @@ impl Prefetched<'_> {
             return true;
         }
         let goes_before = |(place, first): &(usize, &mut Blocked<'_>)| {
-            let Blocked { tenant, service, spec, expected_us, is_last, .. } = **first;
+            let Blocked { tenant, service, spec, expected_us, stays_queued, .. } = **first;
             is_first(first)
                 && first.count > 0
                 && planner.room.suitable_to_wait(spec, seat.worker).is_some()
                 && planner.prefetched_by(seat, spec, expected_us) > 0
                 // Only the first tasks keep this attempt from returning. Others must take its place.
                 && (*place < GIVES_WAY_TO
-                    || !planner.is_held_back(seat, &Candidate { tenant, service, spec, expected_us, is_last }, false))
+                    || !planner.is_held_back(seat, &Candidate { tenant, service, spec, expected_us, stays_queued }, false))
         };
         let Some((_, first)) = blocked.iter_mut().enumerate().find(goes_before) else { return false };
         first.count -= 1;

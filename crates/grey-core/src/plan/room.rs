@@ -1,6 +1,7 @@
 //! The free capacity of workers, with the placements of a plan so far.
 
-use std::collections::BTreeMap;
+use core::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::reservation::{End, Reservation};
 use crate::fair_share::ReadyKey;
@@ -9,7 +10,7 @@ use crate::model::{
     multiplied, times_fitting,
 };
 use crate::state::State;
-use crate::workers::{ByRoom, CapacityIndex, FreeCapacity, SharedCards};
+use crate::workers::{ByRoom, CapacityIndex, Exclusion, FreeCapacity, SharedCards};
 
 /// Task sizes without a fitting worker that a plan remembers.
 const UNPLACEABLE_CACHE_SIZE: usize = 16;
@@ -62,10 +63,14 @@ pub(crate) struct Room<'a> {
     checked_for_quota: usize,
     /// The number of tasks that a job may still have held, for jobs with such a limit.
     rooms: BTreeMap<JobId, u32>,
+    /// Workers with a claim. They get no part of a card, which could refill a card that its victims are leaving.
+    pub(super) claimed: BTreeSet<WorkerId>,
     /// Workers that are reserved for a large task.
     pub(super) reserved: BTreeMap<WorkerId, Reservation>,
     /// The expected end of the task that is being placed.
     pub(super) end: End,
+    /// Whether a restricted worker has excluded that task. Then others of its kind may still fit.
+    pub(super) exclusion: Cell<Option<Exclusion>>,
 }
 
 /// Neighbouring waiting tasks of a group.
@@ -127,8 +132,10 @@ impl<'a> Room<'a> {
             looked_at: 0,
             checked_for_quota: 0,
             rooms: BTreeMap::new(),
+            claimed: BTreeSet::new(),
             reserved: BTreeMap::new(),
             end: End::default(),
+            exclusion: Cell::new(None),
         }
     }
 
@@ -180,7 +187,12 @@ impl<'a> Room<'a> {
         let (seat, last) = self.open.as_ref()?;
         let is_alike =
             core::ptr::eq(*last, spec) || (last.resources == spec.resources && last.is_of_same_kind(spec));
-        if !is_alike || !self.reserved.is_empty() || seat.slots_free == 0 || !self.fits_now(spec, seat) {
+        if !is_alike
+            || !self.reserved.is_empty()
+            || seat.slots_free == 0
+            || !self.fits_now(spec, seat)
+            || self.is_excluded(seat.worker)
+        {
             return None;
         }
         let limits = [self.times_devices_free(spec, seat.worker), self.probes_left(spec, seat.worker)];
@@ -207,7 +219,7 @@ impl<'a> Room<'a> {
 
     /// Notes that a task fits nowhere.
     pub(crate) fn note_unfit(&mut self, spec: &'a TaskSpec) {
-        if self.unfit.len() < UNPLACEABLE_CACHE_SIZE {
+        if self.unfit.len() < UNPLACEABLE_CACHE_SIZE && self.exclusion.get().is_none() {
             self.unfit.push(spec);
         }
     }
@@ -290,7 +302,20 @@ impl<'a> Room<'a> {
     pub(crate) fn suitable(&self, spec: &TaskSpec, worker: WorkerId) -> Option<FreeCapacity> {
         let row = self.state.workers.get(&worker)?;
         let seat = self.moved.get(&worker).copied().unwrap_or_else(|| FreeCapacity::of(worker, row));
-        (seat.slots_free > 0 && row.suits(spec) && self.probes_left(spec, worker) > 0).then_some(seat)
+        (seat.slots_free > 0
+            && row.suits(spec)
+            && self.probes_left(spec, worker) > 0
+            && !self.is_excluded(worker))
+        .then_some(seat)
+    }
+
+    /// Whether a restricted worker excludes the task that is being placed.
+    fn is_excluded(&self, worker: WorkerId) -> bool {
+        let Some(exclusion) = self.end.applicant.and_then(|task| self.state.exclusion(worker, task)) else {
+            return false;
+        };
+        self.exclusion.set(self.exclusion.get().max(Some(exclusion)));
+        true
     }
 
     /// Like [`Room::suitable`], for a task that waits on the worker. Executors with a half-open breaker are excluded,
@@ -322,6 +347,7 @@ impl<'a> Room<'a> {
             let free = kind
                 .map_or(0, |kind| u64::from(kind.count).saturating_sub(kind.charged.saturating_add(given)));
             let free = match spec.options.card_part.filter(|_| needed.name == GPU) {
+                Some(_) if self.claimed.contains(&worker) => 0,
                 Some(part) => {
                     let cards = self.cards.get(&worker).or_else(|| self.state.shared_cards.get(&worker));
                     cards.unwrap_or(&SharedCards::default()).room_for(part, free)

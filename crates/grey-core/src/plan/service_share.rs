@@ -8,7 +8,7 @@
 
 use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use super::line::{Line, Lines, QueueId};
 use super::pool_order::PoolOrder;
@@ -18,7 +18,7 @@ use super::room::{Room, Run};
 use crate::fair_share::{Charges, ReadyKey, expected_us, names_pool, pools_of};
 use crate::model::{Placement, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::State;
-use crate::workers::{ByLoad, FULL, FreeCapacity, Plan};
+use crate::workers::{ByLoad, Exclusion, FULL, FreeCapacity, Plan};
 
 /// The version in plans of this rule.
 pub const VERSION: u16 = 6;
@@ -31,6 +31,9 @@ const RESERVATIONS: usize = 16;
 
 /// Tasks without room that a plan returns. They may replace prefetched tasks.
 const BLOCKED_KEPT: usize = 64;
+
+/// Groups that a plan skips one by one because they would outlast the deadline of a worker. Then it skips whole kinds.
+const TOO_LONG_SKIPPED: usize = 256;
 
 /// Workers that are compared for a reservation.
 const RESERVED_AMONG: usize = 4;
@@ -57,8 +60,8 @@ pub(super) struct Blocked<'a> {
     pub(super) rank: (u64, TaskId),
     pub(super) spec: &'a TaskSpec,
     pub(super) expected_us: u64,
-    /// See [`Candidate::is_last`].
-    pub(super) is_last: bool,
+    /// See [`Candidate::stays_queued`].
+    pub(super) stays_queued: bool,
     pub(super) count: u32,
 }
 
@@ -129,10 +132,9 @@ enum NoOffer {
 pub(super) struct Planner<'a> {
     pub(super) room: Room<'a>,
     pub(super) placements: Vec<Placement>,
-    /// Workers with a claim.
-    pub(super) claimed: BTreeSet<WorkerId>,
     /// Workers that were checked for gangs.
     pub(super) checked_for_gangs: usize,
+    skipped_as_too_long: usize,
     totals: [u64; 3],
     /// The task that the plan placed last on each worker, if it needs room.
     pub(super) placed: BTreeMap<WorkerId, Ending>,
@@ -174,8 +176,8 @@ impl<'a> Planner<'a> {
         Planner {
             room: Room::new(state),
             placements: Vec::new(),
-            claimed: BTreeSet::new(),
             checked_for_gangs: 0,
+            skipped_as_too_long: 0,
             totals,
             placed: BTreeMap::new(),
             last_placed: None,
@@ -340,10 +342,11 @@ impl<'a> Planner<'a> {
         }
         let expected_us = self.expected_us(&run, timeout_ms);
         let charge = self.charges.of(&run.spec.resources, expected_us, &self.totals, line.weight_milli);
-        let is_last = within_quota == 1 || room_of_job == Some(1);
+        let stays_queued =
+            within_quota == 1 || room_of_job == Some(1) || state.interruptions.contains_key(&run.range.first);
         let choice = self.choose(
             run.group,
-            &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us, is_last },
+            &Candidate { tenant: line.tenant, service, spec: run.spec, expected_us, stays_queued },
         );
         if !matches!(choice, Some(Choice::Place(..) | Choice::PlaceGang(_)))
             && self.lenders.len() < BLOCKED_KEPT
@@ -359,13 +362,23 @@ impl<'a> Planner<'a> {
             rank: (key.rank, run.range.first),
             spec: run.spec,
             expected_us,
-            is_last,
+            stays_queued,
             count: run.range.count,
         };
         if let Some(Choice::Reserve(worker)) = choice {
             self.reserved_for.insert(worker, blocked());
         }
         let Some(choice) = choice else {
+            // A shorter task of the same kind may follow.
+            if self.room.exclusion.get() == Some(Exclusion::Deadline)
+                && self.skipped_as_too_long < TOO_LONG_SKIPPED
+            {
+                self.skipped_as_too_long += 1;
+                if is_next {
+                    line.queue(id).waiting.next();
+                }
+                return Err(NoOffer::Skipped);
+            }
             if self.blocked.len() < BLOCKED_KEPT {
                 self.blocked.push(blocked());
             }
@@ -409,8 +422,16 @@ impl<'a> Planner<'a> {
             Choice::Reserve(_) => (0, 1),
             Choice::ReserveGang(reservations) => {
                 let (tenant, rank, spec) = (line.tenant, (key.rank, run.group), run.spec);
-                let gang =
-                    Blocked { tenant, service, charge, rank, spec, expected_us, is_last: false, count: 1 };
+                let gang = Blocked {
+                    tenant,
+                    service,
+                    charge,
+                    rank,
+                    spec,
+                    expected_us,
+                    stays_queued: false,
+                    count: 1,
+                };
                 self.reserved_for.extend(reservations.iter().map(|(worker, _)| (*worker, gang)));
                 self.room.reserved.extend(reservations);
                 (0, members)
@@ -468,6 +489,7 @@ impl<'a> Planner<'a> {
             latest_ms: job
                 .and_then(|_| state.spec(group))
                 .map(|spec| after(spec.timeout_ms.saturating_add(spec.options.stop_grace_ms.unwrap_or(0)))),
+            applicant: if state.restrictions.is_empty() { None } else { state.applicant(group) },
         }
     }
 
@@ -497,6 +519,10 @@ impl<'a> Planner<'a> {
 
     fn choose(&mut self, group: TaskId, task: &Candidate<'a>) -> Option<Choice> {
         let Candidate { spec, expected_us, .. } = *task;
+        if !self.room.state.restrictions.is_empty() {
+            self.room.exclusion.set(None);
+            self.room.end = self.end_of(group, expected_us);
+        }
         if spec.options.gang.is_some() {
             self.room.end = self.end_of(group, expected_us);
             let seats = self.seats_for(spec);

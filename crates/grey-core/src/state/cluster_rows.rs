@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use crate::audit::AuditRow;
-use crate::cluster::{AuthorityRow, JoinTokenRow, NodeAppraisal, NodeRow, NodeVersion, TrustPolicyRow};
+use crate::cluster::{
+    AuthorityRow, JoinTokenRow, NodeAppraisal, NodeRow, NodeVersion, TrustPolicyRow, WorkerOrigin,
+    WorkerTokenRow,
+};
 use crate::content::RetentionRow;
 use crate::model::{SandboxLevel, TaskNetwork, limits};
 use crate::table::{RowIndex, RowKey};
@@ -45,6 +48,8 @@ pub(crate) enum ClusterKey {
     QuotaCaps,
     /// The last measurement of stored content.
     StorageMeter,
+    /// The token with which a worker has joined, if that was one for many.
+    Origin(Digest),
 }
 
 /// Value of such a row.
@@ -72,6 +77,19 @@ pub(crate) enum ClusterRow {
     QuotaCaps,
     /// Wall clock, milliseconds since 1970.
     StorageMeter(u64),
+    /// It has the key of a join token.
+    WorkerToken(Box<WorkerTokenRow>),
+    Origin(Box<WorkerOrigin>),
+}
+
+impl ClusterRow {
+    pub(crate) fn join_token(&self) -> Option<&JoinTokenRow> {
+        match self {
+            ClusterRow::JoinToken(token) => Some(token),
+            ClusterRow::WorkerToken(row) => Some(&row.token),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,6 +108,7 @@ pub(crate) const LAST: Digest = Digest([0xff; 32]);
 fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
     match row {
         ClusterRow::JoinToken(row) => Some(row.expires_wall_ms),
+        ClusterRow::WorkerToken(row) => Some(row.token.expires_wall_ms),
         ClusterRow::Token(row) => Some(row.expires_wall_ms),
         ClusterRow::Nonce(until) => Some(*until),
         ClusterRow::Node(_)
@@ -105,6 +124,7 @@ fn expires_wall_ms(row: &ClusterRow) -> Option<u64> {
         | ClusterRow::Appraisal(_)
         | ClusterRow::QuotaCaps
         | ClusterRow::StorageMeter(_)
+        | ClusterRow::Origin(_)
         | ClusterRow::Network(_) => None,
     }
 }
@@ -144,6 +164,8 @@ impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
             | ClusterRow::Appraisal(_)
             | ClusterRow::QuotaCaps
             | ClusterRow::StorageMeter(_)
+            | ClusterRow::WorkerToken(_)
+            | ClusterRow::Origin(_)
             | ClusterRow::Network(_) => return,
         };
         *counted = if present { counted.saturating_add(1) } else { counted.saturating_sub(1) };
@@ -158,6 +180,7 @@ impl State {
             let id = match row {
                 ClusterRow::Node(row) => ClusterKey::Node(row.node),
                 ClusterRow::JoinToken(row) => ClusterKey::JoinToken(row.id),
+                ClusterRow::WorkerToken(row) => ClusterKey::JoinToken(row.token.id),
                 ClusterRow::Token(row) => ClusterKey::Token(row.id),
                 // These rows do not repeat their key.
                 ClusterRow::Certificate(..)
@@ -173,13 +196,15 @@ impl State {
                 | ClusterRow::Appraisal(_)
                 | ClusterRow::QuotaCaps
                 | ClusterRow::StorageMeter(_)
+                | ClusterRow::Origin(_)
                 | ClusterRow::Network(_) => key.clone(),
             };
             let alike = matches!(
                 (key, row),
                 (ClusterKey::Node(_), ClusterRow::Node(_))
                     | (ClusterKey::Certificate(_), ClusterRow::Certificate(..))
-                    | (ClusterKey::JoinToken(_), ClusterRow::JoinToken(_))
+                    | (ClusterKey::JoinToken(_), ClusterRow::JoinToken(_) | ClusterRow::WorkerToken(_))
+                    | (ClusterKey::Origin(_), ClusterRow::Origin(_))
                     | (ClusterKey::Token(_), ClusterRow::Token(_))
                     | (ClusterKey::Nonce(_), ClusterRow::Nonce(_))
                     | (ClusterKey::Version(_), ClusterRow::Version(_))
@@ -204,7 +229,7 @@ impl State {
                     nodes += 1;
                     servers += usize::from(row.server.is_some());
                 }
-                ClusterRow::JoinToken(_) => join_tokens += 1,
+                ClusterRow::JoinToken(_) | ClusterRow::WorkerToken(_) => join_tokens += 1,
                 ClusterRow::Token(row) => {
                     tokens += 1;
                     let known = row.tenant.is_none_or(|tenant| self.tenants.contains_key(&tenant));
@@ -227,10 +252,12 @@ impl State {
                 ClusterRow::Audit(row) => self.check_audit(row)?,
                 ClusterRow::Isolation(_) => self.check_isolation()?,
                 ClusterRow::Network(_) => self.check_network_setting()?,
-                ClusterRow::Appraisal(_) => {
-                    let ClusterKey::Appraisal(node) = key else { continue };
+                ClusterRow::Appraisal(_) | ClusterRow::Origin(_) => {
+                    let (ClusterKey::Appraisal(node) | ClusterKey::Origin(node)) = key else { continue };
                     if self.node(node).is_none() {
-                        return Err(format!("there is an appraisal of {node}, which is no node"));
+                        return Err(format!(
+                            "there is an appraisal or an origin of {node}, which is no node"
+                        ));
                     }
                 }
                 ClusterRow::Certificate(..)
@@ -275,6 +302,7 @@ impl RowKey for ClusterKey {
             ClusterKey::Network(digest) => (15, digest),
             ClusterKey::QuotaCaps => (16, &Digest::ZERO),
             ClusterKey::StorageMeter => (17, &Digest::ZERO),
+            ClusterKey::Origin(digest) => (18, digest),
         };
         out.push(kind);
         out.extend_from_slice(&digest.0);
@@ -300,6 +328,7 @@ impl RowKey for ClusterKey {
             15 => Some(ClusterKey::Network(digest)),
             16 if digest == Digest::ZERO => Some(ClusterKey::QuotaCaps),
             17 if digest == Digest::ZERO => Some(ClusterKey::StorageMeter),
+            18 => Some(ClusterKey::Origin(digest)),
             _ => None,
         }
     }

@@ -41,7 +41,9 @@ use crate::table::{ChangedRows, Committer, EncodedRows, KeyedTable, Layer, Store
 use crate::tenants::{DisconnectSetting, Tenant};
 use crate::verification::{RequestedVerification, Verification, VerifiedJob};
 use crate::webhooks::{WebhookIndex, WebhookRow};
-use crate::workers::{CapacityIndex, Disconnection, ParkedJobs, SharedCards, Totals, Worker, WorkerBreakers};
+use crate::workers::{
+    CapacityIndex, Disconnection, ParkedJobs, Restriction, SharedCards, Totals, Worker, WorkerBreakers,
+};
 
 /// The table of the row of the cluster as a whole, which has no key. It never gets a tail, so that every version can
 /// read the feature level.
@@ -110,6 +112,7 @@ declare::declare_state! {
         /// A gang has 1 state, which is that of its first member.
         saved_states: Table<TaskId, SavedState> = 69;
         shared_cards: Table<WorkerId, SharedCards> = 70;
+        restrictions: Table<WorkerId, Restriction> = 71;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -73,7 +73,7 @@ impl Transaction<'_> {
             Some(members) if self.has_room_for_gang(&owner, placements) => {
                 TaskRange { first: owner.group, count: members }
             }
-            None if self.has_room(first.worker, &owner.spec, first.tasks.count) => first.tasks,
+            None if self.has_room(first.worker, &owner, first.tasks.count) => first.tasks,
             _ => return Ok(false),
         };
         if !self.may_start(&owner, tasks.count) || !self.take_from_queue(owner.group, tasks, first) {
@@ -95,7 +95,7 @@ impl Transaction<'_> {
     }
 
     /// Whether a worker takes this many such tasks.
-    fn has_room(&self, id: WorkerId, spec: &TaskSpec, count: u32) -> bool {
+    fn has_room(&self, id: WorkerId, Owner { spec, tenant, .. }: &Owner, count: u32) -> bool {
         let Some(worker) = self.rows.workers.get(&id) else { return false };
         let room = worker.usable_slots().saturating_sub(worker.held);
         #[cfg(feature = "mutants")]
@@ -105,6 +105,7 @@ impl Transaction<'_> {
         };
         (1..=room.min(self.executor_room(id, spec.executor)).min(limits::PLAN_TASKS)).contains(&count)
             && worker.suits(spec)
+            && self.rows.restrictions.get(&id).is_none_or(|restriction| restriction.serves(*tenant))
             && multiplied(&spec.resources, count).is_some()
     }
 
@@ -115,7 +116,7 @@ impl Transaction<'_> {
         placements.iter().for_each(|placement| *counts.entry(placement.worker).or_default() += 1);
         placements.iter().map(|placement| placement.tasks).eq(members.tasks().map(TaskRange::single))
             && placements.array_windows::<2>().all(|[one, next]| one.epoch == next.epoch)
-            && counts.into_iter().all(|(worker, count)| self.has_room(worker, &owner.spec, count))
+            && counts.into_iter().all(|(worker, count)| self.has_room(worker, owner, count))
     }
 
     /// Whether the tasks of a group wait for other tasks or jobs.

@@ -6,11 +6,12 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::quarantine::{HealthEvent, Quarantine};
+use super::restriction::DEREGISTER_TAG;
 use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
-    Answer, Assignment, AttemptId, Devices, Effect, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL, Rejection,
-    Resources, SUCCESSOR_TAG, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
+    Answer, Assignment, AttemptId, Devices, ELASTIC_LEVEL, Effect, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL,
+    Rejection, Resources, SUCCESSOR_TAG, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -54,6 +55,7 @@ impl RegisterWorker {
 
 impl Transaction<'_> {
     pub(crate) fn register_worker(&mut self, mut body: RegisterWorker) -> Result<Answer, Stop> {
+        let deadline_ms = self.take_deadline(&mut body);
         bounds(&body)?;
         let tier = self.admitted_tier(&body.node, &body.certificate)?;
         let node = self.rows.base.node(&body.node);
@@ -86,6 +88,13 @@ impl Transaction<'_> {
             }
             None => self.first_registration(&body, (tier, cordoned))?,
         };
+        self.restrict(worker, deadline_ms);
+        if body.options.contains(&DEREGISTER_TAG)
+            && node.is_some()
+            && self.rows.base.feature_level() >= ELASTIC_LEVEL
+        {
+            self.deregister(body.node)?;
+        }
         self.judge(worker, HealthEvent::Heard)?;
         let unknown = self.reconcile(worker, &body)?;
         Ok(Answer::Registered { worker, unknown })

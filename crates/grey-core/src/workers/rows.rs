@@ -239,6 +239,9 @@ impl State {
                 }
             }
         }
+        if let Some(worker) = self.restrictions.keys().find(|worker| !self.workers.contains_key(worker)) {
+            return Err(format!("the restriction of {worker} has outlived it"));
+        }
         self.check_shared_cards()?;
         self.check_breakers()
     }

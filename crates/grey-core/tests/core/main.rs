@@ -9,6 +9,7 @@ mod billing;
 mod breaker;
 mod choice;
 mod disconnection;
+mod elastic;
 mod exec;
 mod fair_share;
 mod flow;

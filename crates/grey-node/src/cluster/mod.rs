@@ -10,6 +10,7 @@ pub(crate) mod recover;
 pub(crate) mod restore;
 mod server;
 mod worker;
+mod worker_end;
 
 pub use content_move::{BucketAccess, Moved, move_content};
 pub use found::{Founded, found};

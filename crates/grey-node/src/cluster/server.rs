@@ -208,6 +208,7 @@ pub fn run_server(
             admission,
             links: Some(LinkOptions { seed, ..LinkOptions::default() }),
             replace_lost_after_ms: Some(config.replace_lost_after_ms),
+            expiry: Some(config.expiry),
         },
         worker_key: None,
         peers: Some(Peers::new(own, dial, credentials.servers())),

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,12 +18,14 @@ use grey_proof::{Digest, Envelope};
 use grey_store::{DirectoryDisk, Disk, Journal};
 use grey_trust::{IdentityHandle, Trust, client_config, tls_key_of_seed};
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::addresses::follow_addresses;
 use super::incarnation::next_incarnation;
 use super::place::Place;
 use super::server::{must_be_free, open_or_join};
+use super::worker_end::{Membership, forget_identity, until_end};
 use crate::attestation::PlatformSources;
 use crate::attestation::measurement::Measurement;
 use crate::blobs::Blobs;
@@ -77,6 +79,7 @@ pub fn run_worker(
     launcher: PathBuf,
     on_ready: impl FnOnce(&WorkerReady),
 ) -> Result<(), NodeError> {
+    let deadline = config.deadline.map(|time| Instant::now() + time);
     let (mut labels, devices) = offer(&config.labels, &config.devices, config.finds_cards)?;
     validate::worker(&crate::config::all_labels(&config.mounts, &labels), &devices)
         .map_err(|rejection| NodeError::Worker { reason: rejection.to_string() })?;
@@ -105,9 +108,13 @@ pub fn run_worker(
     {
         labels.insert(place, (ADDRESS_LABEL.to_owned(), address.to_string()));
     }
-    let served = runtime.block_on(work(config, credentials, joining, launcher, labels, devices, on_ready));
+    let served =
+        runtime.block_on(work(config, credentials, joining, launcher, (labels, devices), deadline, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
-    served
+    match served? {
+        Membership::Kept => Ok(()),
+        Membership::Ended => forget_identity(directory),
+    }
 }
 
 /// The tier that a certificate of the worker names.
@@ -120,10 +127,10 @@ async fn work(
     credentials: NodeCredentials,
     joining: Joining,
     launcher: PathBuf,
-    labels: Vec<(String, String)>,
-    devices: Vec<Devices>,
+    (labels, devices): (Vec<(String, String)>, Vec<Devices>),
+    deadline: Option<Instant>,
     on_ready: impl FnOnce(&WorkerReady),
-) -> Result<(), NodeError> {
+) -> Result<Membership, NodeError> {
     let directory = config.data_dir.as_path();
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
@@ -144,6 +151,7 @@ async fn work(
     let sink: EventSink = Arc::new(move |event| drop(sink_to.send(WorkerMessage::Event(event))));
     let mut resources = machine_resources(directory)?;
     resources.memory_bytes = resources.memory_bytes.min(config.memory_bytes.unwrap_or(u64::MAX));
+    resources.cpu_millicores = resources.cpu_millicores.min(config.cpu_millicores.unwrap_or(u64::MAX));
     let process_options = ProcessOptions {
         work_dir: directory.join("attempts"),
         launcher,
@@ -192,7 +200,10 @@ async fn work(
     };
     let journal = Journal::open(disk)?;
     let outbox = journal.entries().iter().map(|(key, bytes)| (*key, bytes.as_slice()));
-    let agent = Agent::new(options, key, outbox, &adoptable)?;
+    let mut agent = Agent::new(options, key, outbox, &adoptable)?;
+    if let Some(left) = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
+        agent.ends_after(u64::try_from(left.as_micros()).unwrap_or(u64::MAX));
+    }
     let local = Arc::new(BlobStore::open(&directory.join("blobs"))?);
     let cache = BlobCache { blobs: local.clone(), worker: itself.clone(), max_age: config.cache_time };
     spawn_task("blob-cache", cache.run());
@@ -290,13 +301,16 @@ async fn work(
     });
     let asked = Servers::new(Dialler::new(Arc::new(client_config(&trust, None)?)), asked);
     let told = tokio::select! {
-        told = told_to_end(&ended, &itself, config.drain_on_term) => told,
+        told = until_end(&ended, &itself, config, deadline) => told,
         gone = until_directory_is_gone(directory) => Err(gone),
         removed = doubt.until_removed(&asked, &own_key, Asker::Worker { incarnation }, directory) => {
             // No worker will adopt the attempts, and the cluster takes no result of them.
             programs.stop_all();
             place.forget();
-            Err(removed)
+            match removed {
+                NodeError::Removed { .. } if config.is_ephemeral => Ok(Membership::Ended),
+                other => Err(other),
+            }
         }
     };
     drop(itself.send(WorkerMessage::End));
@@ -305,40 +319,5 @@ async fn work(
         traces.flush().await;
     }
     let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(NodeError::ThreadEnded("worker")));
-    told.and(outcome)
-}
-
-/// Waits for the end of the worker's thread or a signal. After a signal, the worker returns the tasks that have not
-/// started. After SIGTERM, it drains for at most `drain_on_term`. A second signal ends both.
-async fn told_to_end(
-    ended: &Notify,
-    worker: &Sender<WorkerMessage>,
-    drain_on_term: Option<Duration>,
-) -> Result<(), NodeError> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
-    let drain_for = tokio::select! {
-        () = ended.notified() => return Ok(()),
-        _ = terminated.recv() => drain_on_term,
-        _ = interrupted.recv() => None,
-    };
-    let (drained, is_drained) = oneshot::channel();
-    drop(worker.send(match drain_for {
-        None => WorkerMessage::Leave(drained),
-        Some(time) => {
-            tracing::info!(
-                drain_for_s = time.as_secs(),
-                "draining before the end; a second signal ends the worker at once"
-            );
-            WorkerMessage::Drain(time, drained)
-        }
-    }));
-    tokio::select! {
-        () = ended.notified() => {}
-        _ = is_drained => {}
-        _ = terminated.recv() => {}
-        _ = interrupted.recv() => {}
-    }
-    Ok(())
+    told.and_then(|membership| outcome.map(|()| membership))
 }

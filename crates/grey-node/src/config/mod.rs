@@ -31,6 +31,7 @@ use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, TaskLimits, validate};
 use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_proof::PriceList;
+use grey_replica::ExpiryOptions;
 use grey_request::text;
 use grey_request::units::{duration_ms, size_bytes};
 use grey_taskfile::document::{Section, Setting, Settings};
@@ -63,6 +64,7 @@ const MIN_CHECKPOINT_BYTES: u64 = 1024 * 1024;
 const MAX_CHECKPOINT_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long a voting server is lost before a spare replaces it, in milliseconds: the default and the range.
 const REPLACE_LOST_AFTER_MS: u64 = 10 * 60 * 1_000;
+const EXPIRE_WORKERS_AFTER_MS: u64 = 60 * 60 * 1_000;
 const REPLACE_LOST_AFTER: RangeInclusive<u64> = 5_000..=30 * 24 * 3_600 * 1_000;
 /// The heartbeat timeout of workers, in milliseconds: the range and the default. It covers several heartbeats, and is
 /// at most a worker's lease.
@@ -153,6 +155,8 @@ pub struct ServerConfig {
     pub is_spare: bool,
     /// How long a voting server is lost before a spare replaces it, while this one leads.
     pub replace_lost_after_ms: u64,
+    /// The lost workers that are removed, while this server leads.
+    pub expiry: ExpiryOptions,
     /// The size of the log after which it writes a checkpoint.
     pub checkpoint_bytes: u64,
     /// The highest feature level that it supports, to rehearse an upgrade; unset, it supports all that it can.
@@ -208,6 +212,14 @@ pub struct WorkerConfig {
     pub network_allow: Vec<AddressRange>,
     /// How long its tasks may go on after SIGTERM, before it returns them and ends; unset, a restart is expected.
     pub drain_on_term: Option<Duration>,
+    /// The time without tasks after which it ends.
+    pub idle_exit: Option<Duration>,
+    /// The time after its start at which it ends.
+    pub deadline: Option<Duration>,
+    /// Whether it leaves the cluster at its end, and joins as a new worker at its next start.
+    pub is_ephemeral: bool,
+    /// The most processors that the worker offers to tasks; unset, all of the machine's.
+    pub cpu_millicores: Option<u64>,
     /// The address that serves its metrics; unset, no metrics are served.
     pub metrics_listen: Option<SocketAddr>,
     pub log: LogConfig,
@@ -433,6 +445,10 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let is_spare = section.flag("spare").unwrap_or(false);
     let replace_lost_after_ms =
         section.parsed("replace_lost_after", replace_lost_after_ms).unwrap_or(REPLACE_LOST_AFTER_MS);
+    let expiry = ExpiryOptions {
+        after_ms: section.parsed("expire_workers_after", duration_ms).unwrap_or(EXPIRE_WORKERS_AFTER_MS),
+        of_all_workers: section.flag("expire_all_workers").unwrap_or(false),
+    };
     let feature_level_limit = feature_level_limit(&mut section);
     let metrics_listen = section.decimal("metrics_listen", metrics_listen);
     if let Some((metrics, listen)) = metrics_listen.zip(listen)
@@ -454,6 +470,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         detector,
         is_spare,
         replace_lost_after_ms,
+        expiry,
         checkpoint_bytes,
         feature_level_limit,
         metrics_listen,
@@ -505,6 +522,11 @@ fn replace_lost_after_ms(text: &str) -> Result<u64, String> {
     Err("it must be from 5s to 30d, so that a restart does not replace the server".to_owned())
 }
 
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let time_ms = Some(duration_ms(text)?).filter(|time_ms| (1_000..=365 * 86_400_000).contains(time_ms));
+    time_ms.map(Duration::from_millis).ok_or_else(|| "it must be from 1s to 365d".to_owned())
+}
+
 fn feature_level_limit(section: &mut Section<'_>) -> Option<u16> {
     let limit = section.number("feature_level_limit")?;
     let level = u16::try_from(limit).ok().filter(|level| OLDEST_FEATURE_LEVEL <= *level);
@@ -544,6 +566,13 @@ fn worker(
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
     let drain_on_term = section.parsed("drain_on_term", duration_ms).map(Duration::from_millis);
+    let [idle_exit, deadline] = ["idle_exit", "deadline"].map(|key| section.parsed(key, lifetime));
+    let is_ephemeral = section.flag("ephemeral").unwrap_or(false) || idle_exit.or(deadline).is_some();
+    let cpus = section.number("cpus");
+    let cpu_millicores = cpus.and_then(|cpus| cpus.checked_mul(1_000)).filter(|cpu| *cpu > 0);
+    if cpus.is_some() && cpu_millicores.is_none() {
+        section.wrong("cpus", "it must be a number of cores, at least 1".to_owned());
+    }
     let sorted: Vec<(String, String)> = labels.clone().into_iter().collect();
     let counted: Vec<Devices> =
         devices.iter().map(|(name, count)| Devices { name: name.clone(), count: *count }).collect();
@@ -572,6 +601,10 @@ fn worker(
         default_limits,
         network_allow,
         drain_on_term,
+        idle_exit,
+        deadline,
+        is_ephemeral,
+        cpu_millicores,
         metrics_listen,
         log,
         traces,

@@ -12,6 +12,8 @@ pub(crate) use client_certificate::follow_certificate;
 pub(crate) use client_roots::ClientRoots;
 pub(crate) use issuing::{Issuing, certificate_id, kept};
 pub(crate) use local_identity::{Identity, Signing};
-pub(crate) use node_credentials::{CA_FILE, NODE_FILE, NodeCredentials, node_secret, proof_key, tls_seed};
+pub(crate) use node_credentials::{
+    CA_FILE, NODE_FILE, NODE_KEY_FILE, NodeCredentials, node_secret, proof_key, tls_seed,
+};
 pub use rekey::certify;
 pub(crate) use renewal::{FirstRenewal, renew};

@@ -18,6 +18,7 @@ use crate::files::{secret, sync_directory, write_new};
 use crate::membership::ServerPlace;
 
 pub(crate) const NODE_FILE: &str = "node.json";
+pub(crate) const NODE_KEY_FILE: &str = "node.key";
 const TLS_FILE: &str = "tls.chain";
 const AUTHORITY_FILE: &str = "authority.key";
 /// The next issuing key, before it is current.
@@ -99,7 +100,7 @@ pub(crate) fn keep_roots(
 
 /// The secret of the node in this directory. It is created if there is none.
 pub(crate) fn node_secret(directory: &Path) -> Result<[u8; 32], NodeError> {
-    secret(directory, "node.key")
+    secret(directory, NODE_KEY_FILE)
 }
 
 impl NodeCredentials {

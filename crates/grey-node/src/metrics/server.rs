@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use grey_core::{Presence, State, Tenant, TenantId, Worker, WorkerHealth, WorkerId};
+use grey_core::{Demand, Presence, State, Tenant, TenantId, Worker, WorkerHealth, WorkerId, demand};
 use grey_health::Level;
 use grey_replica::Server;
 
@@ -44,6 +44,8 @@ struct ClusterSample {
     tenants: Vec<TenantSample>,
     workers: BTreeMap<&'static str, u64>,
     capacity: Capacity,
+    /// Tasks that wait only for a worker, their millicores and their memory, by the devices and labels that they need.
+    demand: BTreeMap<(String, String), [u64; 3]>,
     jobs: u64,
     disconnected_attempts: u64,
     reports: u64,
@@ -99,6 +101,28 @@ fn shut_executors(state: &State) -> u64 {
     breakers.flat_map(|row| &row.executors).filter(|breaker| breaker.is_shut()).count() as u64
 }
 
+/// The most combinations of devices and labels that the metrics of demand tell apart.
+const MAX_NEEDS: usize = 64;
+
+fn demand_by_need(state: &State) -> BTreeMap<(String, String), [u64; 3]> {
+    // An autoscaler needs the series also while nothing waits.
+    let mut needs = BTreeMap::from([((String::new(), String::new()), [0u64; 3])]);
+    for Demand { spec, tasks, .. } in demand(state) {
+        let devices: Vec<&str> = spec.devices.iter().map(|kind| kind.name.as_str()).collect();
+        let labels: Vec<String> =
+            spec.constraints.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let mut need = (devices.join(","), labels.join(","));
+        if needs.len() >= MAX_NEEDS && !needs.contains_key(&need) {
+            need = (OTHERS.to_owned(), OTHERS.to_owned());
+        }
+        let amounts = [1, spec.resources.cpu_millicores, spec.resources.memory_bytes];
+        for (sum, amount) in needs.entry(need).or_default().iter_mut().zip(amounts) {
+            *sum = sum.saturating_add(amount.saturating_mul(tasks));
+        }
+    }
+    needs
+}
+
 /// The workers whose nodes are in the cluster. A restore or a recovery removes nodes, and the rows of their workers stay.
 pub(crate) fn known_workers(state: &State) -> impl Iterator<Item = (&WorkerId, &Worker)> {
     // A local cluster has no nodes.
@@ -138,6 +162,7 @@ impl ClusterSample {
             tenants: told_apart(tenants),
             workers,
             capacity,
+            demand: demand_by_need(state),
             jobs: state.jobs().len() as u64,
             disconnected_attempts: state.disconnections().values().map(|row| row.attempts.len() as u64).sum(),
             reports: meta.log.size(),
@@ -156,6 +181,25 @@ impl ClusterSample {
             })
         });
         exposition.gauges("tasks", "Tasks of live jobs by tenant and state", tasks);
+        let demand = |value: fn([u64; 3]) -> u64| {
+            self.demand.iter().map(move |((devices, labels), sums)| {
+                (
+                    [label("devices", devices.as_str()), label("labels", labels.as_str())].concat(),
+                    value(*sums),
+                )
+            })
+        };
+        exposition.gauges("demand_tasks", "Tasks that wait only for a worker", demand(|[tasks, ..]| tasks));
+        exposition.gauges(
+            "demand_cpu_cores",
+            "Cores that these tasks ask for, rounded up",
+            demand(|[_, millicores, _]| millicores.div_ceil(1_000)),
+        );
+        exposition.gauges(
+            "demand_memory_bytes",
+            "Memory that these tasks ask for",
+            demand(|[.., bytes]| bytes),
+        );
         let of_tenants = |value: fn(&TenantSample) -> f64| {
             self.tenants.iter().map(move |tenant| (label("tenant", &*tenant.name), value(tenant)))
         };

@@ -320,11 +320,11 @@ impl Admission {
             let secret = hello.token.as_ref();
             let secret = secret.ok_or_else(|| reject(RejectCode::Token, "a join token is needed"))?;
             // The state decides whether the token is valid. This early check only shortens the handshake.
-            let id = Digest::of(secret);
+            let (id, is_admitted) = (Digest::of(secret), self.is_admitted(&key.id(), hello.role));
             return match self.directory.borrow().join_token(&id) {
+                _ if is_admitted => Ok(Asking::Renewing(key.id())),
                 Some(row) if row.role == hello.role => Ok(Asking::Joining(id)),
                 Some(_) => Err(reject(RejectCode::Token, "the join token is for another role")),
-                None if self.is_admitted(&key.id(), hello.role) => Ok(Asking::Renewing(key.id())),
                 None => Err(reject(RejectCode::Token, "the join token is unknown, used up or expired")),
             };
         }
@@ -344,7 +344,7 @@ impl Admission {
         Ok(Asking::Renewing(row.node))
     }
 
-    /// Whether the node was admitted, and only the answer was lost, as when the leader changes. Its token is used up
+    /// Whether the node was admitted, and only the answer was lost, as when the leader changes. Its token may be used up
     /// then. Its evidence has to prove that it has the key of that node.
     fn is_admitted(&self, node: &Digest, role: NodeRole) -> bool {
         let directory = self.directory.borrow();

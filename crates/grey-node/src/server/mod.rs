@@ -6,6 +6,7 @@ mod disk_room;
 mod end_rate;
 mod event_log;
 mod feature_level;
+pub(crate) mod machine_pools;
 mod peers;
 mod pressure;
 pub(crate) mod refusal_recorder;

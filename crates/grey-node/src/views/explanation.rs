@@ -21,9 +21,23 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
     let status = task_status(node, &facts, &mut LastReport::default())?;
     let found = node.control.read_linearizable(move |replica| {
         let state = replica.state();
-        (tasks_ahead(state, task), basis(state, task), is_feasible(state, task))
+        let group =
+            state.group_of(task).map(|(first, _)| first).filter(|_| state.lacking_quota(task).is_none());
+        (
+            tasks_ahead(state, task),
+            basis(state, task),
+            is_feasible(state, task),
+            group.and_then(|group| state.applicant(group)),
+        )
     });
-    let (ahead, basis, feasible) = found.await?;
+    let (ahead, basis, feasible, applicant) = found.await?;
+    let pool = ahead.and(applicant).and_then(|applicant| node.machine_pools.find(&facts.spec, applicant));
+    let reason = match (status.reason, pool) {
+        (Some(reason), Some(pool)) => {
+            Some(format!("a worker of the pool `{pool}` is on its way; until then, {reason}"))
+        }
+        (reason, _) => reason,
+    };
     let (ahead, estimated) = match (ahead, basis) {
         // The wait depends on when a suitable worker joins.
         (Some(ahead), _) if feasible == Some(false) => (Some(ahead), None),
@@ -47,7 +61,7 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
     Ok(TaskExplanation {
         task: status.id,
         state: status.state,
-        reason: stopping.or(status.reason),
+        reason: stopping.or(reason),
         feasible: feasible.filter(|_| ahead.is_some()),
         ahead: ahead.map(|(tasks, _)| tasks),
         ahead_is_lower_bound: ahead.is_some_and(|(_, more)| more),
@@ -59,9 +73,13 @@ pub(crate) async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplana
 
 /// Whether any worker could run a live task if it were empty.
 fn is_feasible(state: &State, task: TaskId) -> Option<bool> {
-    let spec = state.spec(state.group_of(task)?.0)?;
-    let suited = state.workers().values().filter(|worker| worker.suits(spec));
-    let mut fitting = suited.scan(0u32, |sum, worker| {
+    let (group, _) = state.group_of(task)?;
+    let (spec, applicant) = (state.spec(group)?, state.applicant(group)?);
+    let suited = state
+        .workers()
+        .iter()
+        .filter(|(id, worker)| worker.suits(spec) && state.exclusion(**id, applicant).is_none());
+    let mut fitting = suited.scan(0u32, |sum, (_, worker)| {
         *sum = sum.saturating_add(worker.most_members(spec));
         Some(*sum)
     });

@@ -9,6 +9,7 @@ pub(crate) mod quota_caps;
 mod quota_wait;
 mod results;
 pub(crate) mod room;
+pub(crate) mod shapes;
 pub(crate) mod sharing;
 pub(crate) mod storage;
 mod task_end;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence, Resources,
-    SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker, WorkerHealth,
-    WorkerId, amount, has_mount,
+    Exclusion, FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence,
+    Resources, SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker,
+    WorkerHealth, WorkerId, amount, has_mount,
 };
 
 use super::isolation::full_obstacle;
@@ -78,7 +78,7 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
         return "the output of another task of its job waits for room on the servers, or for the bucket"
             .to_owned();
     }
-    if let Some(reason) = secrets_reason(state, spec) {
+    if let Some(reason) = secrets_reason(state, spec).or_else(|| exclusion_reason(state, task, spec)) {
         return reason;
     }
     // A task that no worker takes waits for a worker first.
@@ -86,6 +86,21 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
         state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
     let quota = is_feasible.then(|| quota_wait::waits_for(state, task)).flatten();
     quota.or_else(|| quota_reserved(state, task, spec)).unwrap_or_else(|| no_room_reason(state, spec))
+}
+
+/// The reason for a task that all present workers exclude which could run it otherwise.
+fn exclusion_reason(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String> {
+    let applicant = state.applicant(state.group_of(task)?.0)?;
+    let mut present = suited(state, spec).filter(|(_, worker)| worker.presence == Presence::Present);
+    let exclusion =
+        present.try_fold(None, |most, (id, _)| Some(most.max(Some(state.exclusion(*id, applicant)?))))??;
+    Some(match exclusion {
+        Exclusion::Tenant => "every worker that could run it is for other tenants".to_owned(),
+        Exclusion::Deadline => format!(
+            "it is expected to take {}, and every worker that could run it ends earlier; a lower `timeout` or `resume` lets it start",
+            amount::time(applicant.needs_ms)
+        ),
+    })
 }
 
 /// The reason for a task that has room, but whose quota an earlier task has taken with its reservation.

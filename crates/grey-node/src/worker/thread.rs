@@ -123,6 +123,10 @@ pub(crate) struct Worker {
     announced: Instant,
     connected: bool,
     drain: Option<Drain>,
+    /// Since when the worker has held no task.
+    idle_since: Instant,
+    when_idle: Option<(Duration, oneshot::Sender<()>)>,
+    when_deregistered: Option<oneshot::Sender<()>>,
 }
 
 impl Worker {
@@ -143,6 +147,9 @@ impl Worker {
             announced: now,
             connected,
             drain: None,
+            idle_since: now,
+            when_idle: None,
+            when_deregistered: None,
         })
     }
 
@@ -159,6 +166,7 @@ impl Worker {
         }
         loop {
             self.end_drain();
+            self.answer_waiters();
             self.check_pause();
             self.act()?;
             let wake = self.agent.next_wake_us().map_or(MAX_SLEEP, Duration::from_micros);
@@ -182,6 +190,18 @@ impl Worker {
                 self.agent.announce();
             }
         }
+    }
+
+    fn answer_waiters(&mut self) {
+        // The idle time goes on without a leader, so that a rented machine does not wait for ever.
+        if self.when_idle.is_some() && (self.agent.held() > 0 || self.agent.unreported() > 0) {
+            self.idle_since = Instant::now();
+        }
+        let idle =
+            self.when_idle.take_if(|(time, _)| self.idle_since.elapsed() >= *time).map(|(_, waiter)| waiter);
+        let deregistered = self.when_deregistered.take_if(|_| self.agent.is_registered());
+        // A waiter is gone if the worker ends for another reason.
+        idle.into_iter().chain(deregistered).for_each(|waiter| waiter.send(()).unwrap_or_default());
     }
 
     /// Ends the pause before the first appraisal. Afterwards the disk decides about pauses.
@@ -311,6 +331,11 @@ impl Worker {
                     Some(Drain { give_back_at: None, kill_at: None, end_at, keeps_running: true, drained });
                 self.agent.drain();
                 self.agent.give_back_where(|attempt| self.preparing.contains_key(attempt));
+            }
+            WorkerMessage::WhenIdle(time, waiter) => self.when_idle = Some((time, waiter)),
+            WorkerMessage::Deregister(waiter) => {
+                self.agent.deregister();
+                self.when_deregistered = Some(waiter);
             }
             WorkerMessage::Leave(_) | WorkerMessage::End => {}
         }

@@ -1,8 +1,3 @@
-- source: { kind: Deployment, name: grey-worker, fieldPath: spec.template.spec.initContainers }
-  targets:
-    - select: { kind: DaemonSet, name: grey-edge }
-      fieldPaths: [spec.template.spec.initContainers]
-      options: { create: true }
 - source: { kind: Deployment, name: grey-worker, fieldPath: spec.template.spec.containers }
   targets:
     - select: { kind: DaemonSet, name: grey-edge }

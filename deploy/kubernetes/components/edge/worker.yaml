@@ -14,7 +14,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 660
+      terminationGracePeriodSeconds: 670
       nodeSelector: { grey-edge: "true" }
       tolerations:
         - { key: grey-edge, operator: Exists }

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    ClusterStatus, FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred,
+    Client, ClusterStatus, FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred,
     LeastIsolation, NodeList, QuotaCaps, QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife,
-    TransferRequest, WidestNetwork,
+    TransferRequest, WidestNetwork, WorkerTokenRequest,
 };
 use grey_request::NEWEST_FEATURE_LEVEL;
 
@@ -33,7 +33,8 @@ Examples:
 const TOKEN_EXAMPLES: &str = "\
 Examples:
   grey cluster token --role server > server.token
-  grey cluster token --role worker --valid 10m";
+  grey cluster token --role worker --valid 10m
+  grey cluster token --role worker --uses unlimited --label pool=spot --only-tenant ada";
 const SNAPSHOT_EXAMPLES: &str = "\
 Examples:
   grey cluster snapshot monday.snapshot
@@ -83,9 +84,52 @@ pub struct JoinTokenArguments {
     /// Role of the joining node
     #[arg(long, value_parser = ["server", "worker"])]
     role: String,
-    /// Lifetime of the token
-    #[arg(long, default_value = "1h", value_parser = units::duration_ms, value_name = "TIME")]
-    valid: u64,
+    /// Lifetime of the token [default: 1h, or 90d with --uses]
+    #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
+    valid: Option<u64>,
+    /// Number of workers that the token admits, or `unlimited` [default: 1]
+    #[arg(long, value_parser = uses, value_name = "COUNT")]
+    uses: Option<Uses>,
+    /// Label that its workers get, such as pool=spot; may be repeated
+    #[arg(long = "label", value_parser = units::label, value_name = "KEY=VALUE")]
+    labels: Vec<(String, String)>,
+    /// Tenant whose tasks its workers run; may be repeated [default: all]
+    #[arg(long = "only-tenant", value_delimiter = ',', value_name = "TENANT")]
+    tenants: Vec<String>,
+}
+
+/// The limit of a token's uses, if it has one.
+#[derive(Clone, Copy)]
+struct Uses(Option<u32>);
+
+fn uses(text: &str) -> Result<Uses, String> {
+    match text.parse() {
+        Ok(count @ 1..) => Ok(Uses(Some(count))),
+        _ if text.eq_ignore_ascii_case("unlimited") => Ok(Uses(None)),
+        _ => Err("write a number from 1, or `unlimited`".to_owned()),
+    }
+}
+
+impl JoinTokenArguments {
+    async fn create(&self, client: &Client) -> Result<JoinTokenCreated, CliError> {
+        const HOUR_MS: u64 = 3_600_000;
+        let valid_ms = self.valid.unwrap_or(if self.uses.is_some() { 90 * 24 * HOUR_MS } else { HOUR_MS });
+        if self.uses.is_none() && self.labels.is_empty() && self.tenants.is_empty() {
+            let request = JoinTokenRequest { role: self.role.clone(), valid_ms };
+            return Ok(client.post("/v1/join-tokens", &request, None).await?);
+        }
+        if self.role != "worker" {
+            let error = CliError::usage("`--uses`, `--label` and `--only-tenant` are only for workers");
+            return Err(error.hint("create a token for each server"));
+        }
+        let request = WorkerTokenRequest {
+            valid_ms,
+            uses: self.uses.map_or(Some(1), |uses| uses.0),
+            labels: self.labels.iter().cloned().collect(),
+            tenants: self.tenants.clone(),
+        };
+        Ok(client.post("/v1/join-tokens/workers", &request, None).await?)
+    }
 }
 
 /// Arguments of `grey cluster retention`.
@@ -160,7 +204,7 @@ pub enum ClusterCommand {
     /// Create a new cluster in the data directory: its keys and its first token. Start it with `grey server`
     #[command(after_help = INIT_EXAMPLES, hide = IS_ABSENT)]
     Init(Box<InitArguments>),
-    /// Create a join token for one node
+    /// Create a join token for one node, or for many workers
     #[command(after_help = TOKEN_EXAMPLES)]
     Token(JoinTokenArguments),
     /// Show the cluster's status as the leader sees it. Without a leader, show this server's local status and
@@ -328,8 +372,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             | ClusterCommand::Rekey(_)
             | ClusterCommand::Recover(_) => {}
             ClusterCommand::Token(arguments) => {
-                let request = JoinTokenRequest { role: arguments.role.clone(), valid_ms: arguments.valid };
-                let created: JoinTokenCreated = client.post("/v1/join-tokens", &request, None).await?;
+                let created = arguments.create(&client).await?;
                 output.result(&created, || format!("{}\n", created.token))?;
             }
             ClusterCommand::Status { here } => {

@@ -1,11 +1,13 @@
 //! Commands that manage a cluster and its tenants.
 
+pub mod autoscale;
 mod backup;
 pub mod bench;
 pub mod cluster;
 mod disconnect;
 pub mod doctor;
 pub mod node;
+mod node_selection;
 mod preemption;
 pub mod prices;
 mod servers;

@@ -1,10 +1,14 @@
 //! `grey node`: the machines of a cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus};
+use grey_api::{
+    Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus, WorkerShape,
+};
 use grey_proof::utc;
 
+use super::node_selection::{Selection, WorkerFilter};
 use super::servers::{keeps_up, stalled_removal};
 use crate::cli::connection::routes::path_of;
 use crate::cli::connection::session::{Target, connect};
@@ -21,7 +25,8 @@ const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CORDON_EXAMPLES: &str = "\
 Examples:
-  grey node cordon worker1
+  grey node cordon worker1 worker2
+  grey node cordon --label zone=a
   grey node uncordon worker1";
 const DRAIN_EXAMPLES: &str = "\
 Examples:
@@ -59,60 +64,36 @@ command, once another server has been lost for 10 minutes (--replace-lost-after)
 #[derive(clap::Subcommand)]
 pub enum NodeCommand {
     /// List nodes, servers first
-    List,
+    List(WorkerFilter),
     /// Show a node
     #[command(alias = "status")]
-    Show {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Show(Selection),
     /// Give a worker no new tasks. Running tasks continue; others move to other workers
     #[command(after_help = CORDON_EXAMPLES)]
-    Cordon {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Cordon(Selection),
     /// Give a cordoned worker tasks again
-    Uncordon {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Uncordon(Selection),
     /// Cordon a worker, and wait until it runs nothing, so that you can stop it
     #[command(after_help = DRAIN_EXAMPLES)]
     Drain {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
+        #[command(flatten)]
+        nodes: Selection,
         /// Maximum time to wait, such as 10m [default: unlimited]
         #[arg(long, value_parser = units::duration_ms, value_name = "TIME")]
         wait: Option<u64>,
     },
     /// Give a worker no new tasks for a while, and then a few at first. Running tasks continue
     #[command(after_help = QUARANTINE_EXAMPLES)]
-    Quarantine {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Quarantine(Selection),
     /// End a worker's quarantine or probation, and forget earlier ones
-    Release {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Release(Selection),
     /// Declare the machine of a disconnected worker off, so that its tasks run elsewhere now
     #[command(after_help = DECLARE_OFF_EXAMPLES)]
-    DeclareOff {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    DeclareOff(Selection),
     /// Block a node: the cluster refuses its connections, and its tasks move elsewhere when their tolerance ends
-    Block {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Block(Selection),
     /// Remove a node from the cluster. A server first transfers leadership; a worker finishes its tasks, and gets no new ones
-    Remove {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Remove(Selection),
     /// Make a spare server a voter, after it has caught up
     #[command(after_help = PROMOTE_EXAMPLES)]
     Promote {
@@ -120,10 +101,7 @@ pub enum NodeCommand {
         node: String,
     },
     /// Unblock a node
-    Unblock {
-        /// Name or identity of the node; its first digits are enough
-        node: String,
-    },
+    Unblock(Selection),
 }
 
 /// Short description of a node's state.
@@ -172,6 +150,42 @@ fn listed(nodes: &[NodeStatus], wide: bool) -> String {
     table(&["NODE", "NAME", "ROLE", "NUMBER", "STATE", "TIER", "HELD", "VERSION", "ADDRESS"], &rows)
 }
 
+/// Labels or devices as `key=value,key=value`.
+pub fn pairs(values: &BTreeMap<String, impl core::fmt::Display>) -> String {
+    harmless(&values.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
+}
+
+fn resources(shape: &WorkerShape) -> String {
+    let devices =
+        if shape.devices.is_empty() { String::new() } else { format!(", {}", pairs(&shape.devices)) };
+    format!(
+        "{} cores, {} of memory{devices}",
+        shape.cpu_millicores as f64 / 1_000.0,
+        units::shown_size(shape.memory_bytes)
+    )
+}
+
+/// The numbers of nodes, and the resources of the present workers.
+fn totals(nodes: &[NodeStatus]) -> String {
+    let servers = nodes.iter().filter(|node| node.server.is_some()).count();
+    let (mut present, mut sum) = (0, WorkerShape::default());
+    for node in nodes.iter().filter(|node| node.presence.as_deref() == Some("present")) {
+        present += 1;
+        let Some(shape) = &node.shape else { continue };
+        sum.cpu_millicores = sum.cpu_millicores.saturating_add(shape.cpu_millicores);
+        sum.memory_bytes = sum.memory_bytes.saturating_add(shape.memory_bytes);
+        for (kind, count) in &shape.devices {
+            let all = sum.devices.entry(kind.clone()).or_default();
+            *all = all.saturating_add(*count);
+        }
+    }
+    format!(
+        "{servers} server(s) and {} worker(s); {present} worker(s) are present, with {}",
+        nodes.len() - servers,
+        resources(&sum)
+    )
+}
+
 fn described(node: &NodeStatus) -> String {
     let number = node.server.map(|number| format!(" {number}"));
     let mut text = format!(
@@ -191,6 +205,24 @@ fn described(node: &NodeStatus) -> String {
     }
     if let Some(held) = node.held {
         text.push_str(&format!("work      {held} attempt(s)\n"));
+    }
+    if let Some(shape) = &node.shape {
+        let lines = [
+            ("offers", resources(shape)),
+            ("labels", pairs(&shape.labels)),
+            ("only for", harmless(&shape.tenants.join(", "))),
+            (
+                "ends in",
+                shape
+                    .time_left_ms
+                    .map(|left_ms| units::shown_span(left_ms / 1_000 * 1_000))
+                    .unwrap_or_default(),
+            ),
+            ("token", node.join_token.iter().flat_map(|id| id.chars().take(SHOWN_DIGITS)).collect()),
+        ];
+        for (name, value) in lines.iter().filter(|(_, value)| !value.is_empty()) {
+            text.push_str(&format!("{name:10}{value}\n"));
+        }
     }
     if let Some(sandbox) = &node.sandbox {
         text.push_str(&format!("sandbox   up to {}\n", harmless(sandbox)));
@@ -329,53 +361,134 @@ async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Ou
     }
 }
 
+fn path(node: &str) -> Result<String, CliError> {
+    path_of("nodes", node, "a node's name or identity")
+}
+
+/// Applies an action such as `cordon` to a node, or only reads the node.
+async fn act(
+    client: &Client,
+    node: &str,
+    action: Option<&str>,
+    output: &Output,
+) -> Result<NodeStatus, CliError> {
+    let (path, nothing) = (path(node)?, serde_json::json!({}));
+    Ok(match action {
+        None => client.get(&path).await?,
+        Some("remove") => {
+            let removed = remove(client, &path, output).await?;
+            note_stalled_removal(client, &removed, output).await;
+            removed
+        }
+        Some(action @ ("cordon" | "uncordon")) => {
+            client.post_repeatable(&format!("{path}/{action}"), &nothing).await?
+        }
+        Some(action) => client.post(&format!("{path}/{action}"), &nothing, None).await?,
+    })
+}
+
+/// Applies an action to several nodes. It goes on after a refusal, and returns the exit status of the last one.
+async fn act_on_all(
+    client: &Client,
+    nodes: &Selection,
+    action: Option<&str>,
+    output: &Output,
+) -> Result<(Vec<NodeStatus>, u8), CliError> {
+    let (names, mut changed, mut exit_status) = (nodes.resolve(client).await?, Vec::new(), 0);
+    if names.is_empty() {
+        output.note("no worker meets the conditions");
+    }
+    for name in names {
+        match act(client, &name, action, output).await {
+            Ok(status) => changed.push(status),
+            Err(error) if error.code.is_some() => {
+                exit_status = error.exit_status;
+                output.complain(&CliError {
+                    message: format!("{}: {}", harmless(&name), error.message),
+                    ..error
+                });
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((changed, exit_status))
+}
+
+/// Cordons several workers, and then waits for all of them.
+async fn drain_all(
+    client: &Client,
+    nodes: &Selection,
+    wait_ms: Option<u64>,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let (mut workers, exit_status) = act_on_all(client, nodes, Some("cordon"), output).await?;
+    let (begun, ids) =
+        (Instant::now(), workers.iter().map(|worker| worker.id.clone()).collect::<BTreeSet<_>>());
+    let remaining =
+        |workers: &[NodeStatus]| workers.iter().filter(|worker| worker.cordoned).map(held).sum::<u32>();
+    while remaining(&workers) > 0
+        && wait_ms.is_none_or(|wait_ms| begun.elapsed() < Duration::from_millis(wait_ms))
+    {
+        output.progress(&format!("{} attempt(s) remain", remaining(&workers)));
+        tokio::time::sleep(4 * POLL_INTERVAL).await;
+        workers = client.get::<NodeList>("/v1/nodes").await?.nodes;
+        workers.retain(|worker| ids.contains(&worker.id));
+    }
+    output.progress("");
+    output.results(&workers, || listed(&workers, output.is_wide()))?;
+    let undrained = workers.iter().filter(|worker| !worker.cordoned || held(worker) > 0).count();
+    output.note(&format!(
+        "{} of {} worker(s) are drained, and stay cordoned",
+        workers.len() - undrained,
+        workers.len()
+    ));
+    Ok(if undrained > 0 { ANSWER_IS_NO } else { exit_status })
+}
+
 /// Runs a subcommand of `grey node`.
 pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    let path = |node: &str| path_of("nodes", node, "a node's name or identity");
     runtime()?.block_on(async {
         let client = connect(target, output).await?;
-        let nothing = serde_json::json!({});
-        let one: NodeStatus = match command {
-            NodeCommand::List => {
-                let list: NodeList = client.get("/v1/nodes").await?;
-                output.results(&list.nodes, || listed(&list.nodes, output.is_wide()))?;
-                if list.nodes.is_empty() {
+        let (nodes, action) = match command {
+            NodeCommand::List(filter) => {
+                let nodes = filter.nodes(&client).await?;
+                output.results(&nodes, || listed(&nodes, output.is_wide()))?;
+                if nodes.is_empty() && filter.is_empty() {
                     output.note("a local cluster is one process; `grey cluster status` shows it");
+                } else if !output.is_for_programs() {
+                    output.note(&totals(&nodes));
                 }
                 return Ok(0);
             }
-            NodeCommand::Show { node } => client.get(&path(node)?).await?,
-            NodeCommand::Drain { node, wait } => return drain(&client, &path(node)?, *wait, output).await,
-            NodeCommand::Cordon { node } => {
-                client.post_repeatable(&format!("{}/cordon", path(node)?), &nothing).await?
-            }
-            NodeCommand::Uncordon { node } => {
-                client.post_repeatable(&format!("{}/uncordon", path(node)?), &nothing).await?
-            }
-            NodeCommand::Quarantine { node } => {
-                client.post(&format!("{}/quarantine", path(node)?), &nothing, None).await?
-            }
-            NodeCommand::Release { node } => {
-                client.post(&format!("{}/release", path(node)?), &nothing, None).await?
-            }
-            NodeCommand::Block { node } => {
-                client.post(&format!("{}/block", path(node)?), &nothing, None).await?
-            }
-            NodeCommand::Remove { node } => {
-                let removed = remove(&client, &path(node)?, output).await?;
-                note_stalled_removal(&client, &removed, output).await;
-                removed
-            }
-            NodeCommand::DeclareOff { node } => {
-                client.post(&format!("{}/declare-off", path(node)?), &nothing, None).await?
+            NodeCommand::Drain { nodes, wait } => {
+                return match nodes.single() {
+                    Some(node) => drain(&client, &path(node)?, *wait, output).await,
+                    None => drain_all(&client, nodes, *wait, output).await,
+                };
             }
             NodeCommand::Promote { node } => {
-                client.post(&format!("{}/promote", path(node)?), &nothing, None).await?
+                let promoted = act(&client, node, Some("promote"), output).await?;
+                return output.result(&promoted, || described(&promoted)).map(|()| 0);
             }
-            NodeCommand::Unblock { node } => {
-                client.post(&format!("{}/unblock", path(node)?), &nothing, None).await?
-            }
+            NodeCommand::Show(nodes) => (nodes, None),
+            NodeCommand::Cordon(nodes) => (nodes, Some("cordon")),
+            NodeCommand::Uncordon(nodes) => (nodes, Some("uncordon")),
+            NodeCommand::Quarantine(nodes) => (nodes, Some("quarantine")),
+            NodeCommand::Release(nodes) => (nodes, Some("release")),
+            NodeCommand::Block(nodes) => (nodes, Some("block")),
+            NodeCommand::Unblock(nodes) => (nodes, Some("unblock")),
+            NodeCommand::Remove(nodes) => (nodes, Some("remove")),
+            NodeCommand::DeclareOff(nodes) => (nodes, Some("declare-off")),
         };
+        let Some(node) = nodes.single() else {
+            let (all, exit_status) = act_on_all(&client, nodes, action, output).await?;
+            output.results(&all, || match action {
+                None => all.iter().map(described).collect::<Vec<_>>().join("\n"),
+                Some(_) => listed(&all, output.is_wide()),
+            })?;
+            return Ok(exit_status);
+        };
+        let one = act(&client, node, action, output).await?;
         output.result(&one, || described(&one))?;
         if one.standing == "leaving" && held(&one) > 0 {
             output.note("the worker leaves once its attempts have ended; `grey node unblock` keeps it");
@@ -414,6 +527,8 @@ mod tests {
             limits_missing: None,
             full_missing: None,
             appraisal: None,
+            shape: None,
+            join_token: None,
         }
     }
 

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{
     Client, ErrorCode, JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList,
-    TokenRequest, TokenStatus,
+    TokenRequest, TokenStatus, WorkersRemoved,
 };
 use grey_proof::{Digest, SigningKey};
 
+use super::node::pairs;
 use crate::cli::clock::{until, wall_ms};
 use crate::cli::connection::routes::path_of;
 use crate::cli::connection::session::{Target, connect};
@@ -41,7 +42,7 @@ pub enum TokenCommand {
     Create(CreateArguments),
     /// List tokens, without their secrets
     List {
-        /// List join tokens that no node has used
+        /// List join tokens that are not used up
         #[arg(long)]
         join: bool,
     },
@@ -52,6 +53,9 @@ pub enum TokenCommand {
         /// Revoke a join token
         #[arg(long)]
         join: bool,
+        /// Also remove the workers that have joined with it, once their tasks have ended
+        #[arg(long, requires = "join")]
+        remove_workers: bool,
     },
 }
 
@@ -108,9 +112,22 @@ fn expiry(is_expired: bool, at_ms: u64) -> String {
 fn listed_to_join(tokens: &[JoinTokenStatus], wide: bool) -> String {
     let row = |token: &JoinTokenStatus| {
         let id = shown_id(&token.id, wide);
-        vec![id, harmless(&token.role), expiry(token.expired, token.expires_at_ms)]
+        let mut cells = vec![id, harmless(&token.role), expiry(token.expired, token.expires_at_ms)];
+        match &token.terms {
+            None => cells.extend(["1", "", "", ""].map(str::to_owned)),
+            Some(terms) => cells.extend([
+                terms.uses_left.map_or_else(|| "unlimited".to_owned(), |uses| uses.to_string()),
+                terms.workers.to_string(),
+                pairs(&terms.labels),
+                harmless(&terms.tenants.join(",")),
+            ]),
+        }
+        cells
     };
-    table(&["TOKEN", "ROLE", "EXPIRES"], &tokens.iter().map(row).collect::<Vec<_>>())
+    table(
+        &["TOKEN", "ROLE", "EXPIRES", "USES LEFT", "WORKERS", "LABELS", "TENANTS"],
+        &tokens.iter().map(row).collect::<Vec<_>>(),
+    )
 }
 
 fn listed(tokens: &[TokenStatus], wide: bool) -> String {
@@ -178,9 +195,19 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                 let list: JoinTokenList = client.get("/v1/join-tokens").await?;
                 output.results(&list.tokens, || listed_to_join(&list.tokens, output.is_wide()))?;
             }
-            TokenCommand::Revoke { id, join: true } => {
+            TokenCommand::Revoke { id, join: true, remove_workers } => {
                 let wanted = "the identity of a join token; `grey token list --join` shows them";
-                let revoked: JoinTokenStatus = client.delete(&path_of("join-tokens", id, wanted)?).await?;
+                let path = path_of("join-tokens", id, wanted)?;
+                if *remove_workers {
+                    let removed: WorkersRemoved = client.delete(&format!("{path}/workers")).await?;
+                    output.result(&removed, || format!("{}\n", removed.id))?;
+                    output.note(&format!(
+                        "revoked the token; {} worker(s) leave once their tasks have ended",
+                        removed.workers
+                    ));
+                    return Ok(0);
+                }
+                let revoked: JoinTokenStatus = client.delete(&path).await?;
                 output.result(&revoked, || format!("{}\n", revoked.id))?;
                 output.note(&format!("revoked a join token of the role {}", harmless(&revoked.role)));
             }
@@ -188,7 +215,7 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                 let list: TokenList = client.get("/v1/tokens").await?;
                 output.results(&list.tokens, || listed(&list.tokens, output.is_wide()))?;
             }
-            TokenCommand::Revoke { id, join: false } => {
+            TokenCommand::Revoke { id, join: false, .. } => {
                 let path = path_of("tokens", id, "the identity of a token; `grey token list` shows them")?;
                 let revoked: TokenStatus = match client.delete(&path).await {
                     Ok(revoked) => revoked,

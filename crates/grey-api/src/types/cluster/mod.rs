@@ -3,6 +3,7 @@
 pub(crate) mod authority;
 pub(crate) mod backup;
 pub(crate) mod preemption;
+pub(crate) mod scaling;
 pub(crate) mod servers;
 pub(crate) mod trust;
 

@@ -1,42 +1,63 @@
 //! Join tokens. Only the response that creates one contains its secret.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use grey_api::{ErrorCode, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus, Problem};
-use grey_core::{Command, CreateJoinToken, JoinTokenRow, NodeRole, RevokeJoinToken, limits};
+use grey_api::{
+    ErrorCode, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus, Problem,
+    WorkerTokenRequest, WorkerTokenStatus, WorkersRemoved,
+};
+use grey_core::{
+    Command, CreateJoinToken, CreateWorkerToken, JoinTokenRow, NodeRole, RemoveWorkersOfToken,
+    RevokeJoinToken, WorkerTerms, WorkerTokenRow, limits,
+};
+use grey_proof::Digest;
 use grey_trust::JoinToken;
 
 use crate::clock::wall_ms;
 use crate::http::reply::{Refusal, json, parse, whole};
 use crate::http::tokens::{must_last, not_created, one_of, secret};
 use crate::node::Node;
+use crate::views::shapes::{tenant_ids, tenant_names};
 
-fn status(row: &JoinTokenRow, wall_ms: u64) -> JoinTokenStatus {
-    JoinTokenStatus {
-        id: row.id.to_string(),
-        role: row.role.name().to_owned(),
-        created_at_ms: row.created_wall_ms,
-        expires_at_ms: row.expires_wall_ms,
-        expired: wall_ms >= row.expires_wall_ms,
-    }
-}
+/// The name of a join token in errors, and the command that lists them.
+const LISTED_BY: (&str, &str) = ("join token", "token list --join");
 
-/// All join tokens of the current state, by creation time. A token is gone once a node has used it.
-async fn rows(node: &Node) -> Result<Vec<JoinTokenRow>, Problem> {
-    let read = node.control.read_linearizable(|replica| replica.state().join_tokens().cloned().collect());
-    let mut rows: Vec<JoinTokenRow> = read.await?;
-    rows.sort_by_key(|row| (row.created_wall_ms, row.id));
-    Ok(rows)
+/// All join tokens of the current state, by creation time. A token is gone once it is used up.
+async fn all(node: &Node) -> Result<Vec<(Digest, JoinTokenStatus)>, Problem> {
+    let wall_ms = wall_ms();
+    let read = node.control.read_linearizable(move |replica| {
+        let (state, mut workers) = (replica.state(), BTreeMap::<Digest, u64>::new());
+        state.origins().for_each(|(_, origin)| *workers.entry(origin.token).or_default() += 1);
+        let status = |row: &JoinTokenRow| JoinTokenStatus {
+            id: row.id.to_string(),
+            role: row.role.name().to_owned(),
+            created_at_ms: row.created_wall_ms,
+            expires_at_ms: row.expires_wall_ms,
+            expired: wall_ms >= row.expires_wall_ms,
+            terms: state.worker_token(&row.id).map(|WorkerTokenRow { uses_left, terms, .. }| {
+                WorkerTokenStatus {
+                    uses_left: *uses_left,
+                    workers: workers.get(&row.id).copied().unwrap_or(0),
+                    labels: terms.labels.iter().cloned().collect(),
+                    tenants: tenant_names(state, &terms.tenants),
+                }
+            }),
+        };
+        state.join_tokens().map(|row| (row.id, status(row))).collect::<Vec<_>>()
+    });
+    let mut tokens = read.await?;
+    tokens.sort_by_key(|(id, status)| (status.created_at_ms, *id));
+    Ok(tokens)
 }
 
 /// `GET /v1/join-tokens`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let wall_ms = wall_ms();
-    json(&JoinTokenList { tokens: rows(&node).await?.iter().map(|row| status(row, wall_ms)).collect() })
+    json(&JoinTokenList { tokens: all(&node).await?.into_iter().map(|(_, status)| status).collect() })
 }
 
 /// `DELETE /v1/join-tokens/{id}`: the whole digest, or enough of its beginning to name one token.
@@ -44,10 +65,27 @@ pub(crate) async fn revoke(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let rows = rows(&node).await?;
-    let row = one_of(&rows, &id, ("join token", "token list --join"), |row| row.id)?;
-    node.control.propose(Command::RevokeJoinToken(RevokeJoinToken { id: row.id })).await?;
-    json(&status(row, wall_ms()))
+    let tokens = all(&node).await?;
+    let (id, status) = one_of(&tokens, &id, LISTED_BY, |(id, _)| *id)?;
+    node.control.propose(Command::RevokeJoinToken(RevokeJoinToken { id: *id })).await?;
+    json(status)
+}
+
+/// `DELETE /v1/join-tokens/{id}/workers`. The token may be used up, expired or revoked.
+pub(crate) async fn remove_workers(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let found = node.control.read_linearizable(move |replica| {
+        let state = replica.state();
+        let of_workers = state.origins().map(|(_, origin)| origin.token);
+        let ids: BTreeSet<Digest> = state.join_tokens().map(|row| row.id).chain(of_workers).collect();
+        let id = *one_of(&Vec::from_iter(ids), &id, LISTED_BY, |id| *id)?;
+        Ok::<_, Problem>((id, state.admitted_by(&id).len() as u64))
+    });
+    let (id, workers) = found.await??;
+    node.control.propose(Command::RemoveWorkersOfToken(RemoveWorkersOfToken { id })).await?;
+    json(&WorkersRemoved { id: id.to_string(), workers })
 }
 
 /// `POST /v1/join-tokens`.
@@ -66,6 +104,34 @@ pub(crate) async fn create(
         }
     };
     must_last(request.valid_ms, limits::JOIN_TOKEN_MS)?;
+    issue(&node, role, request.valid_ms, |token| Command::CreateJoinToken(CreateJoinToken { token })).await
+}
+
+/// `POST /v1/join-tokens/workers`.
+pub(crate) async fn create_for_workers(
+    State(node): State<Arc<Node>>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let WorkerTokenRequest { valid_ms, uses, labels, tenants } = parse(&whole(body)?, "the join token")?;
+    must_last(valid_ms, limits::WORKER_TOKEN_MS)?;
+    let terms = WorkerTerms {
+        labels: labels.into_iter().collect(),
+        tenants: tenant_ids(&node.directory(), &tenants)?,
+    };
+    let command = |token| {
+        Command::CreateWorkerToken(CreateWorkerToken {
+            row: WorkerTokenRow { token, uses_left: uses, terms },
+        })
+    };
+    issue(&node, NodeRole::Worker, valid_ms, command).await
+}
+
+async fn issue(
+    node: &Node,
+    role: NodeRole,
+    valid_ms: u64,
+    command: impl FnOnce(JoinTokenRow) -> Command,
+) -> Result<Response, Refusal> {
     if node.directory().nodes().next().is_none() {
         let detail = "a local cluster is one process, and no node can join it";
         let problem = Problem::new(ErrorCode::Conflict, detail);
@@ -73,9 +139,9 @@ pub(crate) async fn create(
     }
     let created_wall_ms = wall_ms();
     let token = JoinToken::new(node.signing.cluster, secret()?);
-    let expires_wall_ms = created_wall_ms.saturating_add(request.valid_ms);
+    let expires_wall_ms = created_wall_ms.saturating_add(valid_ms);
     let row = JoinTokenRow { id: token.id(), role, expires_wall_ms, created_wall_ms };
-    let created = node.control.propose(Command::CreateJoinToken(CreateJoinToken { token: row })).await;
+    let created = node.control.propose(command(row)).await;
     created.map_err(|problem| not_created(problem, "create another one; the first one expires unused"))?;
     json(&JoinTokenCreated {
         token: token.reveal(),

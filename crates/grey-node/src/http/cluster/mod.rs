@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod authority;
+pub(crate) mod demand;
 pub(crate) mod join_tokens;
 pub(crate) mod nodes;
 pub(crate) mod retention;

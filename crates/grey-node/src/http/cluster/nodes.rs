@@ -21,6 +21,7 @@ use crate::http::tokens::one_of;
 use crate::node::Node;
 use crate::server::refusal_recorder::record_last_refusals;
 use crate::views::isolation::full_obstacle;
+use crate::views::shapes::shape_of_worker;
 
 /// A node's worker, as the state has it.
 #[derive(Clone)]
@@ -68,6 +69,8 @@ fn status(
         limits_missing: announced.and_then(|announced| announced.limits_missing).map(str::to_owned),
         full_missing: announced.and_then(|announced| announced.full_missing).map(str::to_owned),
         appraisal: None,
+        shape: None,
+        join_token: None,
     }
 }
 
@@ -109,7 +112,10 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
             let version = state.version_of(&row.node).cloned().or_else(|| worker_versions.of(&row.node));
             let status = status(row, version.as_ref(), leader, announced.get(&row.node));
             let appraisal = state.appraisal_of(&row.node).map(trust::appraisal);
-            (row.node, NodeStatus { replication: keeps_up(row), appraisal, ..status })
+            let worker = announced.get(&row.node).map(|announced| announced.worker);
+            let shape = worker.and_then(|id| Some(shape_of_worker(state, id, state.workers().get(&id)?)));
+            let join_token = state.origin_of(&row.node).map(|origin| origin.token.to_string());
+            (row.node, NodeStatus { replication: keeps_up(row), appraisal, shape, join_token, ..status })
         });
         shown.collect::<Vec<_>>()
     });
@@ -381,8 +387,9 @@ fn status_of_removed(worker: &Worker) -> NodeStatus {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use grey_core::Tier;
+
+    use super::*;
 
     fn row(number: u8, name: &str, server: Option<u64>) -> NodeRow {
         NodeRow {

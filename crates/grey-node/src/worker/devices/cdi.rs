@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use grey_agent::{Execution, ShownDevice, ShownFile};
+use grey_core::GPU;
 use serde::Deserialize;
 
 use super::cards::CUDA_VARIABLE;
 use crate::error::GatherError;
-use grey_core::GPU;
 
 /// The directories that vendors write to. A later one takes precedence.
 const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];

@@ -362,6 +362,8 @@ mod tests {
             limits_missing: None,
             full_missing: None,
             appraisal: None,
+            shape: None,
+            join_token: None,
         };
         let listed = [
             node("s1", Some(1), None, "admitted"),

@@ -1,0 +1,133 @@
+//! Workers that come and go: tokens for templates, and the demand for more workers.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A request for a join token that admits several workers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WorkerTokenRequest {
+    /// Validity in milliseconds, at most 5 years.
+    #[schema(minimum = 1)]
+    pub valid_ms: u64,
+    /// The number of workers that it admits; without a limit if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub uses: Option<u32>,
+    /// Labels that its workers get. They replace a worker's own labels with the same keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The only tenants whose tasks its workers run; all if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
+}
+
+/// The terms of a join token for several workers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WorkerTokenStatus {
+    /// The number of workers that it can still admit; absent without a limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uses_left: Option<u32>,
+    /// The number of workers in the cluster that have joined with it.
+    pub workers: u64,
+    /// Labels that its workers get.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The only tenants whose tasks its workers run; all if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
+}
+
+/// The result of revoking a join token together with its workers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WorkersRemoved {
+    /// Digest of the token's secret.
+    pub id: String,
+    /// The number of workers that leave once their tasks have ended.
+    pub workers: u64,
+}
+
+/// The resources that a worker offers, and to whom.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct WorkerShape {
+    /// Thousandths of processor cores.
+    pub cpu_millicores: u64,
+    /// Memory in bytes.
+    pub memory_bytes: u64,
+    /// The number of devices of each kind.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<String, u32>,
+    /// Its labels.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The only tenants whose tasks it runs; all if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<String>,
+    /// The time until its deadline in milliseconds, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_left_ms: Option<u64>,
+}
+
+/// Tasks of a tenant that have the same requirements, and wait only for a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DemandKind {
+    /// Their tenant.
+    pub tenant: String,
+    /// Their number.
+    pub tasks: u64,
+    /// Thousandths of processor cores of each task.
+    pub cpu_millicores: u64,
+    /// Memory of each task in bytes.
+    pub memory_bytes: u64,
+    /// The devices of each task by kind. A part of a card counts as 1.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<String, u32>,
+    /// The labels that a worker must have.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The number of tasks that must start together, if they are members of gangs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gang: Option<u32>,
+    /// The time that each task is expected to need in milliseconds, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_ms: Option<u64>,
+}
+
+/// The tasks that no present worker has room for, without those that wait for a quota, a limit or other tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DemandList {
+    /// The demand by kind of task. Of very many jobs, only the first ones count.
+    pub kinds: Vec<DemandKind>,
+}
+
+/// A pool of machines that an autoscaler can start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MachinePool {
+    /// Its name, which explanations of waiting tasks show.
+    pub name: String,
+    /// Each of its workers at the start.
+    pub shape: WorkerShape,
+    /// The most machines that it can give to waiting tasks, including those that are idle or starting.
+    pub available: u32,
+    /// The number of its machines that are starting.
+    pub starting: u32,
+}
+
+/// The pools of an autoscaler. Earlier ones get the waiting tasks first.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MachinePools {
+    /// At most 64 pools, with at most 10,000 available machines together.
+    pub pools: Vec<MachinePool>,
+}
+
+/// The machines that the waiting tasks would fill.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MachinesWanted {
+    /// Their number for each pool of the request, in its order.
+    pub machines: Vec<u32>,
+}

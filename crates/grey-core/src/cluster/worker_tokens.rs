@@ -1,0 +1,159 @@
+//! Join tokens for the templates of machines. They admit several workers, and fix their labels and their tenants.
+
+use std::collections::BTreeSet;
+
+use grey_proof::Digest;
+use serde::{Deserialize, Serialize};
+
+use super::join_tokens::JoinTokenRow;
+use super::node_rows::{NodeRole, NodeStanding};
+use crate::audit::{Audited, Description};
+use crate::model::{Answer, Rejection, TenantId, Tier, check_labels, limits};
+use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse};
+
+/// The terms on which a token admits workers. A worker cannot change them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerTerms {
+    /// Labels that replace those of the worker with the same key, sorted by key.
+    pub labels: Vec<(String, String)>,
+    /// The only tenants whose tasks the worker runs, ascending. Empty for all.
+    pub tenants: Vec<TenantId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerTokenRow {
+    pub token: JoinTokenRow,
+    /// The number of workers that it can still admit; `None` without a limit.
+    pub uses_left: Option<u32>,
+    pub terms: WorkerTerms,
+}
+
+/// The token with which a worker has joined, and its terms. They outlast the token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerOrigin {
+    pub token: Digest,
+    pub terms: WorkerTerms,
+}
+
+/// Creates a join token for workers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateWorkerToken {
+    pub row: WorkerTokenRow,
+}
+
+impl Audited for CreateWorkerToken {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        let WorkerTokenRow { token, uses_left, terms } = &self.row;
+        let listed = |items: Vec<String>| (!items.is_empty()).then(|| items.join(","));
+        let tenants = terms.tenants.iter().filter_map(|tenant| transaction.rows.tenants.get(tenant));
+        token
+            .describe_creation()
+            .with("uses", uses_left.map_or_else(|| "unlimited".to_owned(), |uses| uses.to_string()))
+            .with_some(
+                "labels",
+                listed(terms.labels.iter().map(|(key, value)| format!("{key}={value}")).collect()),
+            )
+            .with_some("tenants", listed(tenants.map(|tenant| tenant.name.to_string()).collect()))
+    }
+}
+
+/// Revokes a join token if it still exists, and removes the workers that it has admitted. Blocked ones stay blocked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveWorkersOfToken {
+    /// Digest of its secret.
+    pub id: Digest,
+}
+
+impl Audited for RemoveWorkersOfToken {
+    fn describe(&self, transaction: &Transaction<'_>) -> Description {
+        Description::new("join-token.revoke", format!("join token {}", self.id))
+            .with("removed_workers", transaction.rows.base.admitted_by(&self.id).len())
+    }
+}
+
+impl State {
+    /// The uses and the terms of a join token, if it is one for many workers.
+    pub fn worker_token(&self, id: &Digest) -> Option<&WorkerTokenRow> {
+        match self.cluster.get(&ClusterKey::JoinToken(*id)) {
+            Some(ClusterRow::WorkerToken(row)) => Some(row),
+            _ => None,
+        }
+    }
+
+    pub fn origin_of(&self, node: &Digest) -> Option<&WorkerOrigin> {
+        match self.cluster.get(&ClusterKey::Origin(*node)) {
+            Some(ClusterRow::Origin(origin)) => Some(origin),
+            _ => None,
+        }
+    }
+
+    /// The nodes that have joined with such tokens.
+    pub fn origins(&self) -> impl Iterator<Item = (&Digest, &WorkerOrigin)> {
+        self.cluster.range(ClusterKey::Origin(FIRST)..=ClusterKey::Origin(LAST)).filter_map(|row| match row {
+            (ClusterKey::Origin(node), ClusterRow::Origin(origin)) => Some((node, &**origin)),
+            _ => None,
+        })
+    }
+
+    /// The nodes of a token that neither leave nor are blocked.
+    pub fn admitted_by(&self, token: &Digest) -> BTreeSet<Digest> {
+        let nodes = self
+            .origins()
+            .filter(|(_, origin)| origin.token == *token)
+            .filter_map(|(node, _)| self.node(node));
+        nodes.filter(|row| row.standing == NodeStanding::Admitted).map(|row| row.node).collect()
+    }
+}
+
+impl Transaction<'_> {
+    pub(crate) fn create_worker_token(
+        &mut self,
+        CreateWorkerToken { row }: CreateWorkerToken,
+    ) -> Result<Answer, Stop> {
+        let WorkerTerms { labels, tenants } = &row.terms;
+        if row.token.role != NodeRole::Worker {
+            return refuse("role", "must be `worker`", 0);
+        }
+        if row.uses_left == Some(0) {
+            return refuse("uses", "must be at least 1", 1);
+        }
+        check_labels("labels", labels)?;
+        if tenants.len() > limits::WORKER_TOKEN_TENANTS || !tenants.is_sorted_by(|one, next| one < next) {
+            return refuse("tenants", "are too many, or are not sorted", limits::WORKER_TOKEN_TENANTS as u64);
+        }
+        if let Some(unknown) = tenants.iter().find(|tenant| !self.rows.tenants.contains(tenant)) {
+            return Err(Rejection::UnknownTenant(*unknown).into());
+        }
+        let key = self.key_of_new_token(&row.token, limits::WORKER_TOKEN_MS)?;
+        self.rows.cluster.insert(key, ClusterRow::WorkerToken(Box::new(row)));
+        Ok(Answer::Identity)
+    }
+
+    /// Counts a use of a join token for a node. The last use removes the token.
+    pub(crate) fn use_join_token(&mut self, token: Digest, node: Digest) {
+        let key = ClusterKey::JoinToken(token);
+        let Some(ClusterRow::WorkerToken(row)) = self.rows.cluster.get_mut(&key) else {
+            self.rows.cluster.remove(&key);
+            return;
+        };
+        row.uses_left = row.uses_left.map(|uses| uses.saturating_sub(1));
+        let origin = WorkerOrigin { token, terms: row.terms.clone() };
+        if row.uses_left == Some(0) {
+            self.rows.cluster.remove(&key);
+        }
+        self.rows.cluster.insert(ClusterKey::Origin(node), ClusterRow::Origin(Box::new(origin)));
+    }
+
+    pub(crate) fn remove_workers_of_token(&mut self, body: RemoveWorkersOfToken) -> Result<Answer, Stop> {
+        let state = self.rows.base;
+        let nodes = state.admitted_by(&body.id);
+        for node in &nodes {
+            self.node_row(*node)?.standing = NodeStanding::Leaving;
+        }
+        for (worker, _) in state.workers.iter().filter(|(_, row)| nodes.contains(&row.node)) {
+            self.worker_mut(*worker)?.tier = Tier::Blocked;
+        }
+        self.rows.cluster.remove(&ClusterKey::JoinToken(body.id));
+        Ok(Answer::Identity)
+    }
+}

@@ -1,0 +1,168 @@
+//! The tasks that wait only for a worker, and the number of new machines that they would fill.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::room::Room;
+use crate::fair_share::TaskKind;
+use crate::model::{
+    DEVICE_MILLI, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, Resources, TaskSpec, label_value, multiplied,
+    times_fitting,
+};
+use crate::state::State;
+use crate::workers::{Applicant, Restriction};
+
+/// The groups of waiting tasks that are counted for all tenants together, and at least for each.
+const GROUPS_COUNTED: usize = 16_384;
+const GROUPS_OF_A_TENANT: usize = 16;
+
+/// The most kinds of demand.
+const KINDS: usize = 1_024;
+
+/// A new machine takes about this long to start, so shorter tasks share their room one after the other.
+const START_MS: u64 = 60_000;
+
+/// Waiting tasks of a tenant that have the same requirements.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Demand {
+    /// Its time is rounded up to seconds.
+    pub applicant: Applicant,
+    /// The specification of one of the tasks.
+    pub spec: Arc<TaskSpec>,
+    pub tasks: u64,
+}
+
+/// The tasks that wait for a worker, as far as quotas and the limits of their jobs would let them start.
+pub fn demand(state: &State) -> Vec<Demand> {
+    let (mut kinds, mut room) = (BTreeMap::new(), Room::new(state));
+    let counted = (GROUPS_COUNTED / state.ready.len().max(1)).max(GROUPS_OF_A_TENANT);
+    for (tenant, waiting) in &state.ready {
+        let Some(mut quota) = state.tenants.get(tenant).map(|row| state.quota_room(*tenant, row)) else {
+            continue;
+        };
+        for key in waiting.iter().take(counted) {
+            let (Some(spec), Some(group), Some(mut applicant)) =
+                (state.spec(key.group), state.groups.get(&key.group), state.applicant(key.group))
+            else {
+                continue;
+            };
+            let members = spec.members();
+            let waiting =
+                if state.live.contains_key(&key.task) { members.into() } else { group.pending.count() };
+            let allowed = quota.times(spec).min(room.room_of_job(key.group).unwrap_or(u32::MAX));
+            let count = u32::try_from(waiting).unwrap_or(u32::MAX).min(allowed);
+            if count < members || state.waits_for_secrets_key(spec) {
+                continue;
+            }
+            quota.take(spec, room.take_of_job(key.group, count));
+            applicant.needs_ms = applicant.needs_ms.div_ceil(1_000).saturating_mul(1_000);
+            let kind = (applicant, members, TaskKind::of(spec, None));
+            if kinds.len() < KINDS || kinds.contains_key(&kind) {
+                kinds
+                    .entry(kind)
+                    .or_insert_with(|| Demand { applicant, spec: spec.clone(), tasks: 0 })
+                    .tasks += u64::from(count);
+            }
+        }
+    }
+    kinds.into_values().collect()
+}
+
+/// The workers that a pool of machines starts. They are expected to meet all requirements that it does not describe.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Shape {
+    pub cpu_millicores: u64,
+    pub memory_bytes: u64,
+    /// The number of devices of each kind.
+    pub devices: BTreeMap<String, u32>,
+    /// Sorted by key.
+    pub labels: Vec<(String, String)>,
+    /// Its deadline counts from the start of a worker.
+    pub restriction: Restriction,
+}
+
+/// The room of a machine that does not exist yet.
+#[derive(Clone)]
+struct Machine<'a> {
+    free: Resources,
+    device_milli: BTreeMap<&'a str, u64>,
+}
+
+impl<'a> Machine<'a> {
+    fn of(shape: &'a Shape) -> Machine<'a> {
+        let Shape { cpu_millicores, memory_bytes, .. } = *shape;
+        let devices =
+            shape.devices.iter().map(|(name, count)| (name.as_str(), u64::from(*count) * DEVICE_MILLI));
+        Machine {
+            free: Resources { cpu_millicores, memory_bytes, disk_bytes: u64::MAX },
+            device_milli: devices.collect(),
+        }
+    }
+
+    fn room_for(&self, spec: &TaskSpec) -> u64 {
+        let by_resources =
+            if spec.resources.fits(&self.free) { times_fitting(&spec.resources, &self.free) } else { 0 };
+        let by_devices = spec.devices.iter().map(|kind| {
+            self.device_milli
+                .get(kind.name.as_str())
+                .map_or(0, |free| free / spec.device_milli(&kind.name).max(1))
+        });
+        by_devices.fold(by_resources.into(), u64::min)
+    }
+
+    /// Takes as many of these tasks as fit, and returns their number.
+    fn take(&mut self, spec: &TaskSpec, tasks: u64) -> u64 {
+        let count = self.room_for(spec).min(tasks);
+        let total = u32::try_from(count).ok().and_then(|count| multiplied(&spec.resources, count));
+        self.free = self.free.saturating_sub(&total.unwrap_or(self.free));
+        for (name, free) in &mut self.device_milli {
+            *free = free.saturating_sub(spec.device_milli(name).saturating_mul(count));
+        }
+        count
+    }
+}
+
+impl Shape {
+    /// Whether a new worker could run a task.
+    pub fn takes(&self, spec: &TaskSpec, applicant: Applicant) -> bool {
+        let is_described = |key| label_value(&self.labels, key).is_some();
+        Machine::of(self).room_for(spec) > 0
+            && spec.constraints.labels.iter().all(|label| self.labels.binary_search(label).is_ok())
+            && (!is_described(GPU_MODEL_LABEL) || spec.options.accepts_gpu_model(&self.labels))
+            && (!is_described(GPU_MEMORY_LABEL) || spec.options.accepts_gpu_memory(&self.labels))
+            && self.restriction.excludes(applicant, 0).is_none()
+    }
+}
+
+/// The machines that each pool needs for the demand, up to the number that it can have. Earlier pools get the tasks first.
+pub fn machines_for(demand: &[Demand], pools: &[(Shape, u32)]) -> Vec<u32> {
+    let at_once = |kind: &Demand| match kind.applicant.needs_ms {
+        needs_ms @ 1..START_MS => {
+            kind.tasks.saturating_mul(needs_ms).div_ceil(START_MS).max(kind.spec.members().into())
+        }
+        _ => kind.tasks,
+    };
+    let mut left: Vec<(&Demand, u64)> = demand.iter().map(|kind| (kind, at_once(kind))).collect();
+    // Small tasks fill the gaps of large ones.
+    left.sort_by_key(|(Demand { spec, .. }, _)| core::cmp::Reverse((spec.devices.len(), spec.resources)));
+    let fill = |(shape, most): &(Shape, u32)| {
+        let (empty, mut machines) = (Machine::of(shape), Vec::<Machine<'_>>::new());
+        for (Demand { spec, applicant, .. }, tasks) in &mut left {
+            let can_hold_gang = empty.room_for(spec).saturating_mul((*most).into()) >= spec.members().into();
+            if !can_hold_gang || !shape.takes(spec, *applicant) {
+                continue;
+            }
+            for place in 0..*most as usize {
+                if *tasks == 0 {
+                    break;
+                }
+                if place == machines.len() {
+                    machines.push(empty.clone());
+                }
+                *tasks -= machines.get_mut(place).map_or(0, |machine| machine.take(spec, *tasks));
+            }
+        }
+        u32::try_from(machines.len()).unwrap_or(*most)
+    };
+    pools.iter().map(fill).collect()
+}

@@ -1,0 +1,106 @@
+//! The orderly end of a worker: after a signal, after its idle time, or at its deadline.
+
+use std::future::pending;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use grey_core::limits;
+use grey_store::JOURNAL_FILE;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::config::WorkerConfig;
+use crate::credentials::{NODE_FILE, NODE_KEY_FILE};
+use crate::error::NodeError;
+use crate::messages::WorkerMessage;
+
+/// How long a drained worker waits for its removal. Without an answer it expires later.
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The membership of a worker after its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Membership {
+    Kept,
+    Ended,
+}
+
+/// Waits for the end of the worker's thread, or for a reason to end. Then the worker returns the tasks that have not
+/// started. Running ones stay for the next process, unless the worker is ephemeral or has `drain_on_term`. A second
+/// signal ends it at once.
+pub(super) async fn until_end(
+    ended: &Notify,
+    worker: &Sender<WorkerMessage>,
+    config: &WorkerConfig,
+    deadline: Option<Instant>,
+) -> Result<Membership, NodeError> {
+    let mut terminated = signal(SignalKind::terminate()).map_err(NodeError::io("watch", "SIGTERM"))?;
+    let mut interrupted = signal(SignalKind::interrupt()).map_err(NodeError::io("watch", "SIGINT"))?;
+    let idle = async {
+        match config.idle_exit {
+            Some(time) if ask(worker, |waiter| WorkerMessage::WhenIdle(time, waiter)).await => {}
+            _ => pending().await,
+        }
+    };
+    let at_once = config.is_ephemeral.then_some(Duration::ZERO);
+    let (reason, drain_for) = tokio::select! {
+        () = ended.notified() => return Ok(Membership::Kept),
+        _ = terminated.recv() => ("SIGTERM", config.drain_on_term.or(at_once)),
+        _ = interrupted.recv() => ("SIGINT", at_once),
+        // A task may have started in this moment.
+        () = idle => ("the idle time", Some(Duration::from_millis(limits::TIMEOUT_MS))),
+        () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => ("the deadline", at_once),
+    };
+    let leave = async {
+        let Some(time) = drain_for else {
+            ask(worker, WorkerMessage::Leave).await;
+            return Membership::Kept;
+        };
+        let time =
+            deadline.map_or(time, |deadline| time.min(deadline.saturating_duration_since(Instant::now())));
+        tracing::info!(
+            reason,
+            drain_for_s = time.as_secs(),
+            "draining before the end; a second signal ends the worker at once"
+        );
+        let is_drained = ask(worker, |drained| WorkerMessage::Drain(time, drained)).await;
+        if is_drained
+            && config.is_ephemeral
+            && timeout(DEREGISTER_TIMEOUT, ask(worker, WorkerMessage::Deregister)).await == Ok(true)
+        {
+            return Membership::Ended;
+        }
+        Membership::Kept
+    };
+    Ok(tokio::select! {
+        membership = leave => membership,
+        () = ended.notified() => Membership::Kept,
+        _ = terminated.recv() => Membership::Kept,
+        _ = interrupted.recv() => Membership::Kept,
+    })
+}
+
+/// Sends a request to the worker's thread, and returns whether that has answered.
+async fn ask(
+    worker: &Sender<WorkerMessage>,
+    request: impl FnOnce(oneshot::Sender<()>) -> WorkerMessage,
+) -> bool {
+    let (answer, answered) = oneshot::channel();
+    worker.send(request(answer)).is_ok() && answered.await.is_ok()
+}
+
+/// Deletes the identity of a worker that has left its cluster, so that the next start joins with its token.
+pub(super) fn forget_identity(directory: &Path) -> Result<(), NodeError> {
+    for path in [JOURNAL_FILE, NODE_FILE, NODE_KEY_FILE].map(|name| directory.join(name)) {
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(NodeError::io("remove", path.display())(error));
+            }
+            _ => {}
+        }
+    }
+    tracing::info!("the worker has left the cluster; its next start joins as a new one");
+    Ok(())
+}

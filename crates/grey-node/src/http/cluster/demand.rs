@@ -1,0 +1,62 @@
+//! The demand for workers, for autoscalers.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::extract::rejection::BytesRejection;
+use axum::response::Response;
+use grey_api::{DemandKind, DemandList, ErrorCode, MachinePools, MachinesWanted, Problem};
+use grey_core::{Demand, demand, limits, machines_for};
+
+use crate::http::reply::{Refusal, blocking, json, parse, whole};
+use crate::node::Node;
+use crate::server::machine_pools::MAX_POOLS;
+use crate::views::shapes::shape_of_request;
+
+/// `GET /v1/cluster/demand`.
+pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
+    let kinds = node.control.read_linearizable(|replica| demand(replica.state())).await?;
+    let shown = |Demand { applicant, spec, tasks }| DemandKind {
+        tenant: node.tenant_name(applicant.tenant),
+        tasks,
+        cpu_millicores: spec.resources.cpu_millicores,
+        memory_bytes: spec.resources.memory_bytes,
+        devices: spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
+        labels: spec.constraints.labels.iter().cloned().collect(),
+        gang: spec.options.gang,
+        expected_ms: Some(applicant.needs_ms).filter(|needs_ms| *needs_ms > 0),
+    };
+    json(&DemandList { kinds: kinds.into_iter().map(shown).collect() })
+}
+
+/// `POST /v1/cluster/demand`.
+pub(crate) async fn report_pools(
+    State(node): State<Arc<Node>>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let MachinePools { pools } = parse(&whole(body)?, "the pools")?;
+    let available: u64 = pools.iter().map(|pool| u64::from(pool.available)).sum();
+    let longest_name = pools.iter().map(|pool| pool.name.len()).max().unwrap_or(0);
+    for (what, given, limit) in [
+        ("pools", pools.len() as u64, MAX_POOLS),
+        ("available machines", available, limits::WORKERS),
+        ("bytes in the name of a pool", longest_name as u64, limits::NAME_BYTES),
+    ] {
+        if given > limit as u64 {
+            let detail = format!("there are {given} {what}; the limit is {limit}");
+            return Err(Problem::new(ErrorCode::OutOfBounds, detail)
+                .field("pools")
+                .limit(limit as u64)
+                .into());
+        }
+    }
+    let shapes =
+        pools.iter().map(|pool| Ok((shape_of_request(&node.directory(), &pool.shape)?, pool.available)));
+    let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
+    let kinds = node.control.read_linearizable(|replica| demand(replica.state())).await?;
+    for (pool, (shape, _)) in pools.iter().zip(&shapes) {
+        node.machine_pools.report(&pool.name, (pool.starting > 0).then_some(shape));
+    }
+    json(&MachinesWanted { machines: blocking(move || Ok(machines_for(&kinds, &shapes))).await? })
+}

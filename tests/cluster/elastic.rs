@@ -1,0 +1,151 @@
+//! Workers that come and go on a real cluster: tokens for templates, leaving, expiry and the autoscaler.
+
+use grey_testkit::cluster::TestCluster;
+use grey_testkit::wait_until;
+use serde_json::{Value, json};
+
+fn succeeds(cluster: &TestCluster, line: &str) -> String {
+    let ran = cluster.grey(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(ran.status, 0, "{line}: {ran:?}");
+    ran.text.trim().to_owned()
+}
+
+/// A new cluster raises its feature level in its first moments.
+fn at_newest_level(cluster: TestCluster) -> TestCluster {
+    let level = || cluster.json(&["cluster", "status"]).unwrap_or_default()["feature_level"].clone();
+    wait_until("the newest level is in force", || level() == grey_core::NEWEST_FEATURE_LEVEL);
+    cluster
+}
+
+fn start(cluster: &TestCluster, name: &str, token: &str, options: &[&str]) {
+    let mut command = cluster.worker_command(name, Some(token));
+    command.args(options);
+    cluster.spawn(name, command);
+}
+
+fn submit(cluster: &TestCluster, task: Value) {
+    std::fs::write(cluster.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
+    succeeds(cluster, "submit job.json");
+}
+
+fn reason(cluster: &TestCluster, task: &str) -> String {
+    cluster.json(&["task", "explain", task]).unwrap_or_default()["reason"].to_string()
+}
+
+#[test]
+fn template_token_fixes_labels_and_tenants_and_takes_its_workers_with_it() {
+    let cluster = at_newest_level(TestCluster::founded(1));
+    succeeds(&cluster, "tenant create ada");
+    let token = succeeds(
+        &cluster,
+        "cluster token --role worker --uses unlimited --label pool=spot --only-tenant ada",
+    );
+    ["w1", "w2"].iter().for_each(|name| {
+        start(&cluster, name, &token, &["--label", "pool=own", "--cpus", "1", "--ephemeral"])
+    });
+    wait_until("the workers are there", || cluster.workers() == 2);
+    let shown = succeeds(&cluster, "node show w1");
+    assert!(
+        ["offers    1 cores", "pool=spot", "only for  ada"].iter().all(|line| shown.contains(line)),
+        "{shown}"
+    );
+    submit(&cluster, json!({ "command": ["true"] }));
+    succeeds(&cluster, "run -t ada --proof proof.json -- true");
+    assert!(reason(&cluster, "t1").contains("is for other tenants"));
+    assert_eq!(cluster.rows(&["node", "drain", "--label", "pool=spot"]).len(), 2);
+    assert_eq!(cluster.grey(&["node", "uncordon", "w9", "w1"]).status, 1);
+    assert_eq!(cluster.rows(&["node", "list", "--state", "cordoned"])[0]["name"], "w2");
+    assert!(cluster.grey(&["node", "list"]).errors.contains("2 worker(s) are present, with 2 cores"));
+    let listed = &cluster.rows(&["token", "list", "--join"])[0];
+    assert_eq!(listed["terms"]["workers"], 2);
+    succeeds(&cluster, &format!("token revoke --join {} --remove-workers", listed["id"].as_str().unwrap()));
+    assert_eq!(["w1", "w2"].map(|name| cluster.status_of(name)), [Some(0); 2]);
+    assert!(succeeds(&cluster, "audit list").contains("join-token.revoke"));
+    succeeds(&cluster, "task proof t2");
+}
+
+#[test]
+fn worker_leaves_when_idle_and_at_its_deadline_and_joins_again_from_its_directory() {
+    let cluster = at_newest_level(TestCluster::founded(1));
+    let token = succeeds(&cluster, "cluster token --role worker --uses 3");
+    let leaves = || {
+        assert_eq!(cluster.status_of("w1"), Some(0));
+        wait_until("its node is gone", || cluster.node("w1").is_none());
+    };
+    submit(&cluster, json!({ "command": ["sleep", "3"] }));
+    start(&cluster, "w1", &token, &["--idle-exit", "2s"]);
+    succeeds(&cluster, "task wait t1");
+    leaves();
+    submit(&cluster, json!({ "command": ["true"], "timeout": "3h" }));
+    submit(&cluster, json!({ "command": ["sleep", "600"] }));
+    start(&cluster, "w1", &token, &["--deadline", "15s"]);
+    wait_until("the long task is too long", || reason(&cluster, "t2").contains("expected to take 3 h"));
+    leaves();
+    let tasks = ["t2", "t3"].map(|task| cluster.json(&["task", "status", task]).unwrap());
+    assert_eq!(
+        tasks.map(|task| format!("{} {}", task["state"], task["attempt"])),
+        [r#""pending" 0"#, r#""pending" 1"#]
+    );
+}
+
+#[test]
+fn only_the_lost_worker_of_a_template_expires() {
+    let cluster = TestCluster::new(1);
+    cluster.set_variables(vec![("GREY_EXPIRE_WORKERS_AFTER", "1s".to_owned())]);
+    cluster.init();
+    let cluster = at_newest_level(cluster.led());
+    cluster.start_worker("own");
+    start(&cluster, "rented", &succeeds(&cluster, "cluster token --role worker --uses 5"), &[]);
+    wait_until("the workers are there", || cluster.workers() == 2);
+    cluster.kill_9("own");
+    wait_until("the first worker is lost", || cluster.workers() == 1);
+    cluster.kill_9("rented");
+    wait_until("the second one has expired", || cluster.node("rented").is_none());
+    assert_eq!(cluster.node("own").unwrap()["presence"], "lost");
+}
+
+#[test]
+fn autoscaler_backs_off_and_keeps_its_machines_through_a_kill() {
+    let cluster = at_newest_level(TestCluster::founded(1));
+    let (grey, directory) = (grey_testkit::grey_binary(), cluster.path("").display().to_string());
+    // The machines of the second pool boot once the file `boot` exists.
+    let pools = format!(
+        r#"[[pool]]
+        name = "broken"
+        cpus = 1
+        memory = "1GiB"
+        max = 1
+        start = ["sh", "-c", "echo no capacity; exit 1"]
+        [[pool]]
+        name = "slow"
+        cpus = 1
+        memory = "1GiB"
+        max = 2
+        idle = "3s"
+        worker = ["{grey}", "worker"]
+        start = ["setsid", "--fork", "sh", "-c", """cd {directory}; echo $GREY_MACHINE$GREY_TOKEN >> started
+            timeout 100 sh -c 'until test -e boot; do sleep 0.1; done' && TMPDIR=$PWD sh"""]
+        stop = ["sh", "-c", "echo $GREY_MACHINE >> {directory}/stopped"]"#
+    );
+    std::fs::write(cluster.path("pools.toml"), pools).unwrap();
+    let lines = |name: &str| {
+        let text = std::fs::read_to_string(cluster.path(name)).unwrap_or_default();
+        text.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>()
+    };
+    let autoscale = ["autoscale", "--config", "pools.toml"];
+    submit(&cluster, json!({ "command": ["true"], "cpu": 1, "count": 5 }));
+    cluster.spawn("autoscaler", cluster.command(&autoscale));
+    wait_until("2 machines start", || {
+        lines("started").len() == 2 && reason(&cluster, "t1").contains("pool `slow` is on its way")
+    });
+    wait_until("the first pool pauses", || {
+        cluster.said("autoscaler").contains("no capacity; the pool pauses for 10 s")
+    });
+    assert!(cluster.grey(&autoscale).errors.contains("another autoscaler"));
+    cluster.kill_9("autoscaler");
+    std::fs::write(cluster.path("boot"), "").unwrap();
+    succeeds(&cluster, "job wait j1");
+    cluster.spawn("autoscaler", cluster.command(&autoscale));
+    wait_until("both machines are stopped", || lines("stopped").len() == 2);
+    assert_eq!((lines("started"), cluster.workers()), (lines("stopped"), 0));
+}
