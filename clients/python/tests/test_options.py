@@ -20,6 +20,7 @@ WITHOUT_OPTION = {
     "count",
     "executor",
     "first_item",
+    "gang",
     "image_layers",
     "inputs_from",
     "items",
@@ -27,6 +28,7 @@ WITHOUT_OPTION = {
     "items_from",
     "name",
     "placeholders",
+    "resume",
     "stdin",
     "verify",
 }

@@ -364,7 +364,8 @@ mod tests {
     /// A set of an environment's manifests after a patch by `kubectl`, which needs no cluster for that.
     fn patched(manifests: &str, kind: &str, change: &Value) -> Value {
         let kind = format!("\nkind: {kind}\n");
-        let object = manifests.split("\n---\n").find(|object| object.contains(&kind)).unwrap();
+        let mut of_nodes = manifests.split("\n---\n").filter(|object| !object.contains("name: grey-admin"));
+        let object = of_nodes.find(|object| object.contains(&kind)).unwrap();
         let file =
             std::env::temp_dir().join(format!("grey-patched-{}-{}.yaml", kind.trim(), std::process::id()));
         std::fs::write(&file, object).unwrap();
@@ -382,12 +383,12 @@ mod tests {
             return;
         }
         let manifests = text_of(Command::new("kubectl").arg("kustomize").arg(overlay)).unwrap();
-        for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
+        for (kind, containers) in [("Deployment", 1), ("StatefulSet", 2), ("DaemonSet", 1)] {
             let template = &patched(&manifests, kind, &json!({}))["spec"]["template"];
             let change = json!({"spec": {"template": {"spec": retagged(template, "9.9")}}});
             let text = patched(&manifests, kind, &change).to_string();
             let images = text.matches("\"image\":").count();
-            assert!(images >= 2 && text.matches(":9.9\"").count() == images, "{kind}: {text}");
+            assert!(images == containers && text.matches(":9.9\"").count() == images, "{kind}: {text}");
         }
         let canary =
             copied(&patched(&manifests, "Deployment", &json!({})), "grey-worker-canary", "9.9", 1, "canary");

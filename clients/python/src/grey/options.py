@@ -102,6 +102,8 @@ class Options:
     """The least memory of each card."""
     preemptible: bool | None = None
     """With False, no other task preempts the call. The tenant needs a guarantee or an allowance for that."""
+    preempt: bool | None = None
+    """With True, the call may preempt tasks of its own tenant that have a lower priority."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

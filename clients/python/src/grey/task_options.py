@@ -98,3 +98,4 @@ if TYPE_CHECKING:
         gpu_model: str | None
         gpu_memory: int | str | None
         preemptible: bool | None
+        preempt: bool | None
