@@ -160,11 +160,13 @@ impl Machines {
             self.running.insert(machine.to_owned(), child);
             return;
         }
-        // The first request after a start or a loss may find no server that answers yet. A person would repeat it.
+        // The first request after a start or a loss may find no server that answers yet, or a new cluster that still
+        // raises its feature level. A person would repeat it.
         wait_until(&format!("`{line}` on {machine}"), || {
             let ran = Ran::of(self.shell(machine, &translated).output().unwrap());
             let again = ran.errors.contains("no cluster answers")
                 || ran.errors.contains("[unavailable]")
+                || ran.errors.contains("is in force; once every server")
                 || ran.errors.contains("[unauthorized]");
             assert!(ran.status == 0 || again, "`{line}` on {machine}: {}\n{}", ran.text, ran.errors);
             ran.status == 0

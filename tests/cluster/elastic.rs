@@ -10,13 +10,6 @@ fn succeeds(cluster: &TestCluster, line: &str) -> String {
     ran.text.trim().to_owned()
 }
 
-/// A new cluster raises its feature level in its first moments.
-fn at_newest_level(cluster: TestCluster) -> TestCluster {
-    let level = || cluster.json(&["cluster", "status"]).unwrap_or_default()["feature_level"].clone();
-    wait_until("the newest level is in force", || level() == grey_core::NEWEST_FEATURE_LEVEL);
-    cluster
-}
-
 fn start(cluster: &TestCluster, name: &str, token: &str, options: &[&str]) {
     let mut command = cluster.worker_command(name, Some(token));
     command.args(options);
@@ -34,7 +27,7 @@ fn reason(cluster: &TestCluster, task: &str) -> String {
 
 #[test]
 fn template_token_fixes_labels_and_tenants_and_takes_its_workers_with_it() {
-    let cluster = at_newest_level(TestCluster::founded(1));
+    let cluster = TestCluster::founded(1).at_newest_level();
     succeeds(&cluster, "tenant create ada");
     let token = succeeds(
         &cluster,
@@ -66,7 +59,7 @@ fn template_token_fixes_labels_and_tenants_and_takes_its_workers_with_it() {
 
 #[test]
 fn worker_leaves_when_idle_and_at_its_deadline_and_joins_again_from_its_directory() {
-    let cluster = at_newest_level(TestCluster::founded(1));
+    let cluster = TestCluster::founded(1).at_newest_level();
     let token = succeeds(&cluster, "cluster token --role worker --uses 3");
     let leaves = || {
         assert_eq!(cluster.status_of("w1"), Some(0));
@@ -93,7 +86,7 @@ fn only_the_lost_worker_of_a_template_expires() {
     let cluster = TestCluster::new(1);
     cluster.set_variables(vec![("GREY_EXPIRE_WORKERS_AFTER", "1s".to_owned())]);
     cluster.init();
-    let cluster = at_newest_level(cluster.led());
+    let cluster = cluster.led().at_newest_level();
     cluster.start_worker("own");
     start(&cluster, "rented", &succeeds(&cluster, "cluster token --role worker --uses 5"), &[]);
     wait_until("the workers are there", || cluster.workers() == 2);
@@ -106,7 +99,7 @@ fn only_the_lost_worker_of_a_template_expires() {
 
 #[test]
 fn autoscaler_backs_off_and_keeps_its_machines_through_a_kill() {
-    let cluster = at_newest_level(TestCluster::founded(1));
+    let cluster = TestCluster::founded(1).at_newest_level();
     let (grey, directory) = (grey_testkit::grey_binary(), cluster.path("").display().to_string());
     // The machines of the second pool boot once the file `boot` exists.
     let pools = format!(
