@@ -13,12 +13,7 @@ fn with_workers() -> TestCluster {
     cluster.start_worker("w1");
     cluster.start_worker("w2");
     wait_until("the workers are there", || cluster.workers() == 2);
-    wait_until("the newest feature level is in force", || {
-        cluster
-            .json(&["cluster", "status"])
-            .is_some_and(|status| status["feature_level"] == status["understood_by_all"])
-    });
-    cluster
+    cluster.at_newest_level()
 }
 
 #[test]

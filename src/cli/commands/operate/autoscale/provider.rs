@@ -5,6 +5,8 @@ use std::io::{Read, Seek, Write};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use grey_api::{shell_line, shell_word};
+
 use super::config::Pool;
 use super::machines::Machine;
 
@@ -15,10 +17,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 /// The characters of a failed command's output that are shown.
 const SHOWN_CHARACTERS: usize = 500;
-
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
 
 /// The shell script that runs the worker of a machine, and ends with it.
 pub fn script(pool: &Pool, machine: &Machine, servers: &[String], token: &str) -> String {
@@ -37,7 +35,6 @@ pub fn script(pool: &Pool, machine: &Machine, servers: &[String], token: &str) -
     if let Some(left_ms) = pool.shape().time_left_ms {
         add("deadline", format!("{left_ms}ms"));
     }
-    let command: Vec<String> = words.iter().map(|word| quoted(word)).collect();
     // The shell outlasts SIGTERM, so that the worker can return its tasks and the directory is removed.
     format!(
         "#!/bin/sh\n\
@@ -45,8 +42,8 @@ pub fn script(pool: &Pool, machine: &Machine, servers: &[String], token: &str) -
          trap 'trap \"\" TERM; chmod -R u+rwx \"$directory\"; rm -rf \"$directory\"' EXIT\n\
          trap : TERM\n\
          GREY_JOIN_TOKEN={} {} --ephemeral --data-dir \"$directory\" </dev/null\n",
-        quoted(token),
-        command.join(" "),
+        shell_word(token),
+        shell_line(&words),
     )
 }
 
