@@ -13,4 +13,5 @@ mod process;
 mod proofs;
 mod restart;
 mod sim;
+mod slurm;
 mod systemd;

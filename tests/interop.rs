@@ -4,5 +4,6 @@
 
 mod interop {
     mod slurm;
+    mod slurm_clients;
     mod torch;
 }

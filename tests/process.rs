@@ -9,6 +9,7 @@ mod api_start;
 mod api_tasks;
 mod arguments;
 mod audit;
+mod batch_options;
 mod bench;
 mod bills;
 mod client_only;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 22] = [
+const MAY_IMPORT: [(&str, &[&str]); 24] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -25,7 +25,9 @@ const MAY_IMPORT: [(&str, &[&str]); 22] = [
     ("exec", &["agent", "core", "directory", "proof"]),
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
-    ("taskfile", &["api", "directory", "proof", "request"]),
+    ("sbatch", &["api"]),
+    ("slurm", &["api", "request", "sbatch"]),
+    ("taskfile", &["api", "directory", "proof", "request", "sbatch"]),
     ("ui", &["api", "proof", "request"]),
     ("sim", &["proof", "core", "fixtures", "health", "agent", "replica", "store", "blob", "api"]),
     ("trust", &["core", "proof"]),

@@ -29,6 +29,8 @@ type JobRequest struct {
 	Notify string `json:"notify,omitempty"`
 	// The tenant's secret that signs this request; when left out, `WEBHOOK_SECRET` if the tenant has it.
 	NotifySecret string `json:"notify_secret,omitempty"`
+	// Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+	AfterFailure []string `json:"after_failure,omitempty"`
 }
 
 // TaskRequest is a task to run. Omitted fields get the tenant's defaults. Fields with their zero value are
@@ -36,7 +38,7 @@ type JobRequest struct {
 type TaskRequest struct {
 	// A name within the job.
 	Name string `json:"name,omitempty"`
-	// Program and arguments.
+	// Program and arguments. The program `@grey` is the binary of the worker.
 	Command []string `json:"command,omitempty"`
 	// `process` when left out, or `noop`, which runs nothing and measures the control plane.
 	Executor string `json:"executor,omitempty"`
@@ -139,8 +141,19 @@ type TaskRequest struct {
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
 	Preemptible *bool `json:"preemptible,omitempty"`
+	// Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
+	Requeue bool `json:"requeue,omitempty"`
 	// Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
 	Resume bool `json:"resume,omitempty"`
+	// Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+	SecretEnv map[string]string `json:"secret_env,omitempty"`
+	// The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
+	WarnBeforeMS *uint64 `json:"warn_before_ms,omitempty"`
+	// The signal before the timeout; `USR1` if only `warn_before_ms` is given.
+	WarnSignal string `json:"warn_signal,omitempty"`
+	// The directory in which the program starts: an absolute path on the worker, or a path below the task's own
+	// directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+	Workdir string `json:"workdir,omitempty"`
 }
 
 // Content describes uploaded content, named by its digest. See [Client.Upload].

@@ -147,6 +147,8 @@ type JobStatus struct {
 	Tasks uint32 `json:"tasks"`
 	// When it was accepted, by the server's clock.
 	CreatedAtMS int64 `json:"created_at_ms"`
+	// The number of earlier jobs that it still waits for, if there are any.
+	AwaitedJobs *uint64 `json:"awaited_jobs"`
 	// Its completed tasks that were cache hits, if there are any.
 	Cached *uint64 `json:"cached"`
 	// Whether a user has deleted its logs, output files and inputs.
@@ -196,7 +198,7 @@ type TaskStatus struct {
 	Resources *TaskResources `json:"resources"`
 	// The result of the latest ended attempt.
 	Result *TaskResult `json:"result"`
-	// The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
+	// The time since the start of its running attempt, in milliseconds.
 	RunningMS uint64 `json:"running_ms"`
 	// The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
 	// the lease of 3 s. Lists of tasks do not have it.

@@ -38,7 +38,12 @@ use usage::{command_line, completions, field_options, help, short_forms};
 
 /// Parses the arguments and runs the command.
 pub fn main() -> ExitCode {
-    let arguments = match parse(&std::env::args_os().collect::<Vec<_>>()).or_else(parse_short_form) {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    #[cfg(unix)]
+    if let Some(status) = commands::work::slurm::run_if_named(&words) {
+        return ExitCode::from(status);
+    }
+    let arguments = match parse(&words).or_else(parse_short_form) {
         Ok(arguments) => arguments,
         Err(error) => {
             // `print` writes help and version to stdout, and errors to stderr. A closed stream is not an error.
@@ -55,8 +60,7 @@ pub fn main() -> ExitCode {
             if let Some((hint, context)) = error.hint.as_mut().zip(context) {
                 *hint = hint.replace("`grey login`", &format!("`grey login {context}`"));
             }
-            let given: Vec<OsString> = std::env::args_os().collect();
-            let error = field_options::explain(error, &Arguments::command(), &given);
+            let error = field_options::explain(error, &Arguments::command(), &words);
             output.complain(&error);
             ExitCode::from(error.exit_status)
         }
@@ -118,6 +122,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Submit(submit) => submit::submit(&submit, &target()?, output),
         Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
         Command::Dev(dev) => hosting::dev(&dev, &local()?, output),
+        Command::Slurm(command) => commands::work::slurm::slurm(&command, output),
         Command::Down => hosting::down(&local()?, output),
         Command::Task(command) => task::task(&command, &target()?, output),
         Command::Job(command) => job::job(&command, &target()?, output),

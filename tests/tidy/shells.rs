@@ -8,11 +8,14 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 7] = [
+const START_PROCESSES: [&str; 9] = [
     // This binary.
     "crates/grey-exec/src/shim_client/mod.rs",
     // The tools that list graphics cards.
     "crates/grey-node/src/worker/devices/vendor_tools.rs",
+    // The script and the steps of a job, inside of its task.
+    "crates/grey-slurm/src/inside/node.rs",
+    "crates/grey-slurm/src/inside/runner.rs",
     // The operator's commands for machines.
     "src/cli/commands/operate/autoscale/provider.rs",
     // This binary.

@@ -28,9 +28,13 @@ WITHOUT_OPTION = {
     "items_from",
     "name",
     "placeholders",
+    "requeue",
     "resume",
     "stdin",
     "verify",
+    "warn_before_ms",
+    "warn_signal",
+    "workdir",
 }
 
 

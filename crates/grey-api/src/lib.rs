@@ -43,6 +43,7 @@ pub use types::audit::{AuditEntry, AuditList};
 pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
 pub use types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 pub use types::cluster::backup::BackupStatus;
+pub use types::cluster::capacity::{Capacity, EqualWorkers};
 pub use types::cluster::preemption::Preemption;
 pub use types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
@@ -53,7 +54,7 @@ pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPol
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 pub use types::directories::{DirectoryRequest, OutputDirectory};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
-pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
+pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,

@@ -191,6 +191,7 @@ pub(crate) fn probe_internet(
 /// A plan that only tries a fence.
 fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        workdir: None,
         fence,
         probe: true,
         directory: directory.to_path_buf(),

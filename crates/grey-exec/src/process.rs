@@ -493,6 +493,8 @@ fn task_options(
         TaskOptions::LIMITS_TAG => shim_client.takes_limits() && limits.is_ok(),
         TaskOptions::SECRETS_TAG => shim_client.takes_secrets(),
         TaskOptions::ARRAY_PART_TAG => true,
+        TaskOptions::WORKDIR_TAG => shim_client.takes_workdirs(),
+        TaskOptions::WARNING_TAG => shim_client.takes_warnings(),
         _ => shim_client.takes_grace(),
     };
     let no_limits = limits.as_ref().err().map(|why| why.obstacle.tag());

@@ -67,6 +67,14 @@ pub(crate) struct MembershipView {
 }
 
 impl MembershipView {
+    /// Whether it names the keys that the secrets need. Secret variables come and go with their jobs.
+    pub(crate) fn has_secrets_keys_of(&self, state: &State) -> bool {
+        let in_use = |row: Option<&SecretsKeyRow>| row.map(|row| (row.id, row.secrets > 0));
+        in_use(self.secrets_key.as_ref()) == in_use(state.secrets_key())
+            && (self.secrets_key.is_none()
+                || in_use(self.next_secrets_key.as_ref()) == in_use(state.next_secrets_key()))
+    }
+
     /// Reads the directory from a state.
     pub(crate) fn of(state: &State) -> MembershipView {
         let tenant = |(id, tenant): (&TenantId, &grey_core::Tenant)| {

@@ -125,6 +125,7 @@ impl AdmissionControl {
                 work(body.tenant, if known { 0 } else { tasks }, 0)
             }
             Command::ChangeTimeout(body) => work(body.tenant, 0, 0),
+            Command::Requeue(body) => work(body.tenant, 0, 0),
             Command::StartScheduledRun(body) => {
                 let Some((schedule, progress)) = state.schedule(body.tenant, &body.name) else {
                     return work(body.tenant, 0, 0);

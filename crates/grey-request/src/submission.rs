@@ -9,8 +9,9 @@ use grey_core::{
     AfterJob, BlobReference, Command, Constraints, DirectoryReference, Entry, EntryError, ExecutorKind,
     GroupSubmission, IdempotencyKey, InputDirectory, InputFile, JobId, JobWebhook, Placeholders, Resources,
     Retries, SandboxLevel, Submit, TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec,
-    TenantId, Tier, amount, limits, validate,
+    TenantId, Tier, TimeoutWarning, amount, limits, validate,
 };
+use grey_proof::Digest;
 
 use crate::devices::devices;
 use crate::following::inherit_items;
@@ -75,6 +76,7 @@ pub fn listed(request: JobRequest) -> Result<(JobFields, Vec<TaskGroup>), Proble
         within_quota: request.within_quota,
         after: request.after,
         after_any: request.after_any,
+        after_failure: request.after_failure,
         webhook: webhook(request.notify, request.notify_secret)?,
         listed,
     };
@@ -94,6 +96,8 @@ pub struct JobFields {
     pub after: Vec<String>,
     /// Jobs that must end first.
     pub after_any: Vec<String>,
+    /// Jobs that must end without success first.
+    pub after_failure: Vec<String>,
     pub webhook: Option<JobWebhook>,
     pub listed: usize,
 }
@@ -129,7 +133,7 @@ pub fn submission(
     inherit_items(&mut groups)?;
     groups.iter().try_for_each(check_placeholders)?;
     let (flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
-    let after = after_jobs(&fields.after, &fields.after_any)?;
+    let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
     let mut groups = groups
         .into_iter()
         .map(|group| Ok(GroupSubmission { count: group.count, spec: spec(group.request, settings)? }))
@@ -147,6 +151,7 @@ pub fn submission(
     }
     if let Some(first) = groups.first_mut() {
         first.spec.options.after_jobs = after;
+        first.spec.options.after_failure = after_failure;
         first.spec.options.webhook = fields.webhook;
     }
     Ok(Submit {
@@ -163,9 +168,13 @@ pub fn submission(
 }
 
 /// The jobs that a job waits for. A job that is named twice counts once, and has to succeed if one list demands it.
-fn after_jobs(succeeded: &[String], ended: &[String]) -> Result<Option<Vec<AfterJob>>, Problem> {
+fn after_jobs(fields: &JobFields) -> Result<Option<Vec<AfterJob>>, Problem> {
     let mut jobs: BTreeMap<JobId, bool> = BTreeMap::new();
-    for (field, texts, any_result) in [("after_any", ended, true), ("after", succeeded, false)] {
+    for (field, texts, any_result) in [
+        ("after_any", &fields.after_any, true),
+        ("after", &fields.after, false),
+        ("after_failure", &fields.after_failure, false),
+    ] {
         for text in texts {
             jobs.insert(value(field, text)?, any_result);
         }
@@ -173,6 +182,19 @@ fn after_jobs(succeeded: &[String], ended: &[String]) -> Result<Option<Vec<After
     let after = jobs.into_iter().map(|(job, any_result)| AfterJob { job, any_result, ended: None });
     let after: Vec<AfterJob> = after.collect();
     Ok((!after.is_empty()).then_some(after))
+}
+
+/// The jobs whose failure a job waits for.
+fn failing_jobs(fields: &JobFields) -> Result<Option<Vec<JobId>>, Problem> {
+    if let Some(job) = fields.after_failure.iter().find(|job| fields.after.contains(job)) {
+        return Err(refuse(
+            "after_failure",
+            format!("job {job} cannot both succeed and fail; use `after_any`"),
+        ));
+    }
+    let jobs = fields.after_failure.iter().map(|text| value("after_failure", text));
+    let jobs = jobs.collect::<Result<BTreeSet<JobId>, Problem>>()?;
+    Ok((!jobs.is_empty()).then(|| jobs.into_iter().collect()))
 }
 
 /// The webhook of a job.
@@ -258,8 +280,10 @@ fn check_placeholders(TaskGroup { request, position, .. }: &TaskGroup) -> Result
 
 /// The inputs of a task that the key of the result cache cannot cover, if it has any.
 pub fn uncovered_input(request: &TaskRequest) -> Option<&'static str> {
-    if !request.secrets.is_empty() || !request.secret_files.is_empty() {
+    if !request.secrets.is_empty() || !request.secret_files.is_empty() || !request.secret_env.is_empty() {
         Some("secrets")
+    } else if request.workdir.as_ref().is_some_and(|path| path.starts_with('/')) {
+        Some("a directory of the worker")
     } else if !request.mounts.is_empty() {
         Some("mounts")
     } else {
@@ -326,6 +350,39 @@ fn secrets(variables: Vec<String>, files: Vec<String>) -> Option<TaskSecrets> {
     (secrets != TaskSecrets::default()).then_some(secrets)
 }
 
+/// Checks the secret variables of a task. Their id is a stand-in until a server encrypts them.
+fn secret_env(request: &TaskRequest) -> Result<Option<Digest>, Problem> {
+    let mut size_bytes = 0;
+    for (name, value) in &request.secret_env {
+        size_bytes += name.len() + value.len();
+        let problem = if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+            "has an empty name, a `=` in a name, or a NUL byte".to_owned()
+        } else if name.starts_with("GREY_") {
+            "sets a GREY_ variable, which Grey sets itself".to_owned()
+        } else if request.env.contains_key(name) || request.secrets.contains(name) {
+            format!("must not set `{name}`, which `env` or `secrets` sets as well")
+        } else if size_bytes > limits::SECRET_ENV_BYTES {
+            format!(
+                "has more than {}; leave some variables out",
+                amount::size(limits::SECRET_ENV_BYTES as u64)
+            )
+        } else {
+            continue;
+        };
+        return Err(refuse("secret_env", format!("`secret_env` {problem}")));
+    }
+    Ok((size_bytes > 0).then_some(Digest([0; 32])))
+}
+
+fn warning(request: &TaskRequest) -> Result<Option<TimeoutWarning>, Problem> {
+    let signal =
+        named("warn_signal", request.warn_signal.clone(), &TimeoutWarning::SIGNALS, |(name, _)| name)?;
+    Ok((signal.is_some() || request.warn_before_ms.is_some()).then(|| TimeoutWarning {
+        signal: signal.map_or(TimeoutWarning::DEFAULT.signal, |(_, number)| number),
+        before_ms: request.warn_before_ms.unwrap_or(TimeoutWarning::DEFAULT.before_ms),
+    }))
+}
+
 fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec, Problem> {
     let defaults = settings.defaults;
     let executor = match request.executor.as_deref() {
@@ -342,6 +399,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
         ExecutorKind::Noop => Resources::default(),
     };
     let limits = caps(&request);
+    let (secret_env, warning) = (secret_env(&request)?, warning(&request)?);
+    let own_binary = request.command.first().filter(|program| *program == TaskRequest::OWN_BINARY).map(drop);
     let (placeholders, cache) =
         (placeholders(&request), is_cached(&request)? && executor == ExecutorKind::Process);
     let sized_pools = limits.cpu_millicores.filter(|_| executor == ExecutorKind::Process).map(drop);
@@ -430,6 +489,11 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             card_part,
             gpu_model: request.gpu_model,
             gpu_memory_bytes: request.gpu_memory_bytes,
+            workdir: request.workdir,
+            warning,
+            requeue: request.requeue.then_some(()),
+            secret_env,
+            own_binary,
             ..TaskOptions::default()
         }
         .into(),

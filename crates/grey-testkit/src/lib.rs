@@ -34,6 +34,8 @@ pub mod receiver;
 pub mod registry;
 mod require;
 #[cfg(feature = "nodes")]
+pub mod shell;
+#[cfg(feature = "nodes")]
 pub mod slurm;
 #[cfg(feature = "nodes")]
 pub mod switch;

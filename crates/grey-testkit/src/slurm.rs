@@ -27,6 +27,7 @@ impl Slurm {
             "ClusterName=test\nSlurmctldHost={host}(127.0.0.1)\nSlurmctldPort={controller}\nSlurmdPort={node}\n\
              CommunicationParameters=NoInAddrAny,NoCtldInAddrAny\nSlurmUser={user}\nSlurmdUser={user}\n\
              AuthType=auth/none\nCredType=cred/none\nProctrackType=proctrack/linuxproc\nTaskPlugin=task/none\n\
+             EnforcePartLimits=ALL\nSchedulerParameters=batch_sched_delay=0\n\
              MpiDefault=none\nMailProg=/bin/true\nSelectType=select/cons_tres\nSelectTypeParameters=CR_CPU_Memory\n\
              SlurmdParameters=config_overrides\nStateSaveLocation={directory}\nSlurmdSpoolDir={directory}\n\
              SlurmctldPidFile={directory}/slurmctld.pid\nSlurmdPidFile={directory}/slurmd.pid\n\

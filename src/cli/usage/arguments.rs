@@ -8,7 +8,7 @@ use super::completions;
 use crate::cli::commands::access::{context, login, ui};
 use crate::cli::commands::evidence::{audit, verify};
 use crate::cli::commands::operate::{autoscale, bench, cluster, node, simulation, tenant, token, top, trust};
-use crate::cli::commands::work::{events, job, map, run, schedule, secret, submit, task};
+use crate::cli::commands::work::{events, job, map, run, schedule, secret, slurm, submit, task};
 use crate::cli::connection::global::Global;
 use crate::cli::hosting;
 
@@ -88,6 +88,9 @@ pub enum Command {
     /// Manage the nodes of a cluster
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Run scripts and tools that were written for Slurm
+    #[command(subcommand)]
+    Slurm(slurm::SlurmCommand),
     /// Start machines for waiting tasks, and stop idle ones
     #[command(after_help = autoscale::EXAMPLES)]
     Autoscale(autoscale::AutoscaleArguments),

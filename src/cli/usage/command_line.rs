@@ -79,7 +79,7 @@ pub fn next(root: &Command, words: &[OsString]) -> Next {
     let names = match named.map(|argument| argument.get_id().as_str()) {
         Some("context") => Some(Live::Contexts),
         Some("name") if above == "context" && command.get_name() != "add" => Some(Live::Contexts),
-        Some("job" | "jobs" | "after" | "after_any") => Some(Live::Jobs),
+        Some("job" | "jobs" | "after" | "after_any" | "after_failure") => Some(Live::Jobs),
         Some("schedule") => Some(Live::Schedules),
         Some("task") => Some(Live::Tasks),
         None if is_short_form && positionals == 0 => Some(Live::Ids),

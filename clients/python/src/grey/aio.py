@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         BlobParts,
         BlobRequest,
         CancelResponse,
+        Capacity,
         ClusterLoad,
         ClusterStatus,
         ContentDeleted,
@@ -87,6 +88,7 @@ if TYPE_CHECKING:
         TrustPolicyChange,
         TrustPolicyStatus,
         UsageReport,
+        WaitingTasks,
         WebPage,
         WhatIf,
         WhatIfRequest,
@@ -198,6 +200,7 @@ class AsyncClient:
         within_quota: bool = False,
         after: Sequence[str] = (),
         after_any: Sequence[str] = (),
+        after_failure: Sequence[str] = (),
         notify: str | None = None,
         notify_secret: str | None = None,
         key: str | None = None,
@@ -205,8 +208,9 @@ class AsyncClient:
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
-        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded and those in
-        `after_any` have ended. `notify` is the URL of a webhook, and `notify_secret` names the secret that signs it.
+        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
+        `after_any` have ended, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
+        `notify_secret` names the secret that signs it.
         """
         return await self._run(
             self.client.submit,
@@ -219,6 +223,7 @@ class AsyncClient:
             within_quota=within_quota,
             after=after,
             after_any=after_any,
+            after_failure=after_failure,
             notify=notify,
             notify_secret=notify_secret,
             key=key,
@@ -452,6 +457,10 @@ class AsyncClient:
         """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
         return await self._run(self.client.upload_blob_parts, body)
 
+    async def get_capacity(self, *, tenant: str | None = None) -> Capacity:
+        """List the workers that a tenant can use."""
+        return await self._run(self.client.get_capacity, tenant=tenant)
+
     async def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
         return await self._run(self.client.certify_issuing_key, body)
@@ -572,6 +581,10 @@ class AsyncClient:
     async def get_job_usage(self, job: str) -> JobUsage:
         """Compare the resources that a job has requested with those that it has used."""
         return await self._run(self.client.get_job_usage, job)
+
+    async def get_waiting_tasks(self, job: str) -> WaitingTasks:
+        """Get the pending and assigned tasks of a job, as ranges."""
+        return await self._run(self.client.get_waiting_tasks, job)
 
     async def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that are not used up."""
@@ -723,6 +736,10 @@ class AsyncClient:
     async def get_task_provenance(self, task: str) -> TaskProvenance:
         """Get the inputs that a task's last attempt got, and their sources."""
         return await self._run(self.client.get_task_provenance, task)
+
+    async def requeue_task(self, task: str) -> TaskStatus:
+        """Stop a running task, and return it to the queue."""
+        return await self._run(self.client.requeue_task, task)
 
     async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the use of resources by a running or ended attempt over time."""

@@ -164,6 +164,7 @@ class Client(Operations):
         within_quota: bool = False,
         after: Sequence[str] = (),
         after_any: Sequence[str] = (),
+        after_failure: Sequence[str] = (),
         notify: str | None = None,
         notify_secret: str | None = None,
         key: str | None = None,
@@ -171,14 +172,15 @@ class Client(Operations):
         """Submit tasks as one job. The cluster accepts it as a whole or refuses it.
 
         The idempotency key is random by default, so that retries after a broken connection submit the job once. With a
-        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded and those in
-        `after_any` have ended. `notify` is the URL of a webhook, and `notify_secret` names the secret that signs it.
+        key of your own you can repeat the call. The job starts once the jobs in `after` have succeeded, those in
+        `after_any` have ended, and those in `after_failure` have failed. `notify` is the URL of a webhook, and
+        `notify_secret` names the secret that signs it.
         """
         listed = [tasks] if isinstance(tasks, dict) else list(tasks)
         job: dict[str, object] = {"tasks": listed, "name": name, "labels": dict(labels or {})}
         options = {"tenant": tenant or self.tenant, "parallel": parallel, "max_failures": max_failures}
         options |= {"notify": notify, "notify_secret": notify_secret}
-        earlier = {"after": after, "after_any": after_any}
+        earlier = {"after": after, "after_any": after_any, "after_failure": after_failure}
         job |= {name: [jobs] if isinstance(jobs, str) else list(jobs) for name, jobs in earlier.items() if jobs}
         job |= {name: value for name, value in options.items() if value is not None}
         if within_quota:

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
         AuditList,
         BlobParts,
         BlobRequest,
+        Capacity,
         ClusterLoad,
         DemandList,
         DisconnectSetting,
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
         ServiceHalfLife,
         TaskList,
         TaskProvenance,
+        TaskStatus,
         TaskUsage,
         TenantRequest,
         TenantStatus,
@@ -60,6 +62,7 @@ if TYPE_CHECKING:
         TransferRequest,
         TrustPolicyChange,
         TrustPolicyStatus,
+        WaitingTasks,
         WebPage,
         WhatIf,
         WhatIfRequest,
@@ -121,6 +124,10 @@ class Operations:
     def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
         """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
         return cast("BlobParts", self.request("POST", "/v1/blobs/parts", json=body))
+
+    def get_capacity(self, *, tenant: str | None = None) -> Capacity:
+        """List the workers that a tenant can use."""
+        return cast("Capacity", self.request("GET", "/v1/capacity", query={"tenant": tenant}))
 
     def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
@@ -242,6 +249,10 @@ class Operations:
     def get_job_usage(self, job: str) -> JobUsage:
         """Compare the resources that a job has requested with those that it has used."""
         return cast("JobUsage", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/usage"))
+
+    def get_waiting_tasks(self, job: str) -> WaitingTasks:
+        """Get the pending and assigned tasks of a job, as ranges."""
+        return cast("WaitingTasks", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/waiting"))
 
     def list_join_tokens(self) -> JoinTokenList:
         """List the join tokens that are not used up."""
@@ -434,6 +445,10 @@ class Operations:
     def get_task_provenance(self, task: str) -> TaskProvenance:
         """Get the inputs that a task's last attempt got, and their sources."""
         return cast("TaskProvenance", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/provenance"))
+
+    def requeue_task(self, task: str) -> TaskStatus:
+        """Stop a running task, and return it to the queue."""
+        return cast("TaskStatus", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/requeue"))
 
     def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the use of resources by a running or ended attempt over time."""

@@ -104,6 +104,8 @@ class Options:
     """With False, no other task preempts the call. The tenant needs a guarantee or an allowance for that."""
     preempt: bool | None = None
     """With True, the call may preempt tasks of its own tenant that have a lower priority."""
+    secret_env: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Variables that are stored encrypted, only until the job of the call ends."""
 
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written."""

@@ -45,8 +45,10 @@ TASK_MEMBERS: dict[str, type] = {
     "preemptible": bool,
     "priority": int,
     "processes": int,
+    "requeue": bool,
     "resume": bool,
     "retries": dict,
+    "secret_env": dict,
     "secret_files": list,
     "secrets": list,
     "stdin": dict,
@@ -54,6 +56,9 @@ TASK_MEMBERS: dict[str, type] = {
     "timeout_ms": int,
     "trees": list,
     "verify": str,
+    "warn_before_ms": int,
+    "warn_signal": str,
+    "workdir": str,
 }
 
 if TYPE_CHECKING:
@@ -99,3 +104,4 @@ if TYPE_CHECKING:
         gpu_memory: int | str | None
         preemptible: bool | None
         preempt: bool | None
+        secret_env: Mapping[str, str] | None

@@ -107,6 +107,10 @@ StandingName: TypeAlias = str
 TaskState: TypeAlias = str
 
 
+# A task such as `t7`, or a range such as `t9..t12`.
+TasksText: TypeAlias = str
+
+
 # Trust tier of a node, lowest first.
 TierName: TypeAlias = str
 
@@ -118,6 +122,10 @@ VerdictName: TypeAlias = str
 
 # When to verify a task by re-execution.
 VerifyPolicy: TypeAlias = str
+
+
+# The signal that warns of a timeout.
+WarningSignal: TypeAlias = str
 
 
 # State of the delivery of a webhook.
@@ -236,6 +244,19 @@ class CancelResponse(TypedDict):
     already_ended: int
     # Tasks that it ended.
     cancelled: int
+
+
+class Capacity(TypedDict):
+    """The machines on which a tenant's tasks can run."""
+
+    # Whether no further worker can join, as in a local cluster.
+    fixed: bool
+    # Whether its tasks may have the network of their worker.
+    host_network: bool
+    # The tenant.
+    tenant: str
+    # Its workers. Those that differ only in their names are listed together.
+    workers: list[EqualWorkers]
 
 
 class ClusterLoad(TypedDict):
@@ -473,6 +494,27 @@ class EndedTasks(TypedDict):
     ended: list[EndedTask]
     # Number of the request's other tasks. Some of them may have ended, too.
     others: int
+
+
+class EqualWorkers(TypedDict):
+    """Workers of the same size, labels and use."""
+
+    # Thousandths of processor cores of each.
+    cpu_millicores: int
+    # The number of devices of each kind.
+    devices: dict[str, int]
+    # The part of them that tasks hold.
+    held_cpu_millicores: int
+    # The labels that their operator has given them.
+    labels: dict[str, str]
+    # Memory of each in bytes.
+    memory_bytes: int
+    # The names of their nodes.
+    names: list[str]
+    # Whether they take tasks.
+    open: bool
+    # Whether they are in contact with the cluster.
+    present: bool
 
 
 class _EventMessage(TypedDict):
@@ -797,6 +839,8 @@ class JobRequest(_JobRequest, total=False):
     after: list[str]
     # Jobs that must end before this one starts, with any result.
     after_any: list[str]
+    # Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+    after_failure: list[str]
     # Labels.
     labels: dict[str, str]
     # Cancel the remaining tasks when more tasks than this have failed permanently; never when left out.
@@ -846,6 +890,8 @@ class _JobStatus(TypedDict):
 class JobStatus(_JobStatus, total=False):
     """A job."""
 
+    # The number of earlier jobs that it still waits for, if there are any.
+    awaited_jobs: int | None
     # Its completed tasks that were cache hits, if there are any.
     cached: int | None
     # Whether a user has deleted its logs, output files and inputs.
@@ -1761,7 +1807,7 @@ class TaskRequest(TypedDict, total=False):
     # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
     # `{name}` in the command.
     columns: list[str]
-    # Program and arguments.
+    # Program and arguments. The program `@grey` is the binary of the worker.
     command: list[str]
     constraints: ConstraintsRequest | None
     # Number of equal tasks; 1 when left out.
@@ -1830,9 +1876,13 @@ class TaskRequest(TypedDict, total=False):
     priority: int | None
     # The most processes and threads of an attempt at the same time. It demands the sandbox level `limits`.
     processes: int | None
+    # Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
+    requeue: bool
     # Whether the task saves states in `GREY_STATE`, of which its next attempt finds the last one.
     resume: bool
     retries: RetriesRequest | None
+    # Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+    secret_env: dict[str, str]
     # Secrets of the tenant that the task gets as files of the same names in the directory `GREY_SECRETS`.
     secret_files: list[str]
     # Secrets of the tenant that the task gets in environment variables of the same names.
@@ -1846,6 +1896,12 @@ class TaskRequest(TypedDict, total=False):
     # Uploaded archives whose content the task sees. They demand the sandbox level `full`.
     trees: list[TreeRequest]
     verify: VerifyPolicy | None
+    # The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
+    warn_before_ms: int | None
+    warn_signal: WarningSignal | None
+    # The directory in which the program starts: an absolute path on the worker, or a path below the task's own
+    # directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+    workdir: str | None
 
 
 class _TaskResources(TypedDict):
@@ -1952,7 +2008,7 @@ class TaskStatus(_TaskStatus, total=False):
     reason: str | None
     resources: TaskResources | None
     result: TaskResult | None
-    # The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
+    # The time since the start of its running attempt, in milliseconds.
     running_ms: int | None
     # The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is
     # the lease of 3 s. Lists of tasks do not have it.
@@ -2380,6 +2436,13 @@ class VerifiedResult(_VerifiedResult, total=False):
 
     # The name of that node, while it belongs to the cluster.
     node: str | None
+
+
+class WaitingTasks(TypedDict):
+    """The tasks of a job that have neither started nor ended."""
+
+    # Ranges such as `t9..t12`, lowest first.
+    tasks: list[TasksText]
 
 
 class WebPage(TypedDict):

@@ -101,6 +101,7 @@ pub const ENDPOINTS: &[Endpoint] = &[
             ("name", "only jobs with this name"),
             ("label", "only jobs with this label, such as team=a, or team for any value; all given labels must match"),
             ("state", "only jobs in this state"),
+            ("since_ms", "only active jobs, and those that ended from this time on, in milliseconds since 1970"),
             ("search", "only the job with this id, and jobs whose name, submitter or labels contain this text, in any letter case"),
         ])
         .gives("JobList").named("list_jobs"),
@@ -141,6 +142,8 @@ pub const ENDPOINTS: &[Endpoint] = &[
     )
     .takes("TimeoutRequest")
     .gives("TimeoutChanged").named("set_job_timeout"),
+    get("/v1/jobs/{id}/waiting", Right::ReadWork, "Get the pending and assigned tasks of a job, as ranges")
+        .gives("WaitingTasks").named("get_waiting_tasks"),
     get("/v1/tasks", Right::ReadWork, "List the unfinished tasks of all jobs")
         .query(&[
             ("from", "only tasks from this one on"),
@@ -227,6 +230,11 @@ pub const ENDPOINTS: &[Endpoint] = &[
     post("/v1/tasks/{id}/timeout", Right::ChangeWork, "Change the timeout of a task, also while it runs")
         .takes("TimeoutRequest")
         .gives("TimeoutChanged").named("set_task_timeout"),
+    post("/v1/tasks/{id}/requeue", Right::ChangeWork, "Stop a running task, and return it to the queue")
+        .gives("TaskStatus").named("requeue_task"),
+    get("/v1/capacity", Right::ReadWork, "List the workers that a tenant can use")
+        .query(TENANT)
+        .gives("Capacity").named("get_capacity"),
     post("/v1/blobs", Right::ChangeWork, "Upload the request body as a blob, which tasks refer to by its digest")
         .query(&[
             ("digest", "for an upload in parts: the digest of the whole blob"),

@@ -14,6 +14,7 @@ use crate::types::audit::{AuditEntry, AuditList};
 use crate::types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsMissing};
 use crate::types::cluster::authority::{IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus};
 use crate::types::cluster::backup::BackupStatus;
+use crate::types::cluster::capacity::Capacity;
 use crate::types::cluster::preemption::Preemption;
 use crate::types::cluster::scaling::{
     DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
@@ -23,7 +24,7 @@ use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
-use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent};
+use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -108,6 +109,8 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TaskResult,
     TaskStatus,
     TimeoutChanged,
+    Capacity,
+    WaitingTasks,
     TimeoutRequest,
     TreeRequest,
     WorkerStatus,

@@ -1,4 +1,4 @@
-//! Requests and responses about the ends of many tasks.
+//! Requests and responses about the ends of many tasks, and about those that still wait.
 
 use std::collections::BTreeMap;
 
@@ -64,4 +64,12 @@ pub struct SmallContent {
     /// Output files by their path, as in the result. Files whose paths have the same text are absent.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, String>,
+}
+
+/// The tasks of a job that have neither started nor ended.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct WaitingTasks {
+    /// Ranges such as `t9..t12`, lowest first.
+    #[schema(value_type = Vec<TasksText>)]
+    pub tasks: Vec<String>,
 }

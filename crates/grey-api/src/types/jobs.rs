@@ -14,7 +14,7 @@ use super::verification::{TaskVerification, VerdictCounts};
 use super::webhooks::WebhookStatus;
 use super::words::{
     AttemptOutcome, CachePolicy, EstimateSource, EventName, ExecutorName, JobState, NetworkName,
-    RequiredTier, SandboxName, TaskState, VerdictName, VerifyPolicy,
+    RequiredTier, SandboxName, TaskState, VerdictName, VerifyPolicy, WarningSignal,
 };
 use crate::problem::Problem;
 
@@ -121,7 +121,7 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<ExecutorName>)]
     pub executor: Option<String>,
-    /// Program and arguments.
+    /// Program and arguments. The program `@grey` is the binary of the worker.
     #[serde(default)]
     #[schema(max_items = 4096)]
     pub command: Vec<String>,
@@ -136,6 +136,14 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub secret_files: Vec<String>,
+    /// Environment variables that are stored encrypted, only until the job ends. No record or proof has them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_env: BTreeMap<String, String>,
+    /// The directory in which the program starts: an absolute path on the worker, or a path below the task's own
+    /// directory. At the sandbox level `full`, a directory of the worker must lie in a mount.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 1024)]
+    pub workdir: Option<String>,
     /// Standard input; empty when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<BlobRequest>,
@@ -188,6 +196,17 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
     pub timeout_ms: Option<u64>,
+    /// The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 2_592_000_000_i64)]
+    pub warn_before_ms: Option<u64>,
+    /// The signal before the timeout; `USR1` if only `warn_before_ms` is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<WarningSignal>)]
+    pub warn_signal: Option<String>,
+    /// Whether an attempt that creates the file `GREY_REQUEUE` returns the task to the queue, without using a retry.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub requeue: bool,
     /// Time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds; 2,000 when left out, at most
     /// 600,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -302,6 +321,9 @@ pub struct TaskRequest {
 }
 
 impl TaskRequest {
+    /// As the program of a command, this stands for the binary of the worker.
+    pub const OWN_BINARY: &str = "@grey";
+
     /// The number of tasks that it stands for, unless other tasks give it its items.
     pub fn tasks(&self) -> u32 {
         self.gang.or(self.count).unwrap_or(1)
@@ -339,6 +361,10 @@ pub struct JobRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 256)]
     pub after_any: Vec<String>,
+    /// Jobs that must end without success before this one starts. If one succeeds, this job is cancelled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 256)]
+    pub after_failure: Vec<String>,
     /// URL that gets a signed request when the job has ended. The operator must allow its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 2048)]
@@ -459,6 +485,9 @@ pub struct JobStatus {
     /// Its completed tasks that were cache hits, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cached: Option<u64>,
+    /// The number of earlier jobs that it still waits for, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_jobs: Option<u64>,
     /// Its verified tasks by verdict, if there are any. Lists of jobs do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerdictCounts>,
@@ -531,7 +560,7 @@ pub struct TaskStatus {
     /// Its resources and limits. Lists of tasks do not have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<TaskResources>,
-    /// The time since the start of its running attempt, in milliseconds. Lists of tasks do not have it.
+    /// The time since the start of its running attempt, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_ms: Option<u64>,
     /// The longest time for which its running attempt goes on without contact, in milliseconds; absent while that is the

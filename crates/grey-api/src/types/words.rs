@@ -95,6 +95,8 @@ words! {
     WebhookStateName = "waiting" | "pending" | "delivered" | "failed" | "unknown";
     /// When to verify a task by re-execution.
     VerifyPolicy = "always";
+    /// The signal that warns of a timeout.
+    WarningSignal = "USR1" | "USR2" | "HUP" | "INT" | "TERM";
     /// The use of the result cache.
     CachePolicy = "off" | "on" | "always";
     /// Whether a change took effect, or requests were refused.

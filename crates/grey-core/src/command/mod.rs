@@ -93,5 +93,6 @@ declare_commands! {
         ResolveTasks = 96, since PIPELINE_LEVEL => resolve_tasks;
         Preempt = 98, since SHARING_LEVEL => preempt;
         SaveState = 99, since SHARING_LEVEL => save_state;
+        Requeue = 103, since BATCH_LEVEL => requeue;
     }
 }

@@ -61,6 +61,9 @@ pub(crate) fn check_after_jobs(groups: &[GroupSubmission]) -> Result<(), Rejecti
         if options.unmet_job.is_some() {
             return refuse("has a result, which only the cluster notes", 0);
         }
+        if options.after_failure.as_ref().map(Vec::len) > options.after_jobs.as_ref().map(Vec::len) {
+            return refuse("lacks jobs whose failure is awaited", 0);
+        }
         let Some(after) = &options.after_jobs else { continue };
         if number > 0 || after.is_empty() {
             return refuse("names no job, or belongs to a single task", 0);
@@ -87,6 +90,12 @@ impl State {
     /// The jobs that a live job still waits for; `None` if it waits for none.
     pub fn job_wait(&self, job: JobId) -> Option<&JobWait> {
         self.job_waits.get(&job)
+    }
+
+    /// Whether a live job runs only if `earlier` does not succeed.
+    pub fn awaits_failure(&self, job: JobId, earlier: JobId) -> bool {
+        let first = self.jobs.get(&job).and_then(|job| self.spec(job.info.tasks.first));
+        first.is_some_and(|spec| spec.options.awaits_failure_of(earlier))
     }
 
     /// Whether the tasks of a group wait for other tasks of their job, or for other jobs.
@@ -118,11 +127,13 @@ impl State {
 }
 
 impl Transaction<'_> {
-    /// The jobs that a submission has to wait for, and those whose failure cancels it.
+    /// The jobs that a submission has to wait for, and those whose result cancels it.
     pub(crate) fn awaited_jobs(&self, body: &Submit) -> Result<Vec<AfterJob>, Stop> {
         let mut awaited = Vec::new();
         for after in body.after_jobs() {
             let job = after.job;
+            let awaits_failure =
+                body.groups.first().is_some_and(|group| group.spec.options.awaits_failure_of(job));
             match (self.rows.jobs.get(&job), after.ended) {
                 (Some(row), _) if row.info.tenant == body.tenant => {
                     awaited.push(AfterJob { ended: None, ..*after });
@@ -133,18 +144,18 @@ impl Transaction<'_> {
                     return Err(Rejection::UnknownJob(job).into());
                 }
                 (None, None) => return Err(Rejection::JobJustEnded(job).into()),
-                (None, Some(succeeded)) if succeeded || after.any_result => {}
+                (None, Some(succeeded)) if after.any_result || succeeded != awaits_failure => {}
                 (None, Some(_)) => awaited.push(*after),
             }
         }
         Ok(awaited)
     }
 
-    /// Holds the tasks of a new job back. If a job that it needs has failed, the next entry cancels it.
+    /// Holds the tasks of a new job back. If a job has ended with the wrong result, the next entry cancels it.
     pub(crate) fn hold_job(&mut self, job: JobId, after: Vec<AfterJob>, ended_at_ms: u64) {
-        for failed in after.iter().filter(|after| after.ended == Some(false)) {
-            if !self.rows.ended_jobs.contains(&failed.job) {
-                self.rows.ended_jobs.insert(failed.job, EndedJob { succeeded: false, ended_at_ms });
+        for (unmet, succeeded) in after.iter().filter_map(|after| Some((after.job, after.ended?))) {
+            if !self.rows.ended_jobs.contains(&unmet) {
+                self.rows.ended_jobs.insert(unmet, EndedJob { succeeded, ended_at_ms });
             }
         }
         if !after.is_empty() {
@@ -190,7 +201,7 @@ impl Transaction<'_> {
         let Some(mut wait) = self.rows.job_waits.get(&id).cloned() else { return Ok(1) };
         let Some(place) = wait.after.iter().position(|after| after.job == ended) else { return Ok(1) };
         let after = wait.after.remove(place);
-        let has_to_end = !result.succeeded && !after.any_result;
+        let has_to_end = !after.any_result && result.succeeded == self.rows.base.awaits_failure(id, ended);
         if !has_to_end && !wait.after.is_empty() {
             self.rows.job_waits.insert(id, wait);
             return Ok(1);

@@ -126,7 +126,11 @@ impl Transaction<'_> {
         self.wait_again(task, group, held_count(live.phase), |live| live.phase = Phase::InGang)?;
         // A member that was only interrupted for another one changes nothing.
         let is_consequence = outcome == Some(Outcome::Interrupted)
-            && self.rows.interruptions.get(&task).is_some_and(|order| !order.is_preemption());
+            && self
+                .rows
+                .interruptions
+                .get(&task)
+                .is_some_and(|order| matches!(order.cause, InterruptionCause::Gang(_)));
         let generation =
             self.rows.gangs.get_mut(&group).ok_or(Stop::Bug("a member without its generation"))?;
         generation.ended.insert(task, outcome);

@@ -138,6 +138,7 @@ impl State {
         );
         let mut hash = DigestBuilder::domain("grey/selection/v1");
         hash.field(&postcard::to_allocvec(&selection).unwrap_or_default());
+        options.secret_env.iter().for_each(|id| hash.field(&id.0));
         hash.finish()
     }
 

@@ -88,6 +88,7 @@ impl Transaction<'_> {
         self.reserve_verifications(job, body.tenant, tasks, &body.groups)?;
         let mut groups = body.flow.numbered(tasks.first, body.groups);
         self.insert_flow(job, body.flow, &groups);
+        self.hold_secret_envs(body.tenant, groups.iter_mut().map(|(_, group)| &mut group.spec))?;
         let least = self.least_isolation(body.tenant);
         for (_, group) in &mut groups {
             if let Some(part) = group.spec.options.card_part {

@@ -169,6 +169,7 @@ impl Transaction<'_> {
         outcome: Option<Outcome>,
         setback: Option<(Setback, Phase)>,
     ) -> Result<(), Stop> {
+        self.count_restart(attempt.task, live, outcome);
         let spec = self.rows.specs.get(&live.group).ok_or(Stop::Bug("a group without its specification"))?;
         if spec.options.gang.is_some() {
             return self.end_member(attempt.task, live, outcome, setback);
@@ -250,6 +251,7 @@ impl Transaction<'_> {
     fn remove_live(&mut self, task: TaskId, job: JobId) -> Result<(), Stop> {
         self.rows.live.remove(&task);
         self.drop_claim(task);
+        self.drop_restarts(task);
         self.drop_interruption(task);
         self.drop_saved_state(task, job)
     }
@@ -302,6 +304,7 @@ impl Transaction<'_> {
         }
         self.rows.jobs.remove(&job);
         self.rows.job_services.remove(&job);
+        self.release_secret_envs(row.info.tenant, groups.iter().map(|(_, spec)| spec))?;
         let flow = self.remove_flow(job);
         let inputs =
             JobInputs::of_job(groups.iter().map(|(_, spec)| spec), flow.as_ref().map(|(flow, _)| &**flow));

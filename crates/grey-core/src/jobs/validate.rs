@@ -4,7 +4,8 @@ use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
     DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, JobWebhook, Rejection, SandboxLevel, TaskMounts,
-    TaskOptions, TaskSpec, TaskTree, check_devices, check_labels, check_places, check_trees, limits, refuse,
+    TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_devices, check_labels, check_places, check_trees,
+    limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
@@ -236,6 +237,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("options", "have a value that only the cluster sets", 0);
     }
     spec.check_secrets()?;
+    start_and_stop(&spec.options)?;
     surroundings(spec)?;
     if spec.options.internet.is_some() && spec.options.full_isolation.is_none() {
         return refuse("network", "is `internet`, which needs the sandbox level `full`", 0);
@@ -244,6 +246,33 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("network", "is both `internet` and `host`", 0);
     }
     spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+/// Checks the options for the start of a program and for its end.
+fn start_and_stop(options: &TaskOptions) -> Result<(), Rejection> {
+    match options.workdir.as_deref() {
+        None => {}
+        Some(path) if path.starts_with('/') => {
+            no_nul("workdir", path)?;
+            at_most("workdir", path.len(), limits::PLACE_BYTES)?;
+        }
+        Some(path) => relative_path("workdir", path)?,
+    }
+    if let Some(TimeoutWarning { signal, before_ms }) = options.warning {
+        if TimeoutWarning::SIGNALS.iter().all(|(_, known)| *known != signal) {
+            return refuse("warn_signal", "is not a signal that tasks can choose", 0);
+        }
+        if before_ms == 0 || before_ms > limits::TIMEOUT_MS {
+            return refuse("warn_before_ms", "is zero or too long", limits::TIMEOUT_MS);
+        }
+    }
+    match options.secret_env {
+        None if options.sealed_env.is_some() => refuse("secret_env", "has values without an id", 0),
+        Some(_) if options.reexecutions.is_some() => {
+            refuse("secret_env", "ends with its job, so `verify` could not use it; use `secrets`", 0)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks the directories that a task sees beside its own.

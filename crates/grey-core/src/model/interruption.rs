@@ -15,6 +15,8 @@ pub enum InterruptionCause {
     Preempted(TaskId, TenantId),
     /// This member of its gang has ended without success.
     Gang(TaskId),
+    /// A user or the task itself has asked for a new start.
+    Requeued,
 }
 
 /// The order to interrupt an attempt. The state keeps it until the task is assigned again.

@@ -139,3 +139,7 @@ pub const SHARING_LEVEL: u16 = OPEN_LEVEL;
 
 /// Introduces tokens for many workers, workers with a deadline or for some tenants, and workers that leave or expire.
 pub const ELASTIC_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces working directories, warnings before the timeout, requeues, secret variables of single jobs, and jobs that
+/// wait for a failure.
+pub const BATCH_LEVEL: u16 = OPEN_LEVEL;

@@ -228,6 +228,18 @@ pub const TENANT_SECRET_BYTES: usize = 8 * 1024 * 1024;
 /// Encrypted bytes of all secrets. Every server keeps them in memory.
 pub const ALL_SECRET_BYTES: u64 = 256 * 1024 * 1024;
 
+/// Bytes of the names and values of a task's secret variables.
+pub const SECRET_ENV_BYTES: usize = 256 * 1024;
+
+/// Encrypted bytes of the secret variables of a tenant's live jobs. Equal sets count once.
+pub const TENANT_SECRET_ENV_BYTES: u64 = 128 * 1024 * 1024;
+
+/// The same for all tenants. Every server keeps them in memory.
+pub const ALL_SECRET_ENV_BYTES: u64 = 512 * 1024 * 1024;
+
+/// Restarts after which a task cannot requeue itself.
+pub const RESTARTS: u32 = 10_000;
+
 /// Secrets that 1 entry encrypts with another key.
 pub const REENCRYPTED_SECRETS: usize = 256;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::job_variables::SET_PREFIX;
 use super::rotation::next_key_row;
 use super::rows::{KEY_ROW, SealedSecret, SecretRow, SecretsKeyRow};
 use crate::audit::{Audited, Description, audit_text};
@@ -68,6 +69,21 @@ impl Transaction<'_> {
         if is_known { Ok(()) } else { Err(Rejection::UnknownTenant(tenant).into()) }
     }
 
+    /// The row of the present key, if a new value may have `key`.
+    pub(super) fn row_of_key(&self, key: Digest) -> Result<SecretsKeyRow, Stop> {
+        let row = self.secrets_key().unwrap_or(SecretsKeyRow {
+            id: key,
+            is_locked: false,
+            secrets: 0,
+            sealed_bytes: 0,
+        });
+        let next = self.next_secrets_key();
+        if row.id != key && next.is_none_or(|next| next.id != key) {
+            return Err(Rejection::OtherSecretsKey { needed: row.id, given: key }.into());
+        }
+        Ok(row)
+    }
+
     pub(crate) fn set_secret(&mut self, body: SetSecret) -> Result<Answer, Stop> {
         let SetSecret { tenant, name, secret } = body;
         self.must_be_tenant(tenant)?;
@@ -83,16 +99,7 @@ impl Transaction<'_> {
                 Rejection::OutOfBounds { field: field.to_owned(), problem, limit: limit as u64 }.into()
             );
         }
-        let row = self.secrets_key().unwrap_or(SecretsKeyRow {
-            id: secret.key,
-            is_locked: false,
-            secrets: 0,
-            sealed_bytes: 0,
-        });
-        let next = self.next_secrets_key();
-        if row.id != secret.key && next.is_none_or(|next| next.id != secret.key) {
-            return Err(Rejection::OtherSecretsKey { needed: row.id, given: secret.key }.into());
-        }
+        let row = self.row_of_key(secret.key)?;
         let key = (tenant, name);
         let before = self.secret(&key);
         let version = before.as_ref().map_or(0, |before| before.version);
@@ -113,24 +120,41 @@ impl Transaction<'_> {
         }
         let all_bytes =
             row.sealed_bytes.saturating_sub(replaced_bytes as u64).saturating_add(size_bytes as u64);
-        if all_bytes > limits::ALL_SECRET_BYTES {
+        if all_bytes.saturating_sub(self.rows.base.all_secret_env_bytes()) > limits::ALL_SECRET_BYTES {
             let what = "secrets, together with those of all other tenants,";
             return Err(too_many(what, limits::ALL_SECRET_BYTES));
         }
+        self.put_secret(key, secret, row);
+        Ok(Answer::Identity)
+    }
+
+    /// Stores a value, and counts it in the `row` of the present key.
+    pub(super) fn put_secret(&mut self, key: KeyId, secret: SealedSecret, row: SecretsKeyRow) {
+        let before = self.secret(&key);
+        let kept_bytes =
+            row.sealed_bytes.saturating_sub(before.as_ref().map_or(0, |before| before.sealed.len() as u64));
         let secrets = row.secrets.saturating_add(u64::from(before.is_none()));
-        let row = SecretsKeyRow { secrets, sealed_bytes: all_bytes, ..row };
+        let row = SecretsKeyRow {
+            secrets,
+            sealed_bytes: kept_bytes.saturating_add(secret.sealed.len() as u64),
+            ..row
+        };
         self.rows.secrets.insert(KEY_ROW, SecretRow::Key(row));
         self.count_next(before.as_deref(), Some(&secret));
         self.rows.secrets.insert(key, SecretRow::Secret(Arc::new(secret)));
-        Ok(Answer::Identity)
     }
 
     pub(crate) fn remove_secret(&mut self, body: RemoveSecret) -> Result<Answer, Stop> {
         self.must_be_tenant(body.tenant)?;
         let key = (body.tenant, body.name);
-        let Some(before) = self.secret(&key) else {
+        let Some(before) = self.secret(&key).filter(|_| !key.1.starts_with(SET_PREFIX)) else {
             return Err(Rejection::UnknownSecret { field: "name".to_owned(), name: key.1 }.into());
         };
+        self.drop_secret(&key, &before)?;
+        Ok(Answer::Identity)
+    }
+
+    pub(super) fn drop_secret(&mut self, key: &KeyId, before: &SealedSecret) -> Result<(), Stop> {
         let row = self.secrets_key().ok_or(Stop::Bug("a secret without the secrets key"))?;
         let secrets = row.secrets.checked_sub(1).ok_or(Stop::Bug("the secrets fell below zero"))?;
         let sealed_bytes = row.sealed_bytes.saturating_sub(before.sealed.len() as u64);
@@ -139,12 +163,12 @@ impl Transaction<'_> {
             self.rows.secrets.remove(&KEY_ROW);
             self.rows.secrets.remove(&next_key_row());
         } else {
-            self.count_next(Some(&before), None);
+            self.count_next(Some(before), None);
             let row = SecretsKeyRow { secrets, sealed_bytes, ..row };
             self.rows.secrets.insert(KEY_ROW, SecretRow::Key(row));
         }
-        self.rows.secrets.remove(&key);
-        Ok(Answer::Identity)
+        self.rows.secrets.remove(key);
+        Ok(())
     }
 
     pub(crate) fn lock_secrets(&mut self, body: LockSecrets) -> Result<Answer, Stop> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::job_variables::SET_PREFIX;
 use super::rotation::next_key_row;
 use crate::jobs::Submit;
 use crate::model::{KeyId, Rejection, TaskSpec, TenantId};
@@ -63,7 +64,8 @@ impl State {
     /// The secrets of a tenant by name.
     pub fn secrets_of(&self, tenant: TenantId) -> impl Iterator<Item = (&str, &Arc<SealedSecret>)> {
         let rows = self.secrets.range((tenant, String::new())..);
-        let rows = rows.take_while(move |((owner, _), _)| *owner == tenant);
+        let rows =
+            rows.take_while(move |((owner, name), _)| *owner == tenant && !name.starts_with(SET_PREFIX));
         rows.filter_map(|((_, name), row)| match row {
             SecretRow::Secret(secret) => Some((name.as_str(), secret)),
             SecretRow::Key(_) => None,
@@ -81,7 +83,7 @@ impl State {
     /// Whether a task waits because the leader lacks the secrets key.
     pub fn waits_for_secrets_key(&self, spec: &TaskSpec) -> bool {
         let mut keys = self.secrets_key().into_iter().chain(self.next_secrets_key());
-        spec.options.secrets.is_some() && keys.any(|key| key.is_locked)
+        spec.options.has_secrets() && keys.any(|key| key.is_locked)
     }
 
     /// Refuses a submission that names a secret which its tenant does not have.

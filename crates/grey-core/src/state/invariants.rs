@@ -27,6 +27,8 @@ impl State {
         self.check_storage()?;
         self.check_verifications()?;
         self.check_secrets()?;
+        self.check_secret_envs()?;
+        self.check_restarts()?;
         self.check_job_waits()?;
         self.check_schedules()?;
         self.check_webhooks()?;

@@ -113,6 +113,12 @@ declare::declare_state! {
         saved_states: Table<TaskId, SavedState> = 69;
         shared_cards: Table<WorkerId, SharedCards> = 70;
         restrictions: Table<WorkerId, Restriction> = 71;
+        /// The number of live jobs that use each set of secret variables.
+        secret_env_jobs: KeyedTable<KeyId, u64> = 72;
+        /// The encrypted bytes of these sets.
+        secret_env_bytes: Table<TenantId, u64> = 73;
+        /// The attempts that have run, of live tasks with the option `requeue`.
+        restarts: Table<TaskId, u32> = 74;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -215,6 +215,9 @@ impl Transaction<'_> {
             options.saved_state = self.saved_state(task, group).and_then(|state| state.began_with);
             options.shared_card = self.rows.shared_cards.get(&worker).and_then(|cards| cards.card_of(task));
         }
+        if let Some(restarts) = spec.options.requeue.and_then(|()| self.rows.restarts.get(&task)) {
+            Arc::make_mut(&mut spec).options.restarts = Some(*restarts);
+        }
         spec
     }
 }

@@ -237,6 +237,7 @@ impl Transaction<'_> {
                 Some((tasks, _)) => tasks.count += 1,
                 None => accepted = Some((TaskRange::single(task), leaf.saturating_add(offset))),
             }
+            self.accept_own_requeue(task, &live, run.result.outcome)?;
             let interrupted = self.interrupted(attempt, &live, (run.result.outcome, duration_us));
             let began_with = self.saved_state(task, live.group).and_then(|state| state.began_with);
             tally

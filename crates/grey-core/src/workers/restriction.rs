@@ -37,7 +37,7 @@ pub enum Exclusion {
 }
 
 impl Restriction {
-    pub(crate) fn serves(&self, tenant: TenantId) -> bool {
+    pub fn serves(&self, tenant: TenantId) -> bool {
         self.tenants.is_empty() || self.tenants.contains(&tenant)
     }
 

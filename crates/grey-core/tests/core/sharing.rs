@@ -3,6 +3,7 @@
 mod cards;
 mod gangs;
 mod preemption;
+mod requeues;
 mod saved_states;
 
 use grey_core::{

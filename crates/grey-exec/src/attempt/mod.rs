@@ -210,6 +210,9 @@ pub(crate) fn run(
         if let Some(grace_ms) = execution.spec.options.stop_grace_ms {
             ground.shim_client.say(ToShim::Grace(attempt, grace_ms));
         }
+        if let Some(warning) = execution.spec.options.warning {
+            ground.shim_client.say(ToShim::Warn(attempt, warning));
+        }
         Ok(())
     });
     match asked {
@@ -408,6 +411,11 @@ impl<'a> Running<'a> {
             self.capped.as_ref().zip(measured).and_then(|(capped, used)| capped.out_of_memory(&used));
         if let Some(killed) = killed.filter(|_| is_own_end(outcome.0)) {
             outcome = killed;
+        }
+        if is_own_end(outcome.0)
+            && let Some(requeued) = self.requeued()
+        {
+            outcome = requeued;
         }
         if let Outcome::Exited(status) = outcome.0 {
             let (collected, instead) = self.collect(status);

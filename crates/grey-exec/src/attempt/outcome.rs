@@ -5,13 +5,14 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 
 use grey_agent::StopReason;
-use grey_core::{Outcome, SandboxLevel, amount};
+use grey_core::{Outcome, SandboxLevel, amount, limits};
+use rustix::fs::AtFlags;
 use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::start_fault::{self, is_fault_of_task};
 use super::{Running, over_limit, stopped};
-use crate::directory::WORK;
+use crate::directory::{REQUEUE, WORK};
 use crate::guard::enter_sandbox::NETWORK_REFUSED;
 use crate::guard::secret_files::SECRETS_REFUSED;
 use crate::protocol::message::{End, Halted};
@@ -28,6 +29,11 @@ impl Running<'_> {
         let status = match end.last {
             Some(Report::Ended(status, _)) => ExitStatus::from_raw(status),
             Some(Report::NotStarted(why, error)) => return self.explain_not_started(why, error),
+            Some(Report::Failed(Stage::WorkDirectory, error, _))
+                if let Some(path) = &self.execution.spec.options.workdir =>
+            {
+                return (Outcome::InputRefused, self.explain_workdir(path, error));
+            }
             Some(Report::Failed(stage, error, position)) => {
                 let has_trees = self.execution.spec.options.trees.is_some();
                 let is_refused = is_fault_of_task(stage, error, position, has_trees);
@@ -56,6 +62,38 @@ impl Running<'_> {
             }
             (None, None) => (Outcome::Infrastructure, "the program ended in an unknown way".to_owned()),
         }
+    }
+
+    /// The outcome of an attempt that has asked for its requeue.
+    pub(super) fn requeued(&self) -> Option<(Outcome, String)> {
+        let options = &self.execution.spec.options;
+        options.requeue?;
+        rustix::fs::statat(self.directory.descriptor(), REQUEUE, AtFlags::SYMLINK_NOFOLLOW).ok()?;
+        Some(if options.restarts < Some(limits::RESTARTS) {
+            (Outcome::Interrupted, "the task asked for its requeue".to_owned())
+        } else {
+            (
+                Outcome::OutputRefused,
+                format!(
+                    "the task asked for a requeue after {} restarts, which is the limit",
+                    limits::RESTARTS
+                ),
+            )
+        })
+    }
+
+    fn explain_workdir(&self, path: &str, error: i32) -> String {
+        let advice = match (path.starts_with('/'), self.level) {
+            (false, _) => "a relative path must be a directory among the inputs",
+            (true, SandboxLevel::Full) => {
+                "at the level `full`, it must lie in a mount that is granted to the tenant"
+            }
+            (true, _) => "the worker must have it at the same path",
+        };
+        format!(
+            "the working directory {path} cannot be entered: {}; {advice}",
+            io::Error::from_raw_os_error(error)
+        )
     }
 
     fn explain_halt(&mut self, why: Halted) -> (Outcome, String) {

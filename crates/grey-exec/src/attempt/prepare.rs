@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
 
-use crate::directory::{AttemptDirectory, OUT, SECRETS, STATE, TEMPORARY, WORK};
+use crate::directory::{AttemptDirectory, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::guard::program::SEARCH_PATH;
 use crate::os::fence::Fence;
 use crate::output::collect::has_project;
@@ -36,6 +36,7 @@ pub(crate) fn plan(
         inputs: Vec::new(),
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
         environment: environment(execution, &directory.path),
+        workdir: spec.options.workdir.as_ref().map(Into::into),
         secrets: secrets(execution)?,
         resource_caps: None,
         confinement: None,
@@ -114,6 +115,11 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         variables.insert("GREY_SECRETS", below(SECRETS));
     }
     variables.extend(execution.spec.options.resume.map(|()| ("GREY_STATE", below(STATE))));
+    variables.extend(execution.spec.options.workdir.as_ref().map(|_| ("GREY_INPUTS", below(WORK))));
+    if execution.spec.options.requeue.is_some() {
+        let restarts = execution.spec.options.restarts.unwrap_or(0).to_string();
+        variables.extend([("GREY_REQUEUE", below(REQUEUE)), ("GREY_RESTARTS", restarts.into_bytes())]);
+    }
     variables.extend([
         ("GREY_TASK", execution.attempt.task.to_string().into_bytes()),
         ("GREY_JOB", execution.job.clone().into_bytes()),

@@ -39,6 +39,8 @@ pub(crate) const BASELINE: &str = "baseline";
 pub(crate) const PACKS: &str = "packs";
 /// Below an attempt's directory: the directory in which the task finds its state and saves further ones.
 pub(crate) const STATE: &str = "tmp/.grey-state";
+/// The file by which an attempt asks for its requeue.
+pub(crate) const REQUEUE: &str = "tmp/.grey-requeue";
 /// Below an attempt's directory: the state that is being stored.
 pub(crate) const TAKEN_STATE: &str = "state";
 /// Below an attempt's directory: the packs of that state.

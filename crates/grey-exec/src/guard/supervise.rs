@@ -16,7 +16,9 @@ use super::program::{self, StartError};
 use super::{Failure, Opened, send};
 use crate::os::fence::Fence;
 use crate::os::system::{self, Forked, SingleThread};
-use crate::protocol::plan::{CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage};
+use crate::protocol::plan::{
+    CONTROL_EXEC, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, Plan, Report, Stage,
+};
 use crate::sandbox::network::gateway::Started;
 
 /// The time that other processes get after the end of the main one. A filter such as `> >(gzip)` still has data then.
@@ -88,6 +90,7 @@ impl Watched<'_> {
                 is_terminated |= order.0 == CONTROL_TERMINATE;
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(),
+                    (order @ CONTROL_SIGNAL.., _) => self.signal(order - CONTROL_SIGNAL),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
                     _ => break,
@@ -263,6 +266,13 @@ impl Watched<'_> {
         }
     }
 
+    fn signal(&self, number: u8) {
+        if let Some(signal) = Signal::from_named_raw(number.into()).filter(|_| self.status.is_none()) {
+            // The process is not reaped, so the pid is still its own.
+            let _ = rustix::process::kill_process(self.main, signal);
+        }
+    }
+
     fn terminate(&self) {
         // A stopped process handles SIGTERM only once it continues.
         for signal in [Signal::TERM, Signal::CONT] {
@@ -326,7 +336,7 @@ impl Watched<'_> {
 
 /// Whether an order of the shim ends the attempt at once.
 fn kills(order: u8) -> bool {
-    ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS].contains(&order)
+    order < CONTROL_SIGNAL && ![CONTROL_TERMINATE, CONTROL_EXEC, CONTROL_SOCKETS].contains(&order)
 }
 
 #[derive(Default)]

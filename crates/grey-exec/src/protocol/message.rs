@@ -5,7 +5,7 @@
 //! one of them raises [`PROTOCOL`], and a worker cannot adopt attempts from a shim of another protocol. A new message
 //! is an addition instead: the shim lists its tag in [`ADDED_TAGS`].
 
-use grey_core::{AttemptId, Epoch, TaskId, Tolerance};
+use grey_core::{AttemptId, Epoch, TaskId, TimeoutWarning, Tolerance};
 
 use super::plan::{REPORT_BYTES, Report};
 use crate::os::datagram::MAX_DESCRIPTORS;
@@ -125,6 +125,8 @@ pub(crate) enum ToShim {
     /// Let an attempt outlive the lease, and store its output while no worker does, up to its output limit in bytes.
     /// Only for a shim that lists [`TOLERATE_TAG`].
     Tolerate(AttemptId, Tolerance, u64),
+    /// Send an attempt a signal before its timeout. Only for a shim that lists [`WARN_TAG`].
+    Warn(AttemptId, TimeoutWarning),
 }
 
 /// A message from a shim.
@@ -174,6 +176,12 @@ pub(crate) const DEVICES_TAG: u8 = b'd';
 pub(crate) const PREPARED_TAG: u8 = b'p';
 /// Listed by a shim whose guards mount the layers of an attempt's directory.
 pub(crate) const LAYERS_TAG: u8 = b'y';
+/// The tag of [`ToShim::Warn`].
+pub(crate) const WARN_TAG: u8 = b'A';
+
+/// Listed by a shim whose guards start a program in the working directory of its plan.
+pub(crate) const WORKDIR_TAG: u8 = b'w';
+
 /// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
 /// that it sends with its first message. A shim that sends no file accepts none.
 pub(crate) const ADDED_TAGS: &[u8] = &[
@@ -191,6 +199,8 @@ pub(crate) const ADDED_TAGS: &[u8] = &[
     SOCKETS_TAG,
     GROUPS_TAG,
     LAYERS_TAG,
+    WARN_TAG,
+    WORKDIR_TAG,
 ];
 
 struct Writer(Vec<u8>);
@@ -284,6 +294,9 @@ impl ToShim {
             ToShim::Ping => Writer::new(b'P'),
             ToShim::End => Writer::new(b'E'),
             ToShim::Groups => Writer::new(GROUPS_TAG),
+            ToShim::Warn(attempt, TimeoutWarning { signal, before_ms }) => {
+                Writer::new(WARN_TAG).attempt(attempt).byte(signal).u64(before_ms)
+            }
             ToShim::Exec(attempt) => Writer::new(EXEC_TAG).attempt(attempt),
             ToShim::Sockets(attempt) => Writer::new(SOCKETS_TAG).attempt(attempt),
             ToShim::Grace(attempt, grace_ms) => Writer::new(GRACE_TAG).attempt(attempt).u64(grace_ms),
@@ -312,6 +325,10 @@ impl ToShim {
             b'P' => ToShim::Ping,
             b'E' => ToShim::End,
             GROUPS_TAG => ToShim::Groups,
+            WARN_TAG => ToShim::Warn(
+                reader.attempt()?,
+                TimeoutWarning { signal: reader.byte()?, before_ms: reader.u64()? },
+            ),
             EXEC_TAG => ToShim::Exec(reader.attempt()?),
             SOCKETS_TAG => ToShim::Sockets(reader.attempt()?),
             GRACE_TAG => ToShim::Grace(reader.attempt()?, reader.u64()?),

@@ -29,6 +29,10 @@ pub(crate) const CONTROL_TERMINATE: u8 = b'T';
 pub(crate) const CONTROL_KILL: u8 = b'K';
 /// Precedes the secrets of a plan. Limits, which can be in the same place, begin with a smaller number.
 const SECRETS_MARK: [u8; 4] = [0xff; 4];
+/// Precedes the working directory of a plan, before its secrets.
+const WORKDIR_MARK: [u8; 4] = [0xfe; 4];
+/// With the number of a signal added, asks a guard whose task runs to send it to the main process.
+pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
 /// lists [`crate::protocol::message::EXEC_TAG`].
 pub(crate) const CONTROL_EXEC: u8 = b'X';
@@ -123,6 +127,9 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
+    /// The directory in which the program starts, relative to [`Plan::work`]. Shims that do not list
+    /// [`crate::protocol::message::WORKDIR_TAG`] refuse it.
+    pub(crate) workdir: Option<PathBuf>,
     /// The files with secrets. Shims that do not list [`crate::protocol::message::SECRETS_TAG`] refuse them.
     pub(crate) secrets: Vec<PlannedSecret>,
     /// The limits of the isolation level `limits`. A plan without them ends before.
@@ -150,6 +157,10 @@ impl Plan {
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
+        }
+        if let Some(workdir) = &self.workdir {
+            bytes.extend_from_slice(&WORKDIR_MARK);
+            put(&mut bytes, workdir.as_os_str().as_bytes());
         }
         if !self.secrets.is_empty() {
             bytes.extend_from_slice(&SECRETS_MARK);
@@ -189,6 +200,13 @@ impl Plan {
         })?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let workdir = match rest.strip_prefix(&WORKDIR_MARK) {
+            None => None,
+            Some(named) => {
+                rest = named;
+                Some(path(take(&mut rest)?))
+            }
+        };
         let secrets = match rest.strip_prefix(&SECRETS_MARK) {
             None => Vec::new(),
             Some(listed) => {
@@ -211,6 +229,7 @@ impl Plan {
             inputs,
             command,
             environment,
+            workdir,
             secrets,
             resource_caps,
             confinement,
@@ -225,6 +244,9 @@ impl Plan {
 
     /// The directory the program starts in.
     pub(crate) fn start(&self) -> PathBuf {
+        if let Some(workdir) = &self.workdir {
+            return self.work().join(workdir);
+        }
         let start = self.confinement.as_ref().and_then(Confinement::start);
         start.map_or_else(|| self.work(), PathBuf::from)
     }
@@ -370,6 +392,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            workdir: None,
             fence: Fence::UserNamespaces,
             probe: false,
             directory: PathBuf::from("/w/t1-e2"),
@@ -437,7 +460,7 @@ mod tests {
     #[test]
     fn secrets_follow_the_environment_and_keep_their_form() {
         let secret = PlannedSecret { name: "a".to_owned(), value: b"bc".to_vec() };
-        let with = Plan { secrets: vec![secret], ..plan() };
+        let with = Plan { secrets: vec![secret], workdir: Some("/data".into()), ..plan() };
         let (plain, bytes) = (plan().encode(), with.encode());
         let expected = b"\xff\xff\xff\xff\x01\0\0\0\x01\0\0\0a\x02\0\0\0bc";
         assert_eq!(&bytes[plain.len()..], expected);

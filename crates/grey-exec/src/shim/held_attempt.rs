@@ -3,7 +3,7 @@
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 
-use grey_core::AttemptId;
+use grey_core::{AttemptId, TimeoutWarning};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags};
 
@@ -49,7 +49,9 @@ pub(crate) struct Held {
     pub(crate) is_in_time: bool,
     pub(crate) last: Option<Report>,
     pub(crate) halted: Option<Halted>,
-    /// When the timeout or the grace period ends, in nanoseconds of the monotonic clock.
+    /// The signal before its timeout, until it is sent.
+    pub(crate) warning: Option<TimeoutWarning>,
+    /// When the warning is due, or the timeout or the grace period ends, in nanoseconds of the monotonic clock.
     pub(crate) due_ns: Option<u64>,
     /// The time between SIGTERM and SIGKILL, in nanoseconds.
     pub(crate) grace_ns: u64,
@@ -62,6 +64,13 @@ pub(crate) struct Held {
 }
 
 impl Held {
+    /// The time of its warning, or else of its timeout, in nanoseconds of the monotonic clock. Before the program runs, a
+    /// guard takes every order for a stop, so the warning waits for that.
+    pub(crate) fn next_due_ns(&self) -> u64 {
+        let before_ms = self.warning.filter(|_| self.is_started).map_or(0, |warning| warning.before_ms);
+        self.clock.time_out_ns().saturating_sub(before_ms.saturating_mul(1_000_000))
+    }
+
     /// Reads reports; false after the last.
     pub(crate) fn hear(&mut self) -> bool {
         let Some(channel) = &self.channel else { return false };

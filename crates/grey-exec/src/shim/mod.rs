@@ -36,7 +36,8 @@ use crate::protocol::message::{
     START_DESCRIPTORS, ToShim,
 };
 use crate::protocol::plan::{
-    CONTROL_EXEC, CONTROL_KILL, CONTROL_SOCKETS, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE, Report, Stage,
+    CONTROL_EXEC, CONTROL_KILL, CONTROL_SIGNAL, CONTROL_SOCKETS, CONTROL_TERMINATE, DESCRIPTORS_VARIABLE,
+    Report, Stage,
 };
 use crate::protocol::record;
 
@@ -372,6 +373,12 @@ impl<'a> Shim<'a> {
                     held.grace_ns = grace_ms.saturating_mul(1_000_000);
                 }
             }
+            ToShim::Warn(attempt, warning) => {
+                if let Some(held) = self.held.get_mut(&attempt) {
+                    held.warning = Some(warning);
+                }
+                self.set_timers(attempt);
+            }
             ToShim::Tolerate(attempt, tolerance, limit_bytes) => {
                 if let Some(held) = self.held.get_mut(&attempt) {
                     held.spool_bytes = Some(limit_bytes);
@@ -432,6 +439,7 @@ impl<'a> Shim<'a> {
             is_in_time: false,
             last: None,
             halted: None,
+            warning: None,
             due_ns: None,
             grace_ns: in_ns(Duration::from_millis(DEFAULT_STOP_GRACE_MS)),
             is_killing: false,
@@ -505,9 +513,15 @@ impl<'a> Shim<'a> {
     fn change_timeout(&mut self, attempt: AttemptId, timeout_ms: u64) {
         let Some(held) = self.held.get_mut(&attempt) else { return };
         held.clock.timeout_ms = timeout_ms;
+        self.set_timers(attempt);
+    }
+
+    /// Plans the warning or the timeout of an attempt.
+    fn set_timers(&mut self, attempt: AttemptId) {
+        let Some(held) = self.held.get(&attempt) else { return };
         // `due_ns` of an attempt that is being stopped is the end of its grace period.
         if held.halted.is_none() && held.last.is_none() {
-            let at_ns = held.clock.time_out_ns();
+            let at_ns = held.next_due_ns();
             self.set_due(attempt, Some(at_ns));
         }
     }
@@ -544,7 +558,12 @@ impl<'a> Shim<'a> {
                 return;
             }
             self.set_due(attempt, None);
-            let Some(held) = self.held.get(&attempt) else { continue };
+            let Some(held) = self.held.get_mut(&attempt) else { continue };
+            if let Some(warning) = held.warning.take_if(|_| held.is_started && held.halted.is_none()) {
+                control(held.channel.as_ref(), CONTROL_SIGNAL | warning.signal);
+                self.set_timers(attempt);
+                continue;
+            }
             match held.halted {
                 Some(_) if held.is_killing => held.guard.into_iter().for_each(kill),
                 Some(why) => self.halt(attempt, why, false),
@@ -633,6 +652,8 @@ impl<'a> Shim<'a> {
             self.stop_listening(attempt);
             // An ended attempt has no timeout.
             self.set_due(attempt, None);
+        } else if before != after && held.warning.is_some() {
+            self.set_timers(attempt);
         }
         if before != after {
             self.news(attempt);

@@ -29,7 +29,7 @@ use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
     ADDED_TAGS, DEVICES_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG, HELD_DESCRIPTORS, IMAGES_TAG,
     LAYERS_TAG, LIMITS_TAG, MESSAGE_BYTES, MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG,
-    SOCKETS_TAG, TOLERATE_TAG, ToShim,
+    SOCKETS_TAG, TOLERATE_TAG, ToShim, WARN_TAG, WORKDIR_TAG,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -149,6 +149,16 @@ impl ShimClient {
     /// Whether the shim's guards mount an overlay with shared inputs.
     pub(crate) fn takes_layers(&self) -> bool {
         self.added_tags().contains(&LAYERS_TAG)
+    }
+
+    /// Whether the shim warns attempts of their timeout.
+    pub(crate) fn takes_warnings(&self) -> bool {
+        self.added_tags().contains(&WARN_TAG)
+    }
+
+    /// Whether its guards start programs in a given directory.
+    pub(crate) fn takes_workdirs(&self) -> bool {
+        self.added_tags().contains(&WORKDIR_TAG)
     }
 
     /// Whether the shim's guards enter a prepared root file system.

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use grey_core::{SealedSecret, TenantId};
 use grey_proof::{Digest, DigestBuilder};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use ring::hmac;
 use zeroize::Zeroizing;
 
 /// The most bytes of a key's file.
@@ -70,6 +71,14 @@ impl SecretsKey {
                 path.display()
             )
         })
+    }
+
+    /// An id that is equal for equal values of a tenant, and lets nobody without the key test guesses.
+    pub(crate) fn id_of(&self, tenant: TenantId, value: &[u8]) -> Digest {
+        let mut derived = DigestBuilder::domain("grey/secret-id/v1");
+        derived.field(&*self.bytes);
+        derived.number(tenant.0.into());
+        Digest::of(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &derived.finish().0), value).as_ref())
     }
 
     pub(crate) fn seal(&self, place: &SecretPlace<'_>, nonce: [u8; 12], value: &[u8]) -> Option<Vec<u8>> {

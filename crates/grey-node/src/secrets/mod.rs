@@ -6,6 +6,7 @@
 mod key;
 mod keyring;
 mod rotation;
+pub(crate) mod variable_set;
 mod vault;
 
 pub(crate) use key::SecretPlace;

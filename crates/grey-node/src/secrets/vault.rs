@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use grey_agent::SecretValues;
-use grey_core::{AttemptId, SealedSecret, State, TenantId};
+use grey_core::{AttemptId, SealedSecret, State, TenantId, secret_env_name};
 use grey_proof::Digest;
 
-use super::forbid_core_dumps;
 use super::key::SecretPlace;
 use super::keyring::Keyring;
+use super::{forbid_core_dumps, variable_set};
 use crate::control_client::ControlClient;
 use crate::error::GatherError;
 
@@ -31,6 +31,8 @@ struct Named {
     tenant: TenantId,
     variables: Sealed,
     files: Sealed,
+    /// The secret variables of its job.
+    sets: Sealed,
 }
 
 /// The secrets that an attempt gets, if a node holds it.
@@ -54,7 +56,8 @@ fn named(state: &State, attempt: AttemptId, node: &Digest) -> Result<Named, Gath
         names.iter().map(secret).collect::<Result<Sealed, GatherError>>()
     };
     let secrets = spec.options.secrets.clone().unwrap_or_default();
-    Ok(Named { tenant, variables: found(&secrets.variables)?, files: found(&secrets.files)? })
+    let sets = found(spec.options.secret_env.as_ref().map(secret_env_name).as_slice())?;
+    Ok(Named { tenant, sets, variables: found(&secrets.variables)?, files: found(&secrets.files)? })
 }
 
 impl Vault {
@@ -80,7 +83,8 @@ impl Vault {
             };
             sealed.into_iter().map(value).collect::<Result<Vec<_>, GatherError>>()
         };
-        let values = SecretValues { variables: open(named.variables)?, files: open(named.files)? };
+        let mut values = SecretValues { variables: open(named.variables)?, files: open(named.files)? };
+        values.variables.extend(open(named.sets)?.iter().flat_map(|(_, set)| variable_set::decode(set)));
         forbid_core_dumps();
         fit_into_environment(&values)?;
         Ok(values)

@@ -469,7 +469,7 @@ impl Control {
             Ok(answer) => answer.is_routine(),
             Err(_) => true,
         };
-        if !routine {
+        if !routine || !self.wiring.directory.borrow().has_secrets_keys_of(self.server.state()) {
             self.publish();
         }
         if let Err(Rejection::InternalBug { index, what }) = &applied.answer {

@@ -22,6 +22,7 @@ use source_tasks::{check_outputs_retained, check_source_tasks, earlier, name_tas
 use crate::auth::{Scope, Submitter};
 use crate::clock::wall_ms;
 use crate::node::Node;
+use crate::secrets::variable_set;
 
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
 pub(crate) fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
@@ -77,7 +78,9 @@ pub(crate) async fn prepared(
         defaults: &submitter.defaults,
         least_isolation: submitter.least_isolation,
     };
+    let sets: Vec<_> = groups.iter().map(|group| variable_set::encode(&group.request.secret_env)).collect();
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
+    variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
     submission.submitter = submitter.name.clone();
     if node.directory.borrow().feature_level < grey_core::USAGE_LEVEL {
         // Hints are no reason to refuse a task during an upgrade.

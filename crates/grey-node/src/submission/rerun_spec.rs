@@ -11,7 +11,7 @@ use crate::views;
 pub(crate) fn anywhere(mut spec: TaskSpec) -> TaskSpec {
     spec.options.avoided_nodes = None;
     // The new job starts at once.
-    (spec.options.after_jobs, spec.options.unmet_job) = (None, None);
+    (spec.options.after_jobs, spec.options.after_failure, spec.options.unmet_job) = (None, None, None);
     (spec.options.listed_bytes, spec.options.listed_blobs, spec.options.output_bytes) = (None, None, None);
     (spec.options.cached_tasks, spec.options.gang_end) = (None, None);
     spec

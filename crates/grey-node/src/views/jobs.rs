@@ -27,6 +27,7 @@ pub(crate) struct Produced {
     /// The size of its logs, and that of its output files.
     output_bytes: (u64, u64),
     cached: u64,
+    awaited_jobs: Option<u64>,
 }
 
 impl Produced {
@@ -34,11 +35,12 @@ impl Produced {
         Produced {
             output_bytes: state.output_bytes(job),
             cached: state.gates().get(&job).map_or(0, |gate| gate.cached),
+            awaited_jobs: state.job_wait(job).map(|wait| wait.after.len() as u64),
         }
     }
 
     pub(crate) fn by_ended(record: &JobRecord) -> Produced {
-        Produced { output_bytes: record.output_bytes(), cached: record.cached_tasks() }
+        Produced { output_bytes: record.output_bytes(), cached: record.cached_tasks(), awaited_jobs: None }
     }
 }
 
@@ -48,7 +50,7 @@ pub(crate) fn job_status(
     info: &JobInfo,
     total: &Counts,
     ended_at_ms: Option<u64>,
-    Produced { output_bytes: (log_bytes, file_bytes), cached }: Produced,
+    Produced { output_bytes: (log_bytes, file_bytes), cached, awaited_jobs }: Produced,
 ) -> JobStatus {
     let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
@@ -73,6 +75,7 @@ pub(crate) fn job_status(
         content_deleted,
         stored_bytes: Some(stored_bytes).filter(|bytes| *bytes > 0),
         cached: Some(cached).filter(|cached| *cached > 0),
+        awaited_jobs,
         verification: None,
         webhook: None,
     }

@@ -139,6 +139,28 @@ pub(crate) fn status_and_attempt(
     Ok((status, latest))
 }
 
+/// Adds the time since their start to those tasks that run.
+pub(crate) async fn add_running_times(node: &Node, tasks: &mut [TaskStatus]) -> Result<(), Problem> {
+    let running = tasks.iter_mut().filter(|status| status.state == "running");
+    let (ids, running): (Vec<TaskId>, Vec<_>) =
+        running.filter_map(|status| Some((status.id.parse::<TaskId>().ok()?, status))).unzip();
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let times = node.control.read_local(move |replica| {
+        let time = |task| {
+            Some(replica.cluster_ms().saturating_sub(replica.state().live().get(&task)?.clock?.started_ms))
+        };
+        ids.into_iter().map(|task| (task, time(task))).collect::<Vec<_>>()
+    });
+    for (status, (task, running_ms)) in running.into_iter().zip(times.await?) {
+        // Cluster time stands still while no server runs.
+        let sampled = node.samples.latest(AttemptId { task, epoch: Epoch(status.attempt) });
+        status.running_ms = running_ms.max(sampled.map(|usage| usage.age_ms));
+    }
+    Ok(())
+}
+
 fn content_status(content: &Content) -> ContentStatus {
     ContentStatus { size_bytes: content.size_bytes(), digest: content.digest().to_string() }
 }

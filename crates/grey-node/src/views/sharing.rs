@@ -83,12 +83,16 @@ fn cause(cause: InterruptionCause, is_free: bool) -> String {
     match cause {
         InterruptionCause::Preempted(task, _) if is_free => format!("for task {task} of another tenant"),
         InterruptionCause::Preempted(task, _) => format!("for task {task}, which has a higher priority"),
+        InterruptionCause::Requeued => "for a requeue".to_owned(),
         InterruptionCause::Gang(member) => format!("because member {member} of its gang did not succeed"),
     }
 }
 
 /// The message of an attempt that an interruption has ended.
 pub(crate) fn interrupted_message(ended: Interrupted) -> String {
+    if ended.cause == InterruptionCause::Requeued {
+        return "it was requeued".to_owned();
+    }
     let (cause, lost) = (cause(ended.cause, ended.is_free), amount::time(ended.lost_us / 1_000));
     let billed = if ended.is_free { ", and is not billed" } else { "" };
     format!("it was stopped {cause}; {lost} of work is lost{billed}")

@@ -218,7 +218,7 @@ impl EndedJob {
 
     fn facts(&self, task: TaskId) -> Option<TaskFacts> {
         let (tasks, spec) = self.group_of(task)?;
-        let unmet = self.groups.first().and_then(|(_, spec)| spec.options.unmet_job).map(unmet_job_reason);
+        let unmet = self.groups.first().and_then(|(_, spec)| unmet_job_reason(spec));
         let because_of_flow = self.flow.as_ref().and_then(|kept| {
             let broken = |number: u32| kept.broken.get(number as usize).copied().flatten();
             let name_of = |task| self.group_of(task).map_or_else(String::new, |(_, spec)| spec.name.clone());

@@ -1,6 +1,6 @@
 //! Finds the unfinished tasks of a live job. The cost depends on them, and not on the tasks that have ended.
 
-use grey_core::{Job, Phase, State, TaskId, TaskRange};
+use grey_core::{Job, JobId, Phase, State, TaskId, TaskRange};
 
 /// Tasks with at least 1 attempt that are checked for one page. The scan blocks the control thread.
 const MAX_CHECKED: usize = 20_000;
@@ -59,4 +59,23 @@ pub(crate) fn unfinished(
     let next = found.get(limit).copied().or(cut);
     found.truncate(limit);
     (found, next)
+}
+
+/// The pending and assigned tasks of a live job, ascending.
+pub(crate) fn waiting_ranges(state: &State, job: JobId) -> Option<Vec<TaskRange>> {
+    let tasks = state.jobs().get(&job)?.info.tasks;
+    let live = state.live().range(tasks.first..tasks.end());
+    let live = live.filter(|(_, live)| matches!(name(&live.phase), Some("pending" | "assigned")));
+    let mut ranges: Vec<TaskRange> = live.map(|(task, _)| TaskRange::single(*task)).collect();
+    ranges
+        .extend(state.groups().range(tasks.first..tasks.end()).flat_map(|(_, group)| group.pending.ranges()));
+    let gated = state.gates().get(&job).into_iter().flat_map(|gate| [&gate.waiting, &gate.unresolved]);
+    ranges.extend(gated.flat_map(|set| set.within(tasks)));
+    ranges.sort_by_key(|range| range.first);
+    ranges.dedup_by(|next, before| {
+        let follows = before.end() == next.first;
+        before.count += if follows { next.count } else { 0 };
+        follows
+    });
+    Some(ranges)
 }

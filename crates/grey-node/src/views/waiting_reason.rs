@@ -44,7 +44,7 @@ fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Opti
 /// The reason why a task waits.
 pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: &Job, id: JobId) -> String {
     if let Some(wait) = state.job_wait(id) {
-        return earlier_jobs_reason(wait);
+        return earlier_jobs_reason(state, id, wait);
     }
     if let Some(flow) = state.flow(id) {
         let stage = flow.stage_of(task).map(|(_, stage)| stage);
@@ -369,17 +369,25 @@ pub(crate) fn disk_reason(node: &Node) -> Option<String> {
 }
 
 /// Why the tasks of a job wait.
-pub(crate) fn earlier_jobs_reason(wait: &JobWait) -> String {
+pub(crate) fn earlier_jobs_reason(state: &State, job: JobId, wait: &JobWait) -> String {
     let more = wait.after.len().saturating_sub(1);
     let others = if more == 0 { String::new() } else { format!(", and for {more} other job(s)") };
     match wait.after.first() {
         Some(after) if after.any_result => format!("it waits for the end of job {}{others}", after.job),
+        Some(after) if state.awaits_failure(job, after.job) => {
+            format!("it waits for the failure of job {}{others}", after.job)
+        }
         Some(after) => format!("it waits for the success of job {}{others}", after.job),
         None => "it waits for other jobs".to_owned(),
     }
 }
 
 /// Why the cluster cancelled a job that waited for others.
-pub(crate) fn unmet_job_reason(job: JobId) -> String {
-    format!("it waited for the success of job {job}, and not every task of {job} succeeded")
+pub(crate) fn unmet_job_reason(first: &TaskSpec) -> Option<String> {
+    let job = first.options.unmet_job?;
+    Some(if first.options.awaits_failure_of(job) {
+        format!("it waited for the failure of job {job}, which succeeded")
+    } else {
+        format!("it waited for the success of job {job}, and not every task of {job} succeeded")
+    })
 }

@@ -13,6 +13,7 @@ mod local_logs;
 mod mounts;
 mod outbox;
 mod outputs;
+mod own_binary;
 mod programs;
 mod room_wait;
 mod saver;

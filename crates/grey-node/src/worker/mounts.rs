@@ -176,6 +176,30 @@ impl Mounts {
         own.iter().cloned().chain(announced).collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
+    /// All directories of a tenant with their full rights, if `workdir` lies in one of them. A task that works on shared
+    /// files also expects its programs and data at their usual paths.
+    pub(crate) fn around(&self, tenant: &str, workdir: &Path) -> Vec<SharedDirectory> {
+        let granted = self.0.iter().filter_map(|watched| {
+            let MountConfig { name, writable, .. } = &watched.config;
+            watched.show(tenant, &TaskMount { name: name.clone(), place: None, writable: *writable }).ok()
+        });
+        let mut granted: Vec<SharedDirectory> = granted.collect();
+        // Places cannot lie inside of each other. The innermost one with `workdir` comes first, and so stays.
+        granted.sort_by_key(|shared| {
+            core::cmp::Reverse(workdir.starts_with(&shared.place).then(|| shared.place.clone()))
+        });
+        let mut shown: Vec<SharedDirectory> = Vec::new();
+        for shared in granted {
+            let overlaps = |other: &SharedDirectory| {
+                other.place.starts_with(&shared.place) || shared.place.starts_with(&other.place)
+            };
+            if (!shown.is_empty() || workdir.starts_with(&shared.place)) && !shown.iter().any(overlaps) {
+                shown.push(shared);
+            }
+        }
+        shown
+    }
+
     /// The directories that a task names, as it sees them.
     pub(crate) fn directories(
         &self,

@@ -30,6 +30,7 @@ use super::disk_pause::DiskPause;
 use super::inputs::Inputs;
 use super::outbox::Outbox;
 use super::outputs::{inline, keep};
+use super::own_binary;
 use super::saver::{Answers, Saver, Saving};
 use crate::blobs::item_lists;
 use crate::clock::wall_ms;
@@ -599,9 +600,12 @@ fn execution(start: Start) -> Execution {
 
 /// Whether a task needs files or directories before its start.
 fn needs_preparation(spec: &TaskSpec) -> bool {
-    let has_surroundings = spec.options.mounts.is_some() || spec.options.trees.is_some();
+    let has_surroundings = spec.options.mounts.is_some()
+        || spec.options.trees.is_some()
+        || spec.options.workdir.is_some()
+        || spec.options.own_binary.is_some();
     let has_files = spec.blobs().next().is_some() || spec.options.saved_state.is_some();
-    has_files || has_surroundings || spec.options.secrets.is_some() || spec.options.placeholders.is_some()
+    has_files || has_surroundings || spec.options.has_secrets() || spec.options.placeholders.is_some()
 }
 
 /// Fetches an attempt's inputs and checks their content, including the files of other tasks.
@@ -649,12 +653,17 @@ async fn prepare(
         execution.blobs.extend(inputs.directory(state, &mut hold).await?);
     }
     execution.held.push(Arc::new(hold));
-    let mounts = execution.spec.options.mounts.as_ref();
-    execution.surroundings.directories = inputs.mounts.directories(&execution.tenant, mounts)?;
+    let options = &execution.spec.options;
+    execution.surroundings.directories =
+        match (&options.mounts, options.full_isolation.and(options.workdir.as_ref())) {
+            (None, Some(workdir)) => inputs.mounts.around(&execution.tenant, workdir.as_ref()),
+            (mounts, _) => inputs.mounts.directories(&execution.tenant, mounts.as_ref())?,
+        };
     inputs.trees.show(inputs, execution).await?;
     cdi::add_devices(&inputs.cdi_directories, execution, devices).await?;
+    own_binary::provide(execution)?;
     // The last step, so that values are in memory for as short as possible.
-    if execution.spec.options.secrets.is_some() {
+    if execution.spec.options.has_secrets() {
         execution.secrets = inputs.secrets(execution.attempt).await?;
     }
     Ok(received)

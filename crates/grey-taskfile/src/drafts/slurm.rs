@@ -3,126 +3,87 @@
 use std::path::Path;
 
 use grey_api::shell_word;
+use grey_sbatch::{Array, JobOptions, Memory, OptionError, Shape, directives};
 use serde_json::{Value as Json, json};
 
-use super::draft::{Converted, Variables};
+use super::draft::{Converted, Variables, env};
 
 /// The most items of a shown task. The numbers of a larger array belong into a file.
-const MAX_SHOWN_ITEMS: u64 = 100;
+const MAX_SHOWN_ITEMS: u32 = 100;
 /// The file for these numbers.
 const NUMBERS_FILE: &str = "numbers.txt";
 /// The longest timeout of a task, for jobs without a limit.
 const LONGEST: &str = "30d";
-/// Long names of options.
-const LONG_NAMES: [(&str, &str); 5] =
-    [("-J", "--job-name"), ("-c", "--cpus-per-task"), ("-t", "--time"), ("-a", "--array"), ("-G", "--gpus")];
-
-/// A time as Slurm has it: minutes, `MM:SS`, `HH:MM:SS`, or these after days and `-`.
-fn seconds(time: &str) -> Option<u64> {
-    let (days, rest) = match time.split_once('-') {
-        Some((days, rest)) => (Some(days.parse::<u64>().ok()?), rest),
-        None => (None, time),
-    };
-    let parts = rest.split(':').map(|part| part.parse().ok()).collect::<Option<Vec<u64>>>()?;
-    let (hours, minutes, seconds) = match (days, parts.as_slice()) {
-        (Some(_), [hours]) => (*hours, 0, 0),
-        (Some(_), [hours, minutes]) => (*hours, *minutes, 0),
-        (None, [minutes]) => (0, *minutes, 0),
-        (None, [minutes, seconds]) => (0, *minutes, *seconds),
-        (_, [hours, minutes, seconds]) => (*hours, *minutes, *seconds),
-        _ => return None,
-    };
-    let hours = days.unwrap_or(0).checked_mul(24)?.checked_add(hours)?;
-    hours.checked_mul(60)?.checked_add(minutes)?.checked_mul(60)?.checked_add(seconds)
-}
-
-/// The parts of an array as Slurm has them, such as `1-10:3,20`: the first number, the last one and the step.
-fn array(text: &str) -> Option<Vec<(u64, u64, u64)>> {
-    let part = |part: &str| {
-        let (ends, step) = part.split_once(':').unwrap_or((part, "1"));
-        let (first, last) = ends.split_once('-').unwrap_or((ends, ends));
-        let part: (u64, u64, u64) =
-            (first.trim().parse().ok()?, last.trim().parse().ok()?, step.trim().parse().ok()?);
-        (part.0 <= part.1 && part.2 > 0).then_some(part)
-    };
-    text.split(',').map(part).collect()
-}
+/// The options that a draft takes over.
+const CONVERTED: &str = "job-name ntasks ntasks-per-node tasks-per-node cpus-per-task cpus-per-gpu mincpus mem \
+    mem-per-cpu mem-per-gpu tmp gres gpus gpus-per-node gpus-per-task nodes time array";
 
 /// The `each` with the numbers of an array.
-fn each(parts: &[(u64, u64, u64)], converted: &mut Converted) -> Json {
-    if let [(first, last, 1)] = parts {
+fn each(array: &Array, converted: &mut Converted) -> Json {
+    if let [(first, last, 1)] = array.parts() {
         return json!({ "range": format!("{first}..{last}") });
     }
-    let counts = parts.iter().map(|(first, last, step)| (last - first) / step);
-    if counts.fold(parts.len() as u64, u64::saturating_add) <= MAX_SHOWN_ITEMS {
-        let step = |step: u64| usize::try_from(step).unwrap_or(usize::MAX);
-        let numbers = parts.iter().flat_map(|part| (part.0..=part.1).step_by(step(part.2)));
-        return json!({ "items": numbers.collect::<Vec<u64>>() });
+    if array.index(MAX_SHOWN_ITEMS).is_none() {
+        return json!({ "items": array.indexes().collect::<Vec<u32>>() });
     }
-    let lists = parts.iter().map(|(first, last, step)| format!("seq {first} {step} {last}"));
-    let lists = lists.collect::<Vec<String>>().join("; ");
-    converted.note(format!("write the numbers of the array to a file: ({lists}) >{NUMBERS_FILE}"));
+    converted.note(match array.parts() {
+        parts if parts.len() > MAX_SHOWN_ITEMS as usize => {
+            format!("write the numbers of the array to {NUMBERS_FILE}")
+        }
+        parts => {
+            let lists: Vec<String> =
+                parts.iter().map(|(first, last, step)| format!("seq {first} {step} {last}")).collect();
+            format!("write the numbers of the array to a file: ({}) >{NUMBERS_FILE}", lists.join("; "))
+        }
+    });
     json!({ "lines": NUMBERS_FILE })
 }
 
-/// The words of a line without their quotes. A comment ends it.
-fn words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut open) = (Vec::new(), None::<String>, None);
-    for letter in line.chars() {
-        match (open, letter) {
-            (Some(quote), _) if letter == quote => open = None,
-            (None, '"' | '\'') => {
-                open = Some(letter);
-                word.get_or_insert_default();
-            }
-            (None, '#') if word.is_none() => break,
-            (None, _) if letter.is_whitespace() => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(letter),
-        }
-    }
-    words.extend(word);
-    words
-}
-
-/// An option of a script with its value, and as it is written.
-struct SlurmOption {
-    name: String,
-    value: String,
-    written: String,
-}
-
-/// The options of a script. They end before the first command, and the last one of a name counts.
-fn options(text: &str) -> Vec<SlurmOption> {
-    let is_option = |line: &&str| line.starts_with('#') || line.trim().is_empty();
-    let lines = text.lines().take_while(is_option).filter_map(|line| line.strip_prefix("#SBATCH"));
-    let mut options: Vec<SlurmOption> = Vec::new();
-    for line in lines {
-        let mut words = words(line).into_iter().peekable();
-        while let Some(word) = words.next() {
-            let (name, mut value) = match word.split_once('=') {
-                Some((name, value)) if word.starts_with("--") => (name, Some(value.to_owned())),
-                _ => match word.split_at_checked(2) {
-                    // The value can follow a short name at once.
-                    Some((name, value)) if !word.starts_with("--") && !value.is_empty() => {
-                        (name, Some(value.to_owned()))
-                    }
-                    _ => (word.as_str(), None),
-                },
+/// Reads the options of a script, and notes those that the draft leaves out.
+fn options(text: &str, converted: &mut Converted) -> JobOptions {
+    let mut options = JobOptions::default();
+    for (_, line) in directives(text) {
+        line.errors.iter().for_each(|error| converted.note(error.to_string()));
+        for given in &line.options {
+            let reason = match (options.apply(given), given.name) {
+                (Err(OptionError::Invalid { expected, .. }), _) => format!(": write {expected}"),
+                (_, "dependency") => ": `after` names the jobs that this one waits for".to_owned(),
+                (_, "partition" | "constraint") => {
+                    ": `constraints` chooses workers by their labels".to_owned()
+                }
+                (_, "signal") => ": `warn_before` sends a signal before the timeout".to_owned(),
+                (Err(_), "gres") => ": `devices` reserves devices, and `disk` space".to_owned(),
+                (Ok(()), "mem") if options.memory == Some(Memory::PerNode(0)) => {
+                    ": it means all memory of a node, and `memory` has a size".to_owned()
+                }
+                (Ok(()), name) if CONVERTED.split_whitespace().any(|known| known == name) => continue,
+                _ => String::new(),
             };
-            let mut written = word.clone();
-            if value.is_none()
-                && let Some(next) = words.next_if(|next| !next.starts_with('-'))
-            {
-                written = format!("{word} {next}");
-                value = Some(next);
-            }
-            let long = LONG_NAMES.iter().find_map(|(short, long)| (*short == name).then_some(*long));
-            let name = long.unwrap_or(name).to_owned();
-            options.retain(|earlier| earlier.name != name);
-            options.push(SlurmOption { name, value: value.unwrap_or_default(), written });
+            converted.note(format!("`{}` is left out{reason}", given.written));
         }
     }
     options
+}
+
+/// The keys for the resources of each task.
+fn resources(options: &JobOptions, shape: &Shape) -> impl Iterator<Item = (&'static str, Json)> {
+    let size =
+        |size_mib: Option<u64>| size_mib.filter(|size| *size > 0).map(|size| json!(format!("{size}MiB")));
+    let mut devices = options.devices.clone();
+    devices.extend((shape.gpus > 0).then(|| ("gpu".to_owned(), shape.gpus)));
+    let timeout = |seconds| if seconds == 0 { json!(LONGEST) } else { json!(format!("{seconds}s")) };
+    let keys = [
+        (
+            "cpu",
+            (shape.cpus > 1 || options.cpus_per_task.or(options.tasks).is_some()).then(|| json!(shape.cpus)),
+        ),
+        ("memory", size(shape.memory_mib)),
+        ("disk", size(options.disk_mib)),
+        ("devices", (!devices.is_empty()).then(|| json!(devices))),
+        ("gpu_model", options.gpu_model.as_ref().map(|model| json!(model))),
+        ("timeout", options.seconds.map(timeout)),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
 }
 
 /// The program of the first line with its options, without its directory.
@@ -148,63 +109,37 @@ pub(super) fn converted(path: &Path, text: &str) -> Converted {
     let words = [interpreter(text), vec![file.clone()]].concat();
     let mut command = json!(words);
     let mut task = vec![("inputs", json!([file]))];
-    let mut set = Variables::new();
-    for SlurmOption { name, value, written } in options(text) {
-        match name.as_str() {
-            "--job-name" => converted.job.push(("name", json!(value))),
-            "--cpus-per-task" => task.push(("cpu", json!(value))),
-            "--mem" if value.trim_end_matches(char::is_alphabetic).parse() == Ok(0u64) => {
-                converted.note(format!(
-                    "`{written}` is left out: it means all memory of a node, and `memory` has a size"
-                ));
-            }
-            // A number without a unit has mebibytes.
-            "--mem" if value.ends_with(|last: char| last.is_ascii_digit()) => {
-                task.push(("memory", json!(format!("{value}MiB"))));
-            }
-            "--mem" => {
-                let value = value.trim_end_matches(['B', 'b', 'i']).to_uppercase();
-                task.push(("memory", json!(format!("{value}iB"))));
-            }
-            "--time" => match seconds(&value) {
-                Some(0) => task.push(("timeout", json!(LONGEST))),
-                Some(seconds) => task.push(("timeout", json!(format!("{seconds}s")))),
-                None => {
-                    converted.note(format!("`{written}` is left out: `timeout` has a time such as 1h30m"))
-                }
-            },
-            "--gres" if value.split(':').next() != Some("gpu") || value.contains(',') => {
-                converted
-                    .note(format!("`{written}` is left out: `devices` reserves devices, and `disk` space"));
-            }
-            "--gres" | "--gpus" => {
-                let count = value.rsplit(':').next().and_then(|count| count.parse().ok()).unwrap_or(1);
-                task.retain(|(key, _)| *key != "devices");
-                task.push(("devices", json!({ "gpu": count })));
-            }
-            "--array" => {
-                let (range, most) =
-                    value.split_once('%').map_or((value.as_str(), None), |(range, most)| (range, Some(most)));
-                let Some(parts) = array(range) else {
-                    converted.note(format!("`{written}` is left out: `each` has the numbers of an array"));
-                    continue;
-                };
-                task.push(("each", each(&parts, &mut converted)));
-                let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
-                command = json!(["sh", "-c", format!("SLURM_ARRAY_TASK_ID=$GREY_ITEM {}", words.join(" "))]);
-                set.insert("SLURM_ARRAY_TASK_ID".to_owned(), Json::Null);
-                converted.job.extend(
-                    most.and_then(|most| most.parse::<u32>().ok()).map(|most| ("parallel", json!(most))),
-                );
-            }
-            _ => converted.note(format!("`{written}` is left out")),
-        }
+    let options = options(text, &mut converted);
+    let shape = Shape::of(&options, |_| true);
+    converted.job.extend(options.text("job-name").map(|name| ("name", json!(name))));
+    task.extend(resources(&options, &shape));
+    let sizes = [("SLURM_CPUS_PER_TASK", options.cpus_per_task), ("SLURM_NTASKS", options.tasks)];
+    let mut set: Variables = sizes
+        .iter()
+        .filter_map(|(name, count)| Some(((*name).to_owned(), json!(count.as_ref()?.to_string()))))
+        .collect();
+    task.extend(env(set.clone()));
+    if let Some(array) = &options.array {
+        task.push(("each", each(array, &mut converted)));
+        let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
+        command = json!(["sh", "-c", format!("SLURM_ARRAY_TASK_ID=$GREY_ITEM {}", words.join(" "))]);
+        set.insert("SLURM_ARRAY_TASK_ID".to_owned(), Json::Null);
+        converted.job.extend(array.limit.map(|limit| ("parallel", json!(limit))));
+    }
+    if shape.nodes > 1 {
+        converted.note(format!(
+            "the draft has 1 of the {0} nodes; `gang: {0}` runs the whole script on each",
+            shape.nodes
+        ));
     }
     if text.lines().any(|line| line.trim_start().starts_with("srun ")) {
         converted.note("remove `srun` from the script: its commands run in the task");
     }
     converted.note_unset(text, &set, &["SLURM_"]);
     converted.note("a task has only the files that `inputs` names");
+    converted
+        .note("its working directory is removed: write results to $GREY_OUT, and name them in `outputs`");
+    converted.note("or run the script unchanged: `grey slurm install DIR` creates `sbatch`");
     task.insert(0, ("command", command));
     converted.tasks.push(task);
     converted
@@ -229,6 +164,16 @@ mod tests {
         assert_eq!(task.timeout_ms, Some(26 * 3_600_000));
         assert_eq!(task.inputs.len(), 1);
         assert!(hint.contains("--partition=long") && hint.contains("srun"), "{hint}");
+    }
+
+    #[test]
+    fn tasks_and_memory_per_processor_become_resources() {
+        let text = "#!/bin/bash\n#SBATCH --ntasks=2 -c1 -d afterok:7\n#SBATCH --mem-per-cpu=4000M\n./fit > result.txt\n";
+        let (hint, prepared) = converted("fit.sh", text);
+        let task = &prepared.request.tasks[0];
+        assert_eq!((task.cpu_millicores, task.memory_bytes), (Some(2_000), Some(8_000 << 20)));
+        assert_eq!(task.env["SLURM_CPUS_PER_TASK"], "1");
+        assert!(hint.contains("$GREY_OUT") && hint.contains("`after`"), "{hint}");
     }
 
     #[test]
@@ -263,14 +208,14 @@ mod tests {
             ("1-10:3", "each: { items: [1,4,7,10] }"),
             ("2,5-7%2", "each: { items: [2,5,6,7] }"),
             ("7", "each: { range: \"7..7\" }"),
-            ("0-1000000:2,5", "each: { lines: \"numbers.txt\" }"),
+            ("6-1000000:2,5", "each: { lines: \"numbers.txt\" }"),
         ] {
             let text = format!("#!/bin/sh\n#SBATCH --array={array}\n./fit\n");
             let error = of_text(Path::new("fit.sh"), &text).unwrap();
             let said = error.message.replace(", ", ",");
             assert!(said.contains(&shown.replace(", ", ",")), "{array}: {}", error.message);
             let is_file =
-                error.hint.is_some_and(|hint| hint.contains("(seq 0 2 1000000; seq 5 1 5) >numbers.txt"));
+                error.hint.is_some_and(|hint| hint.contains("(seq 5 1 5; seq 6 2 1000000) >numbers.txt"));
             assert_eq!(is_file, shown.contains("lines"), "{array}");
         }
         let wrong = of_text(Path::new("fit.sh"), "#SBATCH --array=9-1\n").unwrap();

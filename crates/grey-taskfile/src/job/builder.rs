@@ -44,6 +44,8 @@ pub struct Job {
     after: Vec<String>,
     #[serde(default)]
     after_any: Vec<String>,
+    #[serde(default)]
+    after_failure: Vec<String>,
     schedule: Option<ScheduleSettings>,
     cache: Option<Value>,
     #[serde(default)]
@@ -176,6 +178,7 @@ impl<'a> Builder<'a> {
         (request.name, request.tenant, request.labels) = (job.name, job.tenant, job.labels);
         (request.parallel, request.max_failures) = (job.parallel, job.max_failures);
         (request.after, request.after_any) = (job.after, job.after_any);
+        request.after_failure = job.after_failure;
         self.prepared.schedule = job.schedule;
         (request.notify, request.notify_secret) = (job.notify, job.notify_secret);
         let names: BTreeSet<String> = job.task.iter().map(|entry| entry.name.clone()).collect();

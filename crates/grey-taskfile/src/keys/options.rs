@@ -58,6 +58,23 @@ pub static OPTIONS: &[Field] = &[
         flag("secret-file", "NAME", ENVIRONMENT)
             .help("Secret of the tenant for the file of the same name in $GREY_SECRETS"),
     ),
+    field(
+        "secret_env",
+        "Environment variables that are stored encrypted, only until the job ends.",
+        Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES),
+    )
+    .merge(Merge::Add)
+    .flag(
+        flag("secret-env", "NAME[=VALUE]", ENVIRONMENT)
+            .form(Form::Own(|text| words::variable_or_own(text).map(entry)))
+            .help("Like --env, but no record or proof has the variable"),
+    ),
+    field(
+        "workdir",
+        "The directory in which the program starts: an absolute path on the worker, or a path among the inputs.",
+        Shape::Text(&ANY),
+    )
+    .flag(flag("workdir", "PATH", ENVIRONMENT)),
     field("cpu", "Processor share, such as `500m` or `2`.", Shape::Amount(&CORES))
         .api("cpu_millicores")
         .flag(flag("cpu", "CORES", RESOURCES)),
@@ -89,6 +106,21 @@ pub static OPTIONS: &[Field] = &[
     field("timeout", "Maximum run time of an attempt, such as `10m`.", Shape::Amount(&TIMEOUT))
         .api("timeout_ms")
         .flag(flag("timeout", "TIME", TIME)),
+    field(
+        "warn_before",
+        "Send `warn_signal` this long before the timeout, such as `5m`; `1m` if only the signal is given.",
+        Shape::Amount(&TIMEOUT),
+    )
+    .api("warn_before_ms")
+    .flag(flag("warn-before", "TIME", TIME)),
+    field(
+        "warn_signal",
+        "The signal for the main process before the timeout; `USR1` if only `warn_before` is given.",
+        Shape::Word(&["USR1", "USR2", "HUP", "INT", "TERM"]),
+    )
+    .flag(flag("warn-signal", "SIGNAL", TIME)),
+    field("requeue", "Start the task again if an attempt creates the file `$GREY_REQUEUE`.", Shape::Flag)
+        .flag(flag("requeue", "false", TIME)),
     field(
         "stop_grace",
         "The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, such as `30s`; `2s` when \

@@ -51,6 +51,11 @@ pub static JOB: Table = Table {
             "Earlier jobs that must end before this one starts, with any result.",
             Shape::List(&EARLIER_JOB, 0, limits::AFTER_JOBS),
         ),
+        field(
+            "after_failure",
+            "Earlier jobs that must end without success before this one starts. If one succeeds, this job is cancelled.",
+            Shape::List(&EARLIER_JOB, 0, limits::AFTER_JOBS),
+        ),
         field("schedule", "Settings for `grey schedule create`.", Shape::Table(&SCHEDULE)),
         field(
             "notify",

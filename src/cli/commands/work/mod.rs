@@ -12,6 +12,7 @@ mod run_advice;
 mod run_arguments;
 pub mod schedule;
 pub mod secret;
+pub mod slurm;
 mod standard_input;
 mod stream;
 pub mod submit;

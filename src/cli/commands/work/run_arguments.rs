@@ -58,6 +58,9 @@ pub struct RunArguments {
     /// Start only after this job has ended, with any result; may be repeated
     #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
     after_any: Vec<String>,
+    /// Start only after this job has failed; may be repeated. If it succeeds, the task is cancelled
+    #[arg(long, value_name = "JOB", help_heading = JOB_SUBJECT)]
+    after_failure: Vec<String>,
     /// URL that gets a signed request when the task has ended; the operator must allow its host
     #[arg(long, value_name = "URL", help_heading = JOB_SUBJECT)]
     notify: Option<String>,
@@ -84,6 +87,7 @@ impl RunArguments {
             notify_secret: self.notify_secret.clone(),
             after: self.after.clone(),
             after_any: self.after_any.clone(),
+            after_failure: self.after_failure.clone(),
             ..JobRequest::default()
         }
     }

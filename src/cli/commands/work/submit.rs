@@ -66,6 +66,9 @@ pub struct SubmitArguments {
     /// Start the job only after this one has ended, with any result; may be repeated
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_any: Vec<String>,
+    /// Start the job only after this one has failed; may be repeated. If it succeeds, the job is cancelled
+    #[arg(long, value_name = "JOB", help_heading = "Job")]
+    after_failure: Vec<String>,
     /// Take earlier results for all tasks without a setting of `cache`; `always` also for those with secrets, mounts or
     /// a network
     #[arg(long, value_name = "always", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always"], hide_possible_values = true, help_heading = "Job")]
@@ -160,7 +163,10 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     writable("--junit", arguments.junit.as_deref())?;
     let source = Source::of(&arguments.file)?;
     if let Source::Lines(lines) = source {
-        if !arguments.after.is_empty() || !arguments.after_any.is_empty() {
+        if !arguments.after.is_empty()
+            || !arguments.after_any.is_empty()
+            || !arguments.after_failure.is_empty()
+        {
             let error = CliError::usage("a stream of tasks cannot wait for jobs");
             return Err(error.hint("submit a task file"));
         }
@@ -191,6 +197,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     prepared.request.within_quota |= arguments.within_quota;
     prepared.request.after.extend_from_slice(&arguments.after);
     prepared.request.after_any.extend_from_slice(&arguments.after_any);
+    prepared.request.after_failure.extend_from_slice(&arguments.after_failure);
     if prepared.schedule.is_some() {
         output.note(
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",

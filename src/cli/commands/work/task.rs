@@ -127,6 +127,11 @@ pub enum TaskCommand {
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<String>,
     },
+    /// Stop a running task and start it again, without using a retry
+    Requeue {
+        /// The task
+        task: String,
+    },
     /// Change a task's timeout, also while it runs
     Timeout {
         /// The task
@@ -406,7 +411,12 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
             TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
             TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
             TaskCommand::Cancel { tasks } => cancel(&client, "tasks", tasks, output).await,
-            TaskCommand::Timeout { task, time } => {
+            TaskCommand::Requeue { task } => {
+let status: TaskStatus = client.post(&format!("/v1/tasks/{}/requeue", segment(task)?), &(), None).await?;
+output.result(&status, || format!("task {task} stops, and returns to the queue\n"))?;
+Ok(0)
+}
+TaskCommand::Timeout { task, time } => {
                 change_timeout(&client, "tasks", task, *time, output).await
             }
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod authority;
 pub(crate) mod backup;
+pub(crate) mod capacity;
 pub(crate) mod preemption;
 pub(crate) mod scaling;
 pub(crate) mod servers;

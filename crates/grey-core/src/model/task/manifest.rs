@@ -51,9 +51,12 @@ impl Definition {
         let options = &*spec.options;
         let (secrets, placeholders) =
             (options.secrets.clone().unwrap_or_default(), options.placeholders.clone().unwrap_or_default());
+        let own = spec.environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
+        let mut environment: Vec<(String, String)> = own.chain(options.as_variables()).collect();
+        environment.sort();
         let program = Program {
             command: spec.command.clone(),
-            environment: spec.environment.iter().filter(|(name, _)| !is_taken(name)).cloned().collect(),
+            environment,
             secrets: secrets.variables,
             secret_files: secrets.files,
             outputs: spec.outputs.clone(),

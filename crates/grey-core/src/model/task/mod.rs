@@ -16,6 +16,7 @@ mod sandbox;
 mod secrets;
 mod spec;
 mod trees;
+mod warning;
 
 pub use array_part::*;
 pub use constraint::*;
@@ -33,3 +34,4 @@ pub use sandbox::*;
 pub use secrets::*;
 pub use spec::*;
 pub use trees::*;
+pub use warning::*;

@@ -16,12 +16,13 @@ use super::job_options::{AfterJob, JobWebhook};
 use super::links::{Placeholders, StageLinks};
 use super::mounts::TaskMounts;
 use super::sandbox::TaskLimits;
-use super::secrets::TaskSecrets;
+use super::secrets::{SealedVariables, TaskSecrets};
 use super::spec::{BlobReference, TaskSpec};
 use super::trees::TaskTree;
+use super::warning::TimeoutWarning;
 use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
     LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL,
     SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
 };
@@ -117,6 +118,18 @@ task_options! {
         saved_state: DirectoryReference = 35, since SHARING_LEVEL;
         /// The card of which the attempt has a part, named by the first attempt on it. Only assignments have it.
         shared_card: AttemptId = 36, since SHARING_LEVEL;
+        /// The directory in which the program starts: one of the worker, or one below the attempt's own.
+        workdir: String = 42, since BATCH_LEVEL;
+        /// Sends the program a signal before its timeout.
+        warning: TimeoutWarning = 43, since BATCH_LEVEL;
+        /// Lets an attempt return its task to the queue.
+        requeue: () = 44, since BATCH_LEVEL;
+        /// The number of earlier attempts that have run, for a task with `requeue`. Only assignments have it.
+        restarts: u32 = 45, since BATCH_LEVEL;
+        /// Gives the task the secret variables with this id.
+        secret_env: Digest = 46, since BATCH_LEVEL;
+        /// The program is the worker's own binary.
+        own_binary: () = 47, since BATCH_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -159,6 +172,10 @@ task_options! {
         gpu_memory_bytes: u64 = 40, since SHARING_LEVEL;
         /// The result of its gang. The state sets it.
         gang_end: GangEnd = 41, since SHARING_LEVEL;
+        /// The variables of `secret_env`. Only submissions have it, in the first group with that id.
+        sealed_env: Box<SealedVariables> = 48, since BATCH_LEVEL;
+        /// Those of `after_jobs` that must not succeed, ascending.
+        after_failure: Vec<JobId> = 49, since BATCH_LEVEL;
     }
 }
 
@@ -231,6 +248,29 @@ impl TaskOptions {
     /// The tag of [`TaskOptions::array_part`].
     pub const ARRAY_PART_TAG: u16 = 20;
 
+    /// The tag of [`TaskOptions::workdir`].
+    pub const WORKDIR_TAG: u16 = 42;
+
+    /// The tag of [`TaskOptions::warning`].
+    pub const WARNING_TAG: u16 = 43;
+
+    /// Whether an attempt needs the key of the secrets.
+    pub fn has_secrets(&self) -> bool {
+        self.secrets.is_some() || self.secret_env.is_some()
+    }
+
+    /// Whether the job, whose first group has these options, runs only if `job` does not succeed.
+    pub fn awaits_failure_of(&self, job: JobId) -> bool {
+        self.after_failure.as_ref().is_some_and(|jobs| jobs.contains(&job))
+    }
+
+    /// The options that execution keys and manifests state as variables, under names that no task can set. Secret
+    /// variables count only by their presence.
+    pub(crate) fn as_variables(&self) -> impl Iterator<Item = (String, String)> {
+        let secret = self.secret_env.map(|_| ("GREY_SECRET_ENV".to_owned(), String::new()));
+        secret.into_iter().chain(self.workdir.clone().map(|path| ("GREY_WORKDIR".to_owned(), path)))
+    }
+
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {
         Tail::is_empty(self)
@@ -256,7 +296,10 @@ impl TaskOptions {
 
     /// Whether the assignment of an attempt has options that the others of its group do not share.
     pub fn is_of_one_attempt(&self) -> bool {
-        self.rendezvous.is_some() || self.saved_state.is_some() || self.shared_card.is_some()
+        self.rendezvous.is_some()
+            || self.saved_state.is_some()
+            || self.shared_card.is_some()
+            || self.restarts.is_some()
     }
 
     pub(crate) fn avoids(&self, node: &Digest) -> bool {
@@ -278,6 +321,7 @@ impl TaskOptions {
         });
         let roles = self.links.iter().flat_map(|links| links.roles.iter().enumerate());
         stated
+            .chain(self.as_variables())
             .chain(self.trees.iter().flatten().map(TaskTree::stated))
             .chain(self.directories.iter().flatten().map(InputDirectory::stated))
             .chain(optional.map(|pattern| (format!("GREY_OPTIONAL_OUTPUT={pattern}"), String::new())))

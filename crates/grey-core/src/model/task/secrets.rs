@@ -1,5 +1,6 @@
 //! The secrets that a task names.
 
+use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::spec::TaskSpec;
@@ -20,6 +21,16 @@ impl TaskSecrets {
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.variables.iter().chain(&self.files)
     }
+}
+
+/// The encrypted variables that a submission brings for its own tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedVariables {
+    /// The id of the secrets key.
+    pub key: Digest,
+    pub nonce: [u8; 12],
+    /// The ciphertext with its authentication tag.
+    pub sealed: Vec<u8>,
 }
 
 /// Checks the name of a secret. It can be the name of a file.

@@ -1,8 +1,8 @@
 //! Random preemptions, guarantees, gangs, parts of cards and saved states.
 
 use grey_core::{
-    CardPart, Command, Devices, DirectoryReference, Outcome, PreemptionSetting, QuotaResource, SaveState,
-    SetPreemption, SetResourceQuota, State, TaskRange, TenantId, preempt,
+    CardPart, Command, Devices, DirectoryReference, Outcome, PreemptionSetting, QuotaResource, Requeue,
+    SaveState, SealedVariables, SetPreemption, SetResourceQuota, State, TaskRange, TenantId, preempt,
 };
 
 use super::{blob, finished, held_by, pick_worker, report, spec, submit};
@@ -26,6 +26,13 @@ pub fn command(state: &State, kind: u8, number: u8) -> Command {
             spec.options.resume = number.is_multiple_of(3).then_some(());
             spec.options.preempts = number.is_multiple_of(5).then_some(());
             spec.options.non_preemptible = number.is_multiple_of(11).then_some(());
+            spec.options.requeue = number.is_multiple_of(2).then_some(());
+            if number % 7 < 3 {
+                let key = state.secrets_key().map_or(blob(1, 0).digest, |row| row.id);
+                spec.options.secret_env = Some(blob(number % 2, 0).digest);
+                spec.options.sealed_env =
+                    Some(Box::new(SealedVariables { key, nonce: [0; 12], sealed: vec![number; 80] }));
+            }
             if kind == 5 {
                 spec.devices = vec![Devices { name: "gpu".to_owned(), count: 1 }];
                 spec.options.card_part = Some(CardPart { tenant, milli: 400 });
@@ -42,6 +49,9 @@ pub fn command(state: &State, kind: u8, number: u8) -> Command {
                 content,
                 age_ms: 5,
             })
+        }
+        (9, Some((_, held))) if number < 128 && !held.is_empty() => {
+            Command::Requeue(Requeue { tenant, task: held[usize::from(number) % held.len()].task })
         }
         (9..12, Some((worker, mut held))) => {
             held.retain(|attempt| state.interruption(attempt.task).is_some());

@@ -96,7 +96,7 @@ async fn ended_reexecutions(node: &Node, job: JobId, info: &JobInfo) -> Result<V
     let (mut found, mut before) = (Vec::new(), end_of_reexecutions(node, job, info.tasks).await?);
     while let Some(end) = before.filter(|end| *end > job) {
         let (scope, labels) = (Scope::Only(info.tenant), vec![LabelFilter::of(VERIFIES_LABEL)?]);
-        let filter = JobFilter { scope, name: None, labels, state: None, search: None };
+        let filter = JobFilter { since_ms: 0, scope, name: None, labels, state: None, search: None };
         let (page, next) = filter.page(node, end, JOBS_READ).await?;
         for other in page.iter().filter(|other| other.ended) {
             let task = other.labels.get(VERIFIES_LABEL).and_then(|task| task.parse::<TaskId>().ok());

@@ -70,6 +70,8 @@ pub(crate) struct JobFilter {
     pub(crate) labels: Vec<LabelFilter>,
     pub(crate) state: Option<&'static str>,
     pub(crate) search: Option<TextFilter>,
+    /// The earliest end, in milliseconds since 1970.
+    pub(crate) since_ms: u64,
 }
 
 /// A job, and when it ended.
@@ -142,7 +144,7 @@ impl JobFilter {
             return Ok((Vec::new(), None));
         }
         let (mut found, mut below, mut checked) = (Vec::new(), before, 0);
-        let horizon_ms = records.horizons().history_ms;
+        let horizon_ms = records.horizons().history_ms.max(self.since_ms.saturating_sub(1));
         while found.len() <= limit && checked < MAX_ENDED_CHECKED {
             let page = records.jobs_before(below, ENDED_READ).map_err(|error| unreadable(&error))?;
             let Some((lowest, _)) = page.last() else { return Ok((found, None)) };

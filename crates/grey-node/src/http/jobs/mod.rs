@@ -19,7 +19,7 @@ use axum::response::Response;
 use filter::{JobFilter, LabelFilter, TextFilter};
 use grey_api::{
     CancelResponse, ErrorCode, JobList, JobState, Problem, TaskList, TaskState, TaskStatus, TimeoutChanged,
-    TimeoutRequest,
+    TimeoutRequest, WaitingTasks,
 };
 use grey_core::{Answer, Cancel, ChangeTimeout, Command, JobId, Target, TaskId, TenantId};
 
@@ -48,7 +48,8 @@ pub(crate) async fn list(
     let scope = auth::listed(&node.directory(), &principal, named)?;
     let state = query.get("state").map(|state| one_of("state", state, JobState::ALL)).transpose()?;
     let search = query.get("search").map(|text| TextFilter::of(text)).transpose()?;
-    let filter = JobFilter { scope, name: query.get("name").cloned(), labels, state, search };
+    let since_ms = query.get("since_ms").map(|text| value("since_ms", text)).transpose()?.unwrap_or(0);
+    let filter = JobFilter { scope, name: query.get("name").cloned(), labels, state, search, since_ms };
     let (jobs, next) = filter.page(&node, before.unwrap_or(JobId(u64::MAX)), limit).await?;
     json(&JobList { jobs, next: next.map(|job| job.to_string()) })
 }
@@ -101,6 +102,22 @@ pub(crate) async fn tasks(
     task_page(&node, principal.scope(), &found, next, state).await
 }
 
+/// `GET /v1/jobs/{id}/waiting`.
+pub(crate) async fn waiting(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let id: JobId = value("id", &id)?;
+    let ranges = node.control.find_live(move |state| views::waiting_ranges(state, id)).await?;
+    if ranges.is_none() {
+        // This fails if the job is unknown.
+        views::job(&node, id).await?;
+    }
+    let tasks =
+        ranges.iter().flatten().map(|range| format!("{}..{}", range.first, TaskId(range.end().0 - 1)));
+    json(&WaitingTasks { tasks: tasks.collect() })
+}
+
 /// The request's `state` of tasks.
 pub(crate) fn task_state(query: &Parameters) -> Result<Option<&'static str>, Refusal> {
     query.get("state").map(|state| one_of("state", state, TaskState::ALL)).transpose()
@@ -142,6 +159,7 @@ pub(crate) async fn task_page(
             tasks.push(status);
         }
     }
+    views::add_running_times(node, &mut tasks).await?;
     json(&TaskList { tasks, next: next.map(|task| task.to_string()) })
 }
 

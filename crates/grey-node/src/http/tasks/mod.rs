@@ -19,7 +19,7 @@ use futures_util::StreamExt;
 use grey_api::{
     CancelResponse, ErrorCode, ExecutionKey, Problem, RetriesRequest, TaskExplanation, TaskResources,
 };
-use grey_core::{AttemptId, Content, Epoch, StatementVersion, Target, TaskId, TaskSpec};
+use grey_core::{Command, Content, Requeue, StatementVersion, Target, TaskId, TaskSpec};
 use grey_proof::{LeafSalts, Proof};
 
 use super::jobs::{cancel_target, change_timeout, has_ended, task_page, task_state};
@@ -90,15 +90,11 @@ pub(crate) async fn show(
     status.resources = Some(resources(&facts.spec));
     status.item = TaskItems::default().of(&node, &facts).await;
     if status.state == "running" {
-        let times = node.control.read_local(move |replica| {
-            let clock = replica.state().live().get(&id).and_then(|live| live.clock);
-            let running_ms = clock.map(|clock| replica.cluster_ms().saturating_sub(clock.started_ms));
-            (running_ms, replica.state().tolerance(id).map(|tolerance| tolerance.longest_ms))
-        });
-        (status.running_ms, status.tolerance_ms) = times.await?;
-        // Cluster time stands still while no server runs.
-        let sampled = node.samples.latest(AttemptId { task: id, epoch: Epoch(status.attempt) });
-        status.running_ms = status.running_ms.max(sampled.map(|usage| usage.age_ms));
+        let tolerance = node
+            .control
+            .read_local(move |replica| replica.state().tolerance(id).map(|tolerance| tolerance.longest_ms));
+        status.tolerance_ms = tolerance.await?;
+        views::add_running_times(&node, core::slice::from_mut(&mut status)).await?;
     }
     if let Some(attempt) = attempt {
         note_shown(&node, principal.scope(), id, &attempt);
@@ -292,4 +288,21 @@ pub(crate) async fn timeout(
         return Err(has_ended("task", id));
     }
     change_timeout(&node, facts.info.tenant, Target::Task(id), request).await
+}
+
+/// `POST /v1/tasks/{id}/requeue`.
+pub(crate) async fn requeue(
+    State(node): State<Arc<Node>>,
+    Path(id): Path<String>,
+) -> Result<Response, Refusal> {
+    let task: TaskId = value("id", &id)?;
+    let facts = views::facts(&node, task).await?;
+    match facts.live_state() {
+        Some("running") => {
+            node.control.propose(Command::Requeue(Requeue { tenant: facts.info.tenant, task })).await?
+        }
+        Some(_) => return Err(Problem::new(ErrorCode::Conflict, format!("task {task} waits already")).into()),
+        None => return Err(has_ended("task", task)),
+    };
+    json(&views::task_status(&node, &views::facts(&node, task).await?, &mut LastReport::default())?)
 }

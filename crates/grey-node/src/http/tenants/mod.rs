@@ -1,5 +1,6 @@
 //! Tenants.
 
+pub(crate) mod capacity;
 pub(crate) mod metrics;
 pub(crate) mod prices;
 pub(crate) mod quota;

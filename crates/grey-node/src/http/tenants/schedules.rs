@@ -174,6 +174,13 @@ pub(crate) async fn set(
     let (fields, groups) = listed(request.job)?;
     let submitter = auth::submitter_of(&node.directory(), &principal, fields.tenant.as_deref())?;
     let (tenant, name) = (submitter.id, request.name);
+    if groups.iter().any(|group| !group.request.secret_env.is_empty()) {
+        return Err(grey_request::refuse(
+            "secret_env",
+            "`secret_env` ends with its job; a schedule needs `secrets`",
+        )
+        .into());
+    }
     let (mut submission, positions) = prepared(&node, &submitter, None, fields, groups).await?;
     if !submission.after_jobs().is_empty() {
         return Err(Refusal(refuse("after", "the job of a schedule cannot wait for other jobs")));

@@ -1,0 +1,40 @@
+//! The workers of a cluster, as a tenant sees them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The machines on which a tenant's tasks can run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Capacity {
+    /// The tenant.
+    pub tenant: String,
+    /// Whether its tasks may have the network of their worker.
+    pub host_network: bool,
+    /// Whether no further worker can join, as in a local cluster.
+    pub fixed: bool,
+    /// Its workers. Those that differ only in their names are listed together.
+    pub workers: Vec<EqualWorkers>,
+}
+
+/// Workers of the same size, labels and use.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct EqualWorkers {
+    /// The names of their nodes.
+    pub names: Vec<String>,
+    /// Whether they are in contact with the cluster.
+    pub present: bool,
+    /// Whether they take tasks.
+    pub open: bool,
+    /// Thousandths of processor cores of each.
+    pub cpu_millicores: u64,
+    /// The part of them that tasks hold.
+    pub held_cpu_millicores: u64,
+    /// Memory of each in bytes.
+    pub memory_bytes: u64,
+    /// The number of devices of each kind.
+    pub devices: BTreeMap<String, u32>,
+    /// The labels that their operator has given them.
+    pub labels: BTreeMap<String, String>,
+}

@@ -1,0 +1,58 @@
+//! The workers that a tenant can use. The answer says nothing about other tenants.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use grey_api::{Capacity, EqualWorkers};
+use grey_core::{Presence, SandboxLevel, TaskNetwork, Worker};
+
+use crate::auth::{self, Principal};
+use crate::http::query::Parameters;
+use crate::http::reply::{Refusal, json};
+use crate::node::Node;
+
+/// Grey's own labels begin with this. Those of mounts name tenants.
+const OWN_LABELS: &str = "grey.";
+
+fn without_name(worker: &Worker) -> EqualWorkers {
+    EqualWorkers {
+        names: Vec::new(),
+        present: worker.presence == Presence::Present,
+        open: worker.usable_slots() > 0,
+        cpu_millicores: worker.capacity.cpu_millicores,
+        held_cpu_millicores: worker.charged.cpu_millicores.min(worker.capacity.cpu_millicores),
+        memory_bytes: worker.capacity.memory_bytes,
+        devices: worker.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect(),
+        labels: worker.labels.iter().filter(|(key, _)| !key.starts_with(OWN_LABELS)).cloned().collect(),
+    }
+}
+
+/// `GET /v1/capacity`.
+pub(crate) async fn show(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let named = query.get("tenant").map(String::as_str);
+    let (user, _) = auth::submitter_and_suspension(&node.directory(), &principal, named)?;
+    let tenant = user.id;
+    let read = node.control.read_linearizable(move |replica| {
+        let (state, mut groups) = (replica.state(), BTreeMap::<EqualWorkers, Vec<String>>::new());
+        for (id, worker) in state.workers().iter() {
+            if state.restriction(*id).is_none_or(|restriction| restriction.serves(tenant)) {
+                groups.entry(without_name(worker)).or_default().push(worker.name.to_string());
+            }
+        }
+        (groups, state.widest_network(tenant))
+    });
+    let (groups, widest) = read.await?;
+    json(&Capacity {
+        tenant: user.tenant,
+        fixed: node.is_local,
+        host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,
+        workers: groups.into_iter().map(|(equal, names)| EqualWorkers { names, ..equal }).collect(),
+    })
+}

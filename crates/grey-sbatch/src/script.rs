@@ -1,0 +1,77 @@
+//! The `#SBATCH` lines of a script.
+
+use crate::error::OptionError;
+use crate::getopt::{Operands, Parsed, parse};
+use crate::job_options::SBATCH_OPTIONS;
+
+/// The words of a line without their quotes. A comment ends it.
+fn words(line: &str) -> Option<Vec<String>> {
+    let (mut words, mut word, mut open) = (Vec::new(), None::<String>, None);
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match (open, letter) {
+            (_, '\\') => word.get_or_insert_default().extend(letters.next()),
+            (Some(quote), _) if letter == quote => open = None,
+            (None, '"' | '\'') => {
+                open = Some(letter);
+                word.get_or_insert_default();
+            }
+            (None, '#') => break,
+            (None, _) if letter.is_whitespace() => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(letter),
+        }
+    }
+    words.extend(word);
+    open.is_none().then_some(words)
+}
+
+/// The options of each `#SBATCH` line, with its number. They end before the first command.
+pub fn directives(script: &str) -> impl Iterator<Item = (usize, Parsed)> {
+    let head = script.lines().take_while(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
+    head.zip(1..).filter_map(|(line, number)| {
+        let words = words(line.strip_prefix("#SBATCH")?);
+        let mut parsed = parse(SBATCH_OPTIONS, words.as_deref().unwrap_or_default(), Operands::Anywhere);
+        if parsed.errors.is_empty() && (words.is_none() || !parsed.operands.is_empty()) {
+            let expected = "only options, as in --time=10, and values with spaces between quotes";
+            parsed.errors.push(OptionError::Invalid { written: line.to_owned(), expected });
+        }
+        Some((number, parsed))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::{JobOptions, Shape};
+
+    #[test]
+    fn directives_end_before_the_first_command() {
+        let script = "#!/bin/sh\n\n  # note\n#SBATCH -J 'a b' -c2 # two\r\n##SBATCH -c3\ntrue\n#SBATCH -c4\n";
+        let found: Vec<_> = directives(script).collect();
+        let [(4, parsed)] = found.as_slice() else { panic!("{found:?}") };
+        assert_eq!((parsed.value("job-name"), parsed.value("cpus-per-task")), (Some("a b"), Some("2")));
+    }
+
+    #[test]
+    fn line_with_other_words_is_an_error() {
+        for line in ["--time = 5", "-J 'open", "hetjob", "\u{2013}-time=5"] {
+            assert_eq!(directives(&format!("#SBATCH {line}")).next().unwrap().1.errors.len(), 1, "{line}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_options_give_errors_or_a_shape_for_all_tasks(
+            line in "( (-[acdnNtG]|--(mem-per-cpu|gres|signal|gpus-per-task|ntasks-per-node)=)([0-9]{1,10}|[-0-9:,%@é]{0,6})){1,6}"
+        ) {
+            let mut options = JobOptions::default();
+            for (_, parsed) in directives(&format!("#SBATCH{line}")) {
+                parsed.options.iter().for_each(|given| drop(options.apply(given)));
+            }
+            let shape = Shape::of(&options, |shape| shape.cpus <= 64);
+            prop_assert!(shape.nodes > 0 && shape.tasks >= shape.nodes && shape.cpus >= shape.tasks_on(0));
+        }
+    }
+}

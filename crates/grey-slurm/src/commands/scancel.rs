@@ -1,0 +1,102 @@
+//! `scancel`.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest};
+use grey_sbatch::{Parsed, values};
+
+use crate::cluster::{Cluster, Connect};
+use crate::error::{Result, SlurmError, refuse};
+use crate::inside::{ROSTER_VARIABLE, RUNNER_DIRECTORY, Receivers, Roster};
+use crate::queue::{CONCURRENT_REQUESTS, Row, Selection, State};
+
+pub(super) const OPTIONS: &str =
+    "u,users= me n,names= jobname= A,accounts= p,partitions= t,states= s,signal= b,batch f,full Q,quiet";
+const FILTERS: [&str; 7] = ["users", "me", "names", "jobname", "accounts", "partitions", "states"];
+
+pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
+    let ids: Vec<String> =
+        given.operands.iter().flat_map(|word| values::list(word)).map(str::to_owned).collect();
+    // An empty filter, as from a variable that is not set, must not select every job.
+    if let Some(empty) = FILTERS
+        .iter()
+        .filter(|name| **name != "me" && given.list(name).is_empty())
+        .find_map(|name| given.get(name))
+    {
+        return Err(empty.invalid("a value that is not empty").into());
+    }
+    if ids.is_empty() && !FILTERS.iter().any(|name| given.has(name)) {
+        return refuse("No job identification provided");
+    }
+    let signal = given
+        .get("signal")
+        .map(|name| values::signal(&name.value).ok_or_else(|| name.invalid("a signal such as USR1")));
+    let signal = signal.transpose()?.filter(|signal| Some(*signal) != values::signal("KILL"));
+    let (flag, receivers) = match (given.has("full"), given.has("batch")) {
+        (true, _) => ("--full", Receivers::All),
+        (_, true) => ("--batch", Receivers::Script),
+        _ => ("", Receivers::Steps),
+    };
+    if let (Some(signal), [id], Some(roster)) = (signal, ids.as_slice(), Roster::of_this_job()?)
+        && roster.has_id(id)
+    {
+        return roster.signal(signal, receivers).map(|()| 0);
+    }
+    let (mut selection, cluster) = (Selection::of(given, ids)?, connect()?);
+    selection.names.extend(given.list("jobname"));
+    if let Some(signal) = signal {
+        let running = selection.rows(&cluster)?.into_iter().filter(|row| row.state == State::Running);
+        return all(&cluster, running.map(|row| send_signal(&cluster, row.raw_id(), signal, flag)));
+    }
+    let (mut paths, of_task) = (Vec::new(), |task: u64| format!("/v1/tasks/t{task}"));
+    if selection.states.is_some() {
+        paths.extend(
+            selection.rows(&cluster)?.into_iter().flat_map(Row::elements).map(|row| of_task(row.raw_id())),
+        );
+    } else {
+        for (job, positions) in selection.jobs(&cluster)? {
+            match positions {
+                None => paths.push(job.path()),
+                Some(positions) => {
+                    paths.extend(positions.into_iter().map(|position| of_task(job.task_at(position))))
+                }
+            }
+        }
+    }
+    // The newest go first, or they would start in the room of the others.
+    all(&cluster, paths.into_iter().rev().map(|path| cluster.cancel(path)))
+}
+
+fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Result<()>>>) -> Result<u8> {
+    cluster
+        .runtime
+        .block_on(stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect::<()>())
+        .map(|()| 0)
+}
+
+/// Runs `scancel` inside of a job, where it reaches the runners.
+async fn send_signal(cluster: &Cluster, id: u64, signal: u8, flag: &str) -> Result<()> {
+    let line = format!(
+        "cd \"$TMPDIR/{RUNNER_DIRECTORY}\" && {ROSTER_VARIABLE}=roster exec ./scancel -s {signal} {flag} {id}"
+    );
+    let request = ExecRequest { command: vec!["/bin/sh".to_owned(), "-c".to_owned(), line], terminal: None };
+    let (sender, pieces) = tokio::sync::mpsc::channel(1);
+    // The channel is empty and open.
+    drop(sender.try_send(Ok(ExecFrame::Request(request).encode())));
+    let mut body = cluster
+        .client
+        .post_pieces(&format!("/v1/tasks/t{id}/exec"), "application/octet-stream", pieces, None)
+        .await?;
+    let (mut frames, mut said) = (ExecFrames::default(), String::new());
+    while let Some(piece) = body.next().await? {
+        frames.push(&piece);
+        while let Some(frame) = frames.next_frame().map_err(|error| SlurmError::Refused(error.to_string()))? {
+            match frame {
+                ExecFrame::End(ExecEnd { exit_code: 0, .. }) => return Ok(()),
+                ExecFrame::End(end) => said.extend(end.problem),
+                ExecFrame::Stderr(bytes) => said = String::from_utf8_lossy(&bytes).into_owned(),
+                _ => {}
+            }
+        }
+    }
+    refuse(format!("job {id} did not get the signal: {said}"))
+}

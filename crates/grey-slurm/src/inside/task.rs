@@ -1,0 +1,107 @@
+//! Starts the script or a task of a step, and carries the streams of the latter.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::sync::{Mutex, PoisonError};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use super::channel::{Channel, Message};
+use super::variables::Variables;
+use crate::error::{Result, io};
+use crate::plan::Streams;
+use crate::text::pattern::file_name;
+
+/// The most bytes of a stream in 1 message.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// Passes a stream on in pieces, until its end or until `take` returns false.
+pub(super) fn pump(mut stream: impl Read, mut take: impl FnMut(Vec<u8>) -> bool) {
+    let mut buffer = vec![0; PIECE_BYTES];
+    loop {
+        match stream.read(&mut buffer) {
+            Ok(length @ 1..) if take(buffer.get(..length).unwrap_or_default().to_vec()) => {}
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            _ => return,
+        }
+    }
+}
+
+/// The paths that the patterns of streams give a process.
+pub(super) fn files(patterns: &Streams, directory: &str, variables: &Variables) -> Streams {
+    let path = |pattern: &String| {
+        Path::new(directory)
+            .join(file_name(pattern, |name| variables.get(name).cloned()))
+            .display()
+            .to_string()
+    };
+    let Streams { input, output, error } = patterns;
+    Streams {
+        input: input.as_ref().map(path),
+        output: output.as_ref().map(path),
+        error: error.as_ref().or(output.as_ref()).map(path),
+    }
+}
+
+/// Opens a log file for appending, so that several writers can share it. It creates missing directories.
+pub(super) fn open_log(path: &str, truncates: bool) -> Result<File> {
+    let open = || {
+        Path::new(path).parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        let file = File::options().create(true).append(true).open(path)?;
+        if truncates && file.metadata()?.len() > 0 {
+            file.set_len(0)?;
+        }
+        Ok(file)
+    };
+    open().map_err(io("open", path))
+}
+
+/// Starts a command in a process group of its own. Streams without a file stay as the command has them.
+pub(super) fn spawn(
+    command: &mut Command,
+    variables: &Variables,
+    files: &Streams,
+    truncates: bool,
+) -> Result<Child> {
+    if let Some(path) = &files.output {
+        command.stdout(open_log(path, truncates)?);
+    }
+    if let Some(path) = &files.error {
+        command.stderr(open_log(path, truncates)?);
+    }
+    if let Some(path) = &files.input {
+        command.stdin(File::open(path).map_err(io("open", path))?);
+    }
+    let spawned = command.env_clear().envs(variables).process_group(0).spawn();
+    spawned.map_err(io("execute", command.get_program().display()))
+}
+
+/// Carries the streams of a task until its end. Calls `ended` before it reports that.
+pub(super) fn attend(mut child: Child, Channel { outgoing, mut incoming }: Channel, ended: impl FnOnce()) {
+    let outgoing = Mutex::new(outgoing);
+    let send = |message| outgoing.lock().unwrap_or_else(PoisonError::into_inner).send(&message).is_ok();
+    let (mut stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+    send(Message::Done);
+    // This reads on after the task has ended. Unread input would reset the connection, and lose the last output.
+    std::thread::spawn(move || {
+        while let Ok(Message::Data(_, bytes)) = incoming.receive() {
+            stdin.take_if(|pipe| bytes.is_empty() || pipe.write_all(&bytes).is_err());
+        }
+    });
+    let status = std::thread::scope(|scope| {
+        stdout.map(|pipe| scope.spawn(|| pump(pipe, |bytes| send(Message::Data(1, bytes)))));
+        stderr.map(|pipe| scope.spawn(|| pump(pipe, |bytes| send(Message::Data(2, bytes)))));
+        let status = child.wait();
+        // Its other processes would keep the pipes open. There may be none.
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+        ended();
+        status
+    });
+    send(status.map_or_else(
+        |error| Message::Refused(error.to_string()),
+        |status| Message::Ended(status.into_raw()),
+    ));
+}

@@ -1,0 +1,112 @@
+//! The environment of a script, and the part of it that differs between nodes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::plan::{EXPORT_PREFIX, JobPlan, POSITION_VARIABLE};
+use crate::queue::number;
+use crate::text::variable;
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+const CARDS: &str = "CUDA_VISIBLE_DEVICES";
+/// Variables that Grey gives every task. Those that size thread pools or name a rank would mislead programs of Slurm.
+const DEFAULTS: [&str; 5] = ["PATH", "HOME", "TMPDIR", "LANG", "TRACEPARENT"];
+
+pub(super) fn count(name: &str) -> Option<u32> {
+    variable(name)?.parse().ok()
+}
+
+fn is_of_node(name: &str) -> bool {
+    name.starts_with("GREY_") || name.ends_with("_VISIBLE_DEVICES") || name == "SLURMD_NODENAME"
+}
+
+/// A number for each node, such as `2(x3),1`.
+pub(super) fn per_node(numbers: impl Iterator<Item = u32>) -> String {
+    let numbers: Vec<u32> = numbers.collect();
+    let runs = numbers.chunk_by(u32::eq).filter_map(|run| match run.len() {
+        1 => run.first().map(u32::to_string),
+        times => run.first().map(|number| format!("{number}(x{times})")),
+    });
+    runs.collect::<Vec<_>>().join(",")
+}
+
+/// Sets `SLURM_*` variables. A value may have several names, between spaces.
+pub(super) fn set<const N: usize>(variables: &mut Variables, values: [(&str, &dyn ToString); N]) {
+    for (names, value) in values {
+        variables.extend(names.split(' ').map(|name| (format!("SLURM_{name}"), value.to_string())));
+    }
+}
+
+/// The variables of the job on the node at `rank`, from those of its task.
+pub(super) fn of_job(plan: &JobPlan, rank: u32, names: &[String]) -> Variables {
+    let own = || {
+        std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+    };
+    let exported =
+        own().filter_map(|(name, value)| Some((name.strip_prefix(EXPORT_PREFIX)?.to_owned(), value)));
+    let mut variables: Variables = own().filter(|(name, _)| DEFAULTS.contains(&name.as_str())).collect();
+    variables.extend(exported.filter(|(name, value)| name != "TMPDIR" || Path::new(value).is_dir()));
+    variables.extend(own().filter(|(name, _)| {
+        !name.starts_with(EXPORT_PREFIX) && (is_of_node(name) || name.starts_with("SLURM_"))
+    }));
+    variables.insert("PWD".to_owned(), plan.workdir.clone());
+    variables.extend(names.get(rank as usize).map(|name| ("SLURMD_NODENAME".to_owned(), name.clone())));
+    let (id, shape) =
+        (number(&variable("GREY_TASK").unwrap_or_default()).saturating_sub(rank.into()), plan.shape);
+    set(
+        &mut variables,
+        [
+            ("JOB_ID JOBID", &id),
+            ("CLUSTER_NAME", &"grey"),
+            ("JOB_NODELIST NODELIST", &names.join(",")),
+            ("JOB_NUM_NODES NNODES", &shape.nodes),
+            ("NODEID PROCID LOCALID GTIDS", &0),
+            ("CPUS_ON_NODE", &shape.cpus),
+            ("JOB_CPUS_PER_NODE", &per_node((0..shape.nodes).map(|_| shape.cpus))),
+            ("TASKS_PER_NODE", &per_node((0..shape.nodes).map(|node| shape.tasks_on(node)))),
+        ],
+    );
+    if let Some(cards) = variable("GREY_DEVICE_GPU") {
+        set(&mut variables, [("JOB_GPUS", &cards), ("GPUS_ON_NODE", &shape.gpus)]);
+    }
+    if let Some(restarts @ 1..) = count("GREY_RESTARTS") {
+        set(&mut variables, [("RESTART_COUNT", &restarts)]);
+    }
+    if let Some(array) = &plan.array
+        && let (Some(lowest), Some(highest)) = (array.parts().first(), array.parts().last())
+    {
+        let position = count(POSITION_VARIABLE).or_else(|| count("GREY_INDEX")).unwrap_or(0);
+        set(
+            &mut variables,
+            [
+                ("ARRAY_JOB_ID", &id.saturating_sub(u64::from(position) * u64::from(shape.nodes))),
+                ("ARRAY_TASK_ID", &array.index(position).unwrap_or(0)),
+                ("ARRAY_TASK_COUNT", &array.count()),
+                ("ARRAY_TASK_MIN", &lowest.0),
+                ("ARRAY_TASK_MAX", &highest.1),
+                ("ARRAY_TASK_STEP", &if lowest == highest { lowest.2 } else { 1 }),
+            ],
+        );
+    }
+    variables
+}
+
+/// Moves the variables of a task to the node that has `own`, and shows it only the `cards` at these positions.
+pub(super) fn move_to_node(variables: &mut Variables, own: &Variables, cards: Option<&[u32]>) {
+    let attempt = |variables: &Variables| Some(variables.get("GREY_OUT")?.rsplit_once('/')?.0.to_owned());
+    if let Some((there, here)) = attempt(variables).zip(attempt(own)).filter(|(there, here)| there != here) {
+        variables.values_mut().for_each(|value| *value = value.replace(&there, &here));
+        variables.extend(
+            own.iter()
+                .filter(|(name, _)| is_of_node(name))
+                .map(|(name, value)| (name.clone(), value.clone())),
+        );
+    }
+    if let Some((cards, all)) = cards.zip(own.get(CARDS)) {
+        let shown: Vec<&str> =
+            cards.iter().filter_map(|position| all.split(',').nth(*position as usize)).collect();
+        variables.insert(CARDS.to_owned(), shown.join(","));
+    }
+}

@@ -1,0 +1,79 @@
+//! A job of Grey that came from these commands: a single job of Slurm, or the *elements* of an array.
+
+use std::cell::OnceCell;
+
+use grey_api::JobCounts;
+use grey_sbatch::Array;
+use serde::Deserialize;
+
+use crate::plan::{JobPlan, Labels};
+
+/// The number in an id such as `t42`.
+pub(crate) fn number(id: &str) -> u64 {
+    id.get(1..).and_then(|digits| digits.parse().ok()).unwrap_or(0)
+}
+
+/// The part of a job's status that the commands read. It is leaner than `JobStatus`, for queues of 100,000 jobs.
+#[derive(Deserialize)]
+pub(crate) struct Status {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) tenant: String,
+    pub(crate) labels: Labels,
+    pub(crate) counts: JobCounts,
+    first_task: String,
+    tasks: u32,
+    pub(crate) created_at_ms: u64,
+    pub(crate) ended_at_ms: Option<u64>,
+    pub(crate) awaited_jobs: Option<u64>,
+}
+
+pub(crate) struct Job {
+    pub(crate) status: Status,
+    /// The id of the job or the array: the number of its first task.
+    pub(crate) id: u64,
+    pub(crate) nodes: u64,
+    /// The processors of each node.
+    pub(crate) cpus: u64,
+    pub(crate) memory_mib: u64,
+    pub(crate) minutes: u64,
+    labelled_array: Option<Array>,
+    /// Set once one of its tasks was read.
+    pub(crate) plan: OnceCell<Box<JobPlan>>,
+}
+
+impl Job {
+    pub(super) fn of(status: Status) -> Option<Job> {
+        let [nodes, cpus, memory_mib, minutes] = status.labels.size()?;
+        let (id, labelled_array) =
+            (number(&status.first_task), status.labels.array.as_deref().and_then(Array::parse));
+        Some(Job { status, id, nodes, cpus, memory_mib, minutes, labelled_array, plan: OnceCell::new() })
+    }
+
+    pub(crate) fn array(&self) -> Option<&Array> {
+        self.labelled_array.as_ref().or_else(|| self.plan.get()?.array.as_ref())
+    }
+
+    pub(crate) fn elements(&self) -> u32 {
+        self.position_of(self.id + u64::from(self.status.tasks))
+    }
+
+    /// The position of the element to which a task belongs.
+    pub(crate) fn position_of(&self, task: u64) -> u32 {
+        u32::try_from(task.saturating_sub(self.id) / self.nodes).unwrap_or(u32::MAX)
+    }
+
+    /// The first task of an element, whose number is the element's own id.
+    pub(crate) fn task_at(&self, position: u32) -> u64 {
+        self.id + u64::from(position) * self.nodes
+    }
+
+    /// Whether no element runs or has ended.
+    pub(super) fn waits(&self) -> bool {
+        self.status.counts.pending + self.status.counts.assigned == u64::from(self.status.tasks)
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("/v1/jobs/{}", self.status.id)
+    }
+}

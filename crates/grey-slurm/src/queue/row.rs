@@ -1,0 +1,181 @@
+//! A line of a listing: an element of a job, or all of its waiting elements.
+
+use std::rc::Rc;
+
+use grey_api::TaskStatus;
+use grey_sbatch::ranges_text;
+
+use super::job::Job;
+use super::state::State;
+use crate::plan::{JobPlan, Program};
+use crate::text::pattern::file_name;
+use crate::text::time::now_ms;
+
+#[derive(Clone)]
+pub(crate) struct Row {
+    pub(crate) job: Rc<Job>,
+    /// The positions of its elements, ascending.
+    pub(crate) positions: Vec<u32>,
+    pub(crate) state: State,
+    /// The exit status, and the signal that ended the script.
+    pub(crate) exit: (u8, u8),
+    pub(crate) started_at_ms: Option<u64>,
+    pub(crate) elapsed_ms: u64,
+    pub(crate) cpu_time_us: u64,
+    pub(crate) peak_memory_bytes: u64,
+    pub(crate) hosts: Vec<String>,
+    /// Grey's own explanation of the state.
+    pub(crate) because: Option<String>,
+}
+
+impl Row {
+    pub(super) fn waiting(job: &Rc<Job>, positions: Vec<u32>) -> Row {
+        Row {
+            job: job.clone(),
+            positions,
+            state: State::Pending,
+            exit: (0, 0),
+            started_at_ms: None,
+            elapsed_ms: 0,
+            cpu_time_us: 0,
+            peak_memory_bytes: 0,
+            hosts: Vec::new(),
+            because: None,
+        }
+    }
+
+    /// The row of an element from its tasks, of which the first one runs the script.
+    pub(super) fn of(job: &Rc<Job>, position: u32, tasks: &[TaskStatus]) -> Row {
+        let state = tasks.iter().map(State::of).max().unwrap_or(State::Pending);
+        let because = tasks.iter().find_map(|task| task.reason.clone());
+        let mut row = Row { state, because, ..Row::waiting(job, vec![position]) };
+        if state == State::Running {
+            row.elapsed_ms = tasks.iter().filter_map(|task| task.running_ms).max().unwrap_or(0);
+            row.started_at_ms = Some(now_ms().saturating_sub(row.elapsed_ms));
+            row.hosts = tasks.iter().filter_map(|task| task.node.clone()).collect();
+        }
+        for result in tasks.iter().filter_map(TaskStatus::last_result).filter(|_| state.has_ended()) {
+            if row.started_at_ms.is_none() {
+                (row.started_at_ms, row.elapsed_ms) =
+                    (Some(result.started_at_ms), result.duration_us / 1_000);
+                row.exit = match result.outcome.as_str() {
+                    "signaled" => (0, result.exit_code.saturating_sub(128)),
+                    "timed_out" => (0, 15),
+                    "out_of_memory" => (0, 125),
+                    _ => (result.exit_code, 0),
+                };
+            }
+            row.cpu_time_us += result.cpu_time_us;
+            row.peak_memory_bytes = row.peak_memory_bytes.max(result.peak_memory_bytes);
+            row.hosts.extend(result.node.clone());
+        }
+        row
+    }
+
+    /// A row for each of its elements.
+    pub(crate) fn elements(mut self) -> impl Iterator<Item = Row> {
+        std::mem::take(&mut self.positions)
+            .into_iter()
+            .map(move |position| Row { positions: vec![position], ..self.clone() })
+    }
+
+    pub(crate) fn raw_id(&self) -> u64 {
+        match self.positions.as_slice() {
+            [position] => self.job.task_at(*position),
+            _ => self.job.id,
+        }
+    }
+
+    /// The indexes of an array's elements, such as `7` or `3-9%2`.
+    pub(crate) fn indexes(&self) -> Option<String> {
+        let array = self.job.array()?;
+        let limit = array.limit.filter(|_| self.positions.len() > 1).map(|limit| format!("%{limit}"));
+        Some(
+            ranges_text(self.positions.iter().filter_map(|position| array.index(*position)))
+                + &limit.unwrap_or_default(),
+        )
+    }
+
+    pub(crate) fn id(&self) -> String {
+        match self.indexes() {
+            None => self.job.id.to_string(),
+            Some(index) if self.positions.len() == 1 => format!("{}_{index}", self.job.id),
+            Some(indexes) => format!("{}_[{indexes}]", self.job.id),
+        }
+    }
+
+    pub(crate) fn exit_code(&self) -> String {
+        format!("{}:{}", self.exit.0, self.exit.1)
+    }
+
+    pub(crate) fn ended_at_ms(&self) -> Option<u64> {
+        let own = self.started_at_ms.map(|started_ms| started_ms + self.elapsed_ms);
+        own.or(self.job.status.ended_at_ms).filter(|_| self.state.has_ended())
+    }
+
+    /// Its end, or else the end of its time limit.
+    pub(crate) fn ends_at_ms(&self) -> Option<u64> {
+        self.ended_at_ms().or_else(|| {
+            Some(self.started_at_ms? + self.job.minutes * 60_000).filter(|_| self.job.minutes > 0)
+        })
+    }
+
+    /// The time limit without `used_ms`, in a form of durations.
+    pub(crate) fn limit(&self, used_ms: u64, form: fn(u64) -> String) -> String {
+        match self.job.minutes {
+            0 => "UNLIMITED".to_owned(),
+            minutes => form((minutes * 60).saturating_sub(used_ms / 1_000)),
+        }
+    }
+
+    pub(crate) fn cpus(&self) -> u64 {
+        self.job.cpus * self.job.nodes
+    }
+
+    pub(crate) fn reason(&self) -> &'static str {
+        let Job { status, nodes, .. } = &*self.job;
+        let is_limited =
+            |limit: u32| status.counts.running + status.counts.assigned >= u64::from(limit) * nodes;
+        match self.state {
+            State::Pending if status.awaited_jobs.is_some() => "Dependency",
+            State::Pending if self.job.array().and_then(|array| array.limit).is_some_and(is_limited) => {
+                "JobArrayTaskLimit"
+            }
+            State::Pending => "Resources",
+            State::Failed => "NonZeroExitCode",
+            State::Timeout => "TimeLimit",
+            State::NodeFail => "NodeDown",
+            State::OutOfMemory => "OutOfMemory",
+            State::Running | State::Completed | State::Cancelled => "None",
+        }
+    }
+
+    /// A value of the job's plan, or `absent`.
+    pub(crate) fn planned(&self, absent: &str, value: impl Fn(&JobPlan) -> Option<String>) -> String {
+        self.job.plan.get().and_then(|plan| value(plan)).unwrap_or_else(|| absent.to_owned())
+    }
+
+    pub(crate) fn command(&self) -> String {
+        self.planned("(null)", |plan| match &plan.program {
+            Program::Script(path, _) => Some(path.clone()).filter(|path| !path.is_empty()),
+            Program::Wrap(_) | Program::Srun(_) => None,
+        })
+    }
+
+    /// The path of the file for standard error, or else for standard output.
+    pub(crate) fn log_file(&self, is_error: bool) -> String {
+        self.planned("", |plan| {
+            let pattern =
+                plan.streams.error.as_ref().filter(|_| is_error).or(plan.streams.output.as_ref())?;
+            let name = file_name(pattern, |name| match name {
+                "SLURM_JOB_ID" => Some(self.raw_id().to_string()),
+                "SLURM_ARRAY_JOB_ID" => Some(self.job.id.to_string()),
+                "SLURM_ARRAY_TASK_ID" => self.indexes().filter(|_| self.positions.len() == 1),
+                "SLURM_JOB_NAME" => Some(self.job.status.name.clone()),
+                "SLURM_JOB_USER" => Some(self.job.status.labels.user.clone()),
+                _ => None,
+            });
+            Some(std::path::Path::new(&plan.workdir).join(name).display().to_string())
+        })
+    }
+}

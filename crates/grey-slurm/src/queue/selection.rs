@@ -1,0 +1,256 @@
+//! Finds jobs and their rows. A job that only waits costs no request of its own, whatever the size of its array.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::{TaskList, TaskStatus, WaitingTasks, percent_encoded};
+use grey_sbatch::{Array, Parsed};
+use serde::Deserialize;
+
+use super::job::{Job, Status, number};
+use super::row::Row;
+use super::state::State;
+use crate::cluster::Cluster;
+use crate::error::{Result, SlurmError};
+use crate::plan::{JobPlan, Labels};
+use crate::text::user_name;
+
+pub(crate) const CONCURRENT_REQUESTS: usize = 16;
+/// The most items of a page of the API.
+const PAGE: u64 = 1_000;
+/// The parts of a long list of jobs that are read at the same time, so that the server writes while the client reads.
+const LANES: u64 = 4;
+
+/// The ended jobs that a listing has.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Span {
+    /// None.
+    #[default]
+    Live,
+    /// Those that have ended since this time, in milliseconds since 1970.
+    Since(u64),
+}
+
+/// The filters of a command. An empty list matches every job.
+#[derive(Default)]
+pub(crate) struct Selection {
+    /// Texts such as `12`, `12_3` and `12_[3-5]`.
+    pub(crate) ids: Vec<String>,
+    pub(crate) users: Vec<String>,
+    pub(crate) names: Vec<String>,
+    pub(crate) accounts: Vec<String>,
+    pub(crate) partitions: Vec<String>,
+    pub(crate) states: Option<Vec<State>>,
+    pub(crate) span: Span,
+    /// Whether the rows show more than the labels of a job have.
+    pub(crate) needs_plans: bool,
+}
+
+/// A job, and the positions of its selected elements unless all are.
+type Selected = (Rc<Job>, Option<BTreeSet<u32>>);
+
+#[derive(Deserialize)]
+struct Page {
+    jobs: Vec<Status>,
+    next: Option<String>,
+}
+
+impl Selection {
+    /// The filters that the commands share.
+    pub(crate) fn of(given: &Parsed, ids: Vec<String>) -> Result<Selection> {
+        let mut users = given.list("users");
+        users.extend(given.has("me").then(user_name));
+        let [names, accounts, partitions, states] =
+            ["names", "accounts", "partitions", "states"].map(|name| given.list(name));
+        Ok(Selection {
+            ids,
+            users,
+            names,
+            accounts,
+            partitions,
+            states: State::named(&states)?,
+            ..Selection::default()
+        })
+    }
+
+    /// The job with an id, whether or not it has ended.
+    pub(crate) fn of_id(id: impl ToString) -> Selection {
+        Selection { ids: vec![id.to_string()], span: Span::Since(0), ..Selection::default() }
+    }
+
+    fn matches(&self, Status { name, tenant, labels, .. }: &Status) -> bool {
+        let has = |list: &[String], value: &str| list.is_empty() || list.iter().any(|one| one == value);
+        has(&self.users, &labels.user)
+            && has(&self.names, name)
+            && has(&self.accounts, tenant)
+            && has(&self.partitions, labels.partition())
+    }
+
+    /// The selected jobs, oldest first. Unknown ids select nothing.
+    pub(crate) fn jobs(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
+        let mut found = cluster.runtime.block_on(async {
+            if self.ids.is_empty() { self.listed(cluster).await } else { self.named(cluster).await }
+        })?;
+        found.retain(|(job, _)| self.matches(&job.status));
+        found.sort_by_cached_key(|(job, _)| job.id);
+        Ok(found)
+    }
+
+    async fn listed(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
+        let mut path = format!("/v1/jobs?limit={PAGE}&label={}", Labels::USER);
+        for (parameter, values) in [("%3D", &self.users), ("&name=", &self.names)] {
+            if let [only] = values.as_slice() {
+                path = format!("{path}{parameter}{}", percent_encoded(only));
+            }
+        }
+        let path = &match self.span {
+            Span::Live => format!("{path}&state=active"),
+            Span::Since(since_ms) => format!("{path}&since_ms={since_ms}"),
+        };
+        let selected =
+            |jobs: Vec<Status>| jobs.into_iter().filter_map(Job::of).map(|job| (Rc::new(job), None));
+        let first: Page = cluster.client.get(path).await?;
+        let end = first.next.as_deref().map_or(0, number);
+        let lanes = (0..LANES).map(|lane| async move {
+            let (lowest, mut before, mut found) = (end * lane / LANES, end * (lane + 1) / LANES, Vec::new());
+            while before > lowest {
+                let mut page: Page = cluster.client.get(&format!("{path}&before=j{before}")).await?;
+                before = page.next.as_deref().map_or(0, number);
+                page.jobs.retain(|job| number(&job.id) >= lowest);
+                found.extend(selected(page.jobs));
+            }
+            Result::Ok(found)
+        });
+        let others = futures_util::future::try_join_all(lanes).await?;
+        Ok(selected(first.jobs).chain(others.into_iter().flatten()).collect())
+    }
+
+    async fn named(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
+        let mut named = stream::iter(&self.ids).map(|id| by_id(cluster, id)).buffered(CONCURRENT_REQUESTS);
+        let mut found = BTreeMap::<u64, Selected>::new();
+        while let Some(selected) = named.try_next().await? {
+            let Some((job, positions)) = selected else { continue };
+            match (&mut found.entry(job.id).or_insert((job, Some(BTreeSet::new()))).1, positions) {
+                (Some(earlier), Some(positions)) => earlier.extend(positions),
+                (earlier, _) => *earlier = None,
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+
+    /// The selected rows, oldest first.
+    pub(crate) fn rows(&self, cluster: &Cluster) -> Result<Vec<Row>> {
+        let (mut rows, mut others) = (Vec::new(), Vec::new());
+        for (job, positions) in self.jobs(cluster)? {
+            if job.waits() && positions.is_none() && !self.lacks_plan(&job) {
+                rows.push(Row::waiting(&job, (0..job.elements()).collect()));
+            } else {
+                others.push((job, positions));
+            }
+        }
+        let read = stream::iter(others)
+            .map(|selected| self.rows_of(cluster, selected))
+            .buffered(CONCURRENT_REQUESTS);
+        rows.extend(cluster.runtime.block_on(read.try_concat())?);
+        rows.retain(|row| self.span != Span::Live || !row.state.has_ended());
+        rows.retain(|row| self.states.as_ref().is_none_or(|states| states.contains(&row.state)));
+        rows.sort_by_cached_key(|row| (row.job.id, row.positions.first().copied()));
+        Ok(rows)
+    }
+
+    fn lacks_plan(&self, job: &Job) -> bool {
+        let has_long_array = job.status.labels.array.is_some() && job.array().is_none();
+        job.plan.get().is_none() && (self.needs_plans || has_long_array)
+    }
+
+    async fn rows_of(&self, cluster: &Cluster, (job, positions): Selected) -> Result<Vec<Row>> {
+        if job.status.labels.array.is_none() {
+            return read_rows(cluster, &job, 0..job.elements(), "").await;
+        }
+        if self.lacks_plan(&job) {
+            read_rows(cluster, &job, 0..1, "").await?;
+        }
+        // Tasks move from waiting to running, so this order misses none.
+        let WaitingTasks { tasks } = cluster.client.get(&format!("{}/waiting", job.path())).await?;
+        let ranges = tasks.iter().filter_map(|range| range.split_once(".."));
+        let tasks = ranges.flat_map(|(first, last)| number(first)..=number(last));
+        let is_selected =
+            |position: &u32| positions.as_ref().is_none_or(|positions| positions.contains(position));
+        let first_nodes =
+            tasks.filter_map(|task| Some(job.position_of(task)).filter(|at| job.task_at(*at) == task));
+        let mut waiting: BTreeSet<u32> = first_nodes.filter(is_selected).collect();
+        let mut rows = Vec::new();
+        if self.span == Span::Live {
+            rows = read_rows(cluster, &job, 0..job.elements(), "&state=running").await?;
+            rows.retain(|row| row.positions.iter().all(is_selected));
+        } else {
+            let others: Vec<u32> =
+                (0..job.elements()).filter(|at| is_selected(at) && !waiting.contains(at)).collect();
+            for run in others.chunk_by(|one, next| one + 1 == *next) {
+                let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
+                rows.extend(read_rows(cluster, &job, *first..last + 1, "").await?);
+            }
+        }
+        for position in rows.iter().flat_map(|row| &row.positions) {
+            waiting.remove(position);
+        }
+        rows.extend((!waiting.is_empty()).then(|| Row::waiting(&job, waiting.into_iter().collect())));
+        Ok(rows)
+    }
+}
+
+fn note_plan(job: &Job, task: &TaskStatus) {
+    if job.plan.get().is_none()
+        && let Some(plan) = JobPlan::of_command(&task.command)
+    {
+        job.plan.get_or_init(|| Box::new(plan));
+    }
+}
+
+/// The rows of the elements at these positions whose tasks pass a filter of the API.
+async fn read_rows(
+    cluster: &Cluster,
+    job: &Rc<Job>,
+    positions: std::ops::Range<u32>,
+    filter: &str,
+) -> Result<Vec<Row>> {
+    let (mut from, end) = (job.task_at(positions.start), job.task_at(positions.end));
+    let position = |task: &TaskStatus| job.position_of(number(&task.id));
+    let (mut rows, mut tasks) = (Vec::new(), Vec::new());
+    while from < end {
+        let path = format!("{}/tasks?from=t{from}&limit={}{filter}", job.path(), PAGE.min(end - from));
+        let page: TaskList = cluster.client.get(&path).await?;
+        from = page.next.as_deref().map_or(end, number);
+        tasks.extend(page.tasks);
+        // The nodes of the last element may go on in the next page.
+        let rest = tasks.split_off(tasks.partition_point(|task| position(task) < job.position_of(from)));
+        for nodes in std::mem::replace(&mut tasks, rest).chunk_by(|one, next| position(one) == position(next))
+        {
+            let Some(first) = nodes.first() else { continue };
+            note_plan(job, first);
+            rows.push(Row::of(job, position(first), nodes));
+        }
+    }
+    Ok(rows)
+}
+
+async fn by_id(cluster: &Cluster, text: &str) -> Result<Option<Selected>> {
+    let invalid = || SlurmError::UnknownJob(text.to_owned());
+    let (id, indexes) = text.split_once('_').map_or((text, None), |(id, indexes)| (id, Some(indexes)));
+    let id: u64 = id.parse().map_err(|_| invalid())?;
+    let indexes = indexes.map(|indexes| Array::parse(indexes).ok_or_else(invalid)).transpose()?;
+    let Some(task) = cluster.find::<TaskStatus>(format!("/v1/tasks/t{id}")).await? else { return Ok(None) };
+    let job = cluster.find(format!("/v1/jobs/{}", task.job)).await?.and_then(Job::of);
+    let Some(job) = job.filter(|job| job.task_at(job.position_of(id)) == id) else { return Ok(None) };
+    note_plan(&job, &task);
+    let positions = match indexes {
+        None => (id != job.id).then(|| BTreeSet::from([job.position_of(id)])),
+        Some(indexes) => {
+            let wanted: BTreeSet<u32> = indexes.indexes().collect();
+            let all = job.array().filter(|_| id == job.id).into_iter().flat_map(Array::indexes).zip(0..);
+            Some(all.filter_map(|(index, position)| wanted.contains(&index).then_some(position)).collect())
+        }
+    };
+    Ok((!positions.as_ref().is_some_and(BTreeSet::is_empty)).then(|| (Rc::new(job), positions)))
+}

@@ -1,0 +1,240 @@
+//! The request for a job, its submission, and the wait for its end.
+
+use std::path::{Component, PathBuf};
+
+use grey_api::{
+    BlobRequest, ConstraintsRequest, InputRequest, JobCreated, JobRequest, JobStatus, RetriesRequest,
+    TaskRequest,
+};
+use grey_request::limits;
+use grey_sbatch::{Condition, JobOptions};
+use rustix::fs::Mode;
+
+use super::environment;
+use super::placement::{Placement, place};
+use crate::cluster::Cluster;
+use crate::error::{Result, SlurmError, io, refuse};
+use crate::inside::random_key;
+use crate::plan::{
+    JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, Labels, POSITION_VARIABLE, Program, SCRIPT, Streams,
+};
+use crate::queue::{Row, Selection, State, number};
+use crate::text::{host_name, note, user_name};
+
+/// A warning that would be due before the start comes this long after it, as with Slurm's periodic check. The program
+/// needs the time to set up its handler.
+const EARLY_WARNING_SECONDS: u64 = 30;
+/// Grey's usual priority, from which `--nice` subtracts.
+const PRIORITY: i32 = 100;
+
+/// A job that is ready for the cluster.
+pub(crate) struct Submission(JobRequest);
+
+/// The absolute path of the working directory. Only the workers need to have it.
+fn workdir(options: &JobOptions, current: &std::path::Path) -> Result<String> {
+    let mut path: PathBuf = current.join(options.text("chdir").unwrap_or_default()).components().collect();
+    // The mount around a directory is found by its path.
+    if path.components().any(|part| part == Component::ParentDir) {
+        path = path.canonicalize().map_err(io("find", path.display()))?;
+    }
+    path.into_os_string()
+        .into_string()
+        .or_else(|path| refuse(format!("the path {} is not UTF-8", path.display())))
+}
+
+fn umask() -> u16 {
+    let mask = rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    rustix::process::umask(mask);
+    u16::try_from(u64::from(mask.bits())).unwrap_or(0o22)
+}
+
+fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement) -> TaskRequest {
+    let (shape, may_requeue) = (plan.shape, options.may_requeue.unwrap_or(true));
+    let limit_seconds = if plan.minutes == 0 { limits::TIMEOUT_MS / 1_000 } else { plan.minutes * 60 };
+    let before_seconds = plan.warning.map(|warning| match u64::from(warning.before_seconds) {
+        before if before < limit_seconds => before.max(1),
+        _ => limit_seconds - EARLY_WARNING_SECONDS,
+    });
+    TaskRequest {
+        command: plan.command(),
+        workdir: Some(plan.workdir.clone()),
+        cpu_millicores: Some(u64::from(shape.cpus) * 1_000),
+        memory_bytes: shape.memory_mib.map(|size| size.saturating_mul(1 << 20)),
+        disk_bytes: options.disk_mib.map(|size| size.saturating_mul(1 << 20)),
+        gpu_milli: (shape.gpus > 0).then(|| u64::from(shape.gpus) * 1_000),
+        gpu_model: options.gpu_model.clone().filter(|_| shape.gpus > 0),
+        devices: options.devices.clone(),
+        constraints: Some(ConstraintsRequest {
+            labels: placement.labels.clone(),
+            ..ConstraintsRequest::default()
+        }),
+        gang: (shape.nodes > 1).then_some(shape.nodes),
+        priority: options.nice.and_then(|nice| PRIORITY.saturating_sub(nice).clamp(0, 255).try_into().ok()),
+        timeout_ms: Some(limit_seconds * 1_000),
+        warn_before_ms: before_seconds.map(|seconds| seconds * 1_000),
+        stop_grace_ms: Some(KILL_WAIT_SECONDS * 1_000),
+        requeue: may_requeue,
+        retries: (!may_requeue).then_some(RetriesRequest { failure: 0, infrastructure: 0 }),
+        ..TaskRequest::default()
+    }
+}
+
+/// The tasks for all elements. A gang cannot be an array, so each of those is listed.
+fn elements(task: TaskRequest, plan: &JobPlan) -> Result<Vec<TaskRequest>> {
+    let count = plan.array.as_ref().map(grey_sbatch::Array::count);
+    match (count, task.gang) {
+        (Some(count), Some(_)) if count > limits::BATCH_TASKS as u64 => refuse(format!(
+            "an array of jobs with several nodes has at most {} elements",
+            limits::BATCH_TASKS
+        )),
+        (Some(count), Some(_)) => Ok((0..count)
+            .map(|position| {
+                let mut task = task.clone();
+                task.env.insert(POSITION_VARIABLE.to_owned(), position.to_string());
+                task
+            })
+            .collect()),
+        _ => Ok(vec![TaskRequest { count: count.and_then(|count| count.try_into().ok()), ..task }]),
+    }
+}
+
+fn add_dependencies(cluster: &Cluster, options: &JobOptions, request: &mut JobRequest) -> Result<()> {
+    for (condition, id) in &options.dependencies {
+        let job = match Selection::of_id(id).jobs(cluster)?.pop() {
+            Some((job, None)) => job.status.id.clone(),
+            Some(_) => {
+                return refuse(format!("Job dependency problem: {id} is an element; name its whole array"));
+            }
+            None => return refuse(format!("Job dependency problem: there is no job {id}")),
+        };
+        match condition {
+            Condition::Ok => request.after.push(job),
+            Condition::NotOk => request.after_failure.push(job),
+            Condition::Any => request.after_any.push(job),
+        }
+    }
+    if options.is_singleton {
+        let (users, names, accounts) =
+            (vec![user_name()], vec![request.name.clone()], request.tenant.as_slice().to_vec());
+        let earlier = Selection { users, names, accounts, ..Selection::default() }.jobs(cluster)?;
+        // In a longer chain, the newest ones wait for the others.
+        let room = limits::AFTER_JOBS.saturating_sub(options.dependencies.len());
+        request.after_any.extend(earlier.iter().rev().take(room).map(|(job, _)| job.status.id.clone()));
+    }
+    Ok(())
+}
+
+impl Submission {
+    /// Prepares a job that is called `name` unless an option names it. Notes are those of the command `tool`.
+    pub(crate) fn of(
+        cluster: &Cluster,
+        tool: &str,
+        options: &JobOptions,
+        name: &str,
+        (program, streams): (Program, Streams),
+    ) -> Result<Submission> {
+        let minutes = options.seconds.unwrap_or(0).div_ceil(60);
+        if minutes > limits::TIMEOUT_MS / 60_000 {
+            return refuse(format!(
+                "Requested time limit is invalid: the limit is {} days",
+                limits::TIMEOUT_MS / 86_400_000
+            ));
+        }
+        let capacity = cluster.capacity(options.text("account"))?;
+        let placement = place(options, &capacity)?;
+        let current = std::env::current_dir().map_err(io("find", "the current directory"))?;
+        let text = |name| options.text(name).map(str::to_owned);
+        let plan = JobPlan {
+            program,
+            workdir: workdir(options, &current)?,
+            shape: placement.shape,
+            array: options.array.clone(),
+            minutes,
+            warning: options.warning,
+            streams,
+            appends: options.appends == Some(true),
+            umask: umask(),
+            comment: text("comment"),
+            dependency: text("dependency"),
+        };
+        let (name, user) = (options.text("job-name").unwrap_or(name), user_name());
+        let mut task = task(options, &plan, &placement);
+        let variables = [
+            ("JOB_NAME", name.to_owned()),
+            ("JOB_USER", user.clone()),
+            ("JOB_ACCOUNT", capacity.tenant.clone()),
+            ("JOB_PARTITION", placement.partition.clone()),
+            ("SUBMIT_DIR", current.display().to_string()),
+            ("SUBMIT_HOST", host_name()),
+        ];
+        let variables = variables.into_iter().chain(environment::of_options(options, &plan.shape));
+        task.env = variables.map(|(name, value)| (format!("SLURM_{name}"), value)).collect();
+        task.secret_env = environment::secret_env(options, cluster.token.as_deref());
+        if task.gang.is_some() {
+            task.secret_env.insert(KEY_VARIABLE.to_owned(), random_key()?);
+        }
+        task.network = (capacity.host_network || task.gang.is_some()).then(|| "host".to_owned());
+        let mut request = JobRequest {
+            name: name.get(..name.floor_char_boundary(limits::NAME_BYTES)).unwrap_or_default().to_owned(),
+            tenant: Some(capacity.tenant),
+            labels: Labels::of(&plan, &user, &placement.partition),
+            parallel: plan
+                .array
+                .as_ref()
+                .and_then(|array| array.limit)
+                .map(|limit| limit.saturating_mul(plan.shape.nodes)),
+            tasks: elements(task, &plan)?,
+            ..JobRequest::default()
+        };
+        add_dependencies(cluster, options, &mut request)?;
+        placement
+            .warning
+            .iter()
+            .for_each(|reason| note(&format!("{tool}: warning: the job waits for a new worker: {reason}")));
+        if !options.ignored.is_empty() && !options.has("quiet") {
+            note(&format!("{tool}: note: Grey ignores --{}", options.ignored.join(", --")));
+        }
+        Ok(Submission(request))
+    }
+
+    pub(crate) fn add_script(&mut self, cluster: &Cluster, script: Vec<u8>) -> Result<()> {
+        let blob = cluster.runtime.block_on(cluster.client.post_blob(script.into()))?;
+        let input = InputRequest {
+            path: SCRIPT.to_owned(),
+            digest: blob.digest,
+            size_bytes: blob.size_bytes,
+            executable: true,
+        };
+        self.0.tasks.iter_mut().for_each(|task| task.inputs.push(input.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn add_stdin(&mut self, cluster: &Cluster, input: Vec<u8>) -> Result<()> {
+        let blob = cluster.runtime.block_on(cluster.client.post_blob(input.into()))?;
+        let stdin = BlobRequest { digest: blob.digest, size_bytes: blob.size_bytes };
+        self.0.tasks.iter_mut().for_each(|task| task.stdin = Some(stdin.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn submit(&self, cluster: &Cluster) -> Result<JobCreated> {
+        let created =
+            cluster.runtime.block_on(cluster.client.post("/v1/jobs", &self.0, Some(&random_key()?)));
+        created
+            .map_err(SlurmError::from)
+            .or_else(|error| refuse(format!("Batch job submission failed: {error}")))
+    }
+}
+
+/// Waits for the end of a job, also through outages. Returns its elements that have not succeeded.
+pub(crate) fn wait(cluster: &Cluster, job: &JobCreated) -> Result<Vec<Row>> {
+    loop {
+        match cluster.get::<JobStatus>(&format!("/v1/jobs/{}?wait_ms=60000", job.job)) {
+            Ok(status) if status.ended && status.state == "completed" => return Ok(Vec::new()),
+            Ok(status) if status.ended => break,
+            Ok(_) => {}
+            Err(error) => cluster.runtime.block_on(cluster.outlast(error))?,
+        }
+    }
+    let rows = Selection::of_id(number(&job.first_task)).rows(cluster)?;
+    Ok(rows.into_iter().filter(|row| row.state != State::Completed).collect())
+}
