@@ -2,6 +2,7 @@
 //! run beside tests that compute. `cargo test --test e2e cluster::` runs one module.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod bazel;
 mod chaos;
 mod cluster;
 mod compat;

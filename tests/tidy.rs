@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The workspace crates that each crate may import. A crate that is not listed may not exist.
-const MAY_IMPORT: [(&str, &[&str]); 24] = [
+const MAY_IMPORT: [(&str, &[&str]); 25] = [
     ("proof", &[]),
     ("core", &["proof"]),
     ("fixtures", &["core"]),
@@ -26,6 +26,7 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
     ("api", &["proof"]),
     ("request", &["api", "core", "proof"]),
     ("sbatch", &["api"]),
+    ("reapi", &["api", "directory", "proof", "request", "taskfile"]),
     ("slurm", &["api", "request", "sbatch"]),
     ("taskfile", &["api", "directory", "proof", "request", "sbatch"]),
     ("ui", &["api", "proof", "request"]),
@@ -55,6 +56,7 @@ const MAY_IMPORT: [(&str, &[&str]); 24] = [
             "ui",
             "taskfile",
             "directory",
+            "reapi",
         ],
     ),
     (

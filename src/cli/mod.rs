@@ -123,6 +123,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, CliError> {
         Command::Map(arguments) => commands::work::map::map(&arguments, &target()?, output),
         Command::Dev(dev) => hosting::dev(&dev, &local()?, output),
         Command::Slurm(command) => commands::work::slurm::slurm(&command, output),
+        Command::Image(command) => commands::work::image::image(&command, &target()?, output),
         Command::Down => hosting::down(&local()?, output),
         Command::Task(command) => task::task(&command, &target()?, output),
         Command::Job(command) => job::job(&command, &target()?, output),

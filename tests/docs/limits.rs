@@ -45,6 +45,7 @@ fn tasks() -> Vec<Row> {
             count(grey_directory::MAX_FILES as usize),
         ),
         ("output patterns", count(limits::OUTPUT_PATTERNS)),
+        ("`output_paths` together", size(limits::OUTPUT_PATHS_BYTES as u64)),
         ("output files that are listed one by one", count(limits::OUTPUT_FILES)),
         ("`output_limit`", size(limits::OUTPUT_LIMIT_BYTES)),
         ("a *small output*, which is stored in the task's record", size(limits::INLINE_OUTPUT_BYTES)),

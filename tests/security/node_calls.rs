@@ -1,24 +1,17 @@
 //! Every call between nodes, tried by every kind of node. The list comes from the schema, and so do the callers that
 //! each call names, so that a new call cannot be forgotten.
 
-use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use grey_proof::{Digest, derive_seed};
-use grey_trust::{IdentityHandle, TlsIdentity, Trust, client_config};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use grey_trust::{IdentityHandle, TlsIdentity};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::codegen::http::Uri;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
-use tower::service_fn;
+
+use super::channel::connect;
 
 const SCHEMA: &str = include_str!("../../crates/grey-wire/proto/grey/node/v1/node.proto");
 /// A call that waits for more messages has accepted its caller.
@@ -106,24 +99,6 @@ pub fn credentials(directory: &Path) -> IdentityHandle {
     let secret: Digest = secret.trim_end().parse().unwrap();
     let chain = std::fs::read(directory.join("tls.chain")).unwrap();
     IdentityHandle::new(&TlsIdentity::decode(derive_seed(&secret.0, "tls"), &chain).unwrap()).unwrap()
-}
-
-async fn connect(
-    (cluster, address): (Digest, &str),
-    identity: Option<&IdentityHandle>,
-) -> Result<Channel, tonic::transport::Error> {
-    let tls = Arc::new(client_config(&Trust::of_cluster(cluster), identity).unwrap());
-    let connector = service_fn(move |uri: Uri| {
-        let tls = tls.clone();
-        async move {
-            let host = uri.host().unwrap().to_owned();
-            let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap())).await?;
-            let name = ServerName::try_from(host).map_err(io::Error::other)?;
-            Ok::<_, io::Error>(TokioIo::new(TlsConnector::from(tls).connect(name, stream).await?))
-        }
-    });
-    let uri: Uri = format!("http://{address}").parse().unwrap();
-    Endpoint::from(uri).connect_with_connector(connector).await
 }
 
 /// Whether a server lets a node make a call. It may still refuse the empty message.

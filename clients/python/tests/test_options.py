@@ -27,6 +27,7 @@ WITHOUT_OPTION = {
     "items_after",
     "items_from",
     "name",
+    "output_paths",
     "placeholders",
     "requeue",
     "resume",

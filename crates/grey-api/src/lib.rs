@@ -52,9 +52,10 @@ pub use types::cluster::scaling::{
 pub use types::cluster::servers::{ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
-pub use types::directories::{DirectoryRequest, OutputDirectory};
+pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, OutputEntry};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
+pub use types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -64,7 +65,7 @@ pub use types::jobs::{
 pub use types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
-pub use types::proof::{ExecutionKey, ProvenanceInput, ProvenanceSource, TaskProvenance};
+pub use types::proof::{ExecutionKey, Producer, ProvenanceInput, ProvenanceSource, TaskProvenance};
 pub use types::quota::{
     Guarantee, GuaranteeRequest, PriorityWeight, QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest,
     SubmissionRate, TenantQuota,

@@ -338,6 +338,27 @@ impl BlobStore {
         counted.map_err(BlobError::failed("look for", &what))?.map_err(BlobError::failed("look for", what))
     }
 
+    /// Like [`BlobStore::count_on`] for many blobs, in 1 change of threads. Returns those that are absent.
+    pub async fn count_on_all(
+        self: Arc<Self>,
+        digests: Vec<Digest>,
+        until: SystemTime,
+    ) -> Result<Vec<Digest>, BlobError> {
+        let count = move || {
+            let mut absent = Vec::new();
+            for digest in digests {
+                absent.extend(
+                    self.watch.count_on(&self.path_of(&digest), &digest, until)?.is_none().then_some(digest),
+                );
+            }
+            std::io::Result::Ok(absent)
+        };
+        let counted = tokio::task::spawn_blocking(count).await;
+        counted
+            .map_err(BlobError::failed("look for", "blobs"))?
+            .map_err(BlobError::failed("look for", "blobs"))
+    }
+
     /// Moves a finished file into place, durably.
     async fn settle(
         &self,

@@ -22,6 +22,7 @@ use crate::blobs::{BlobAccess, Blobs, ShownOutputs};
 use crate::concurrency_limit::{ConcurrencyLimit, LimitOptions, Permit};
 use crate::control_client::ControlClient;
 use crate::credentials::{Issuing, Signing};
+use crate::history::cache_index::Index;
 use crate::history::records::Records;
 use crate::membership::{MembershipView, ServerPlace};
 use crate::messages::Role;
@@ -102,6 +103,7 @@ pub(crate) struct Node {
     pub(crate) shutdown: Notify,
     /// Wakes the loop that opens gates, when a job with one is submitted.
     pub(crate) new_gates: Arc<Notify>,
+    pub(crate) cache_index: std::sync::Mutex<Index>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) uploads: ConcurrencyLimit,
     /// Places for streams that stay open.
@@ -261,6 +263,7 @@ impl Node {
             samples: threads.samples.clone(),
             over_time: OverTime::default(),
             machine_pools: StartingPools::default(),
+            cache_index: std::sync::Mutex::new(Index::new(threads.records.clone(), parts.data_dir.clone())),
             data_dir: parts.data_dir,
             shutdown: Notify::new(),
             new_gates: Arc::default(),

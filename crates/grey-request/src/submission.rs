@@ -295,10 +295,10 @@ fn is_cached(request: &TaskRequest) -> Result<bool, Problem> {
     match request.cache.as_deref() {
         None | Some("off") => Ok(false),
         Some("on") => Ok(uncovered_input(request).is_none()),
-        Some("always") => Ok(true),
+        Some("always" | "refresh") => Ok(true),
         Some(other) => {
             let shown: String = other.chars().take(64).collect();
-            Err(refuse("cache", format!("`{shown}` is not a policy; use `on`, `off` or `always`")))
+            Err(refuse("cache", format!("`{shown}` is not a policy; use `on`, `off`, `always` or `refresh`")))
         }
     }
 }
@@ -439,7 +439,10 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
     };
     let secrets = secrets(request.secrets, request.secret_files);
     let directories = request.directories.into_iter().map(directory).collect::<Result<Vec<_>, Problem>>()?;
-    let has_outputs = !request.outputs.is_empty() || !request.optional_outputs.is_empty();
+    let has_outputs = !request.outputs.is_empty()
+        || !request.optional_outputs.is_empty()
+        || !request.output_paths.is_empty();
+    let output_paths: BTreeSet<String> = request.output_paths.into_iter().collect();
     let retries = request.retries.map_or_else(Retries::default, |retries| Retries {
         failure: retries.failure,
         infrastructure: retries.infrastructure,
@@ -482,6 +485,8 @@ fn spec(request: TaskRequest, settings: &TenantSettings<'_>) -> Result<TaskSpec,
             image_layers,
             placeholders,
             cache: cache.then_some(()),
+            refresh: (cache && request.cache.as_deref() == Some("refresh")).then_some(()),
+            output_paths: (!output_paths.is_empty()).then(|| output_paths.into_iter().collect()),
             gang: request.gang,
             resume: (request.resume && executor == ExecutorKind::Process).then_some(()),
             non_preemptible: (request.preemptible == Some(false)).then_some(()),

@@ -5,6 +5,8 @@
 #[cfg(feature = "attest")]
 pub mod attest;
 #[cfg(feature = "nodes")]
+pub mod bazel;
+#[cfg(feature = "nodes")]
 pub mod bucket;
 #[cfg(feature = "nodes")]
 pub mod cluster;

@@ -19,6 +19,12 @@ const LABELS_SHOWN: usize = 4;
 const MAX_TENANTS: usize = 200;
 /// Jobs with the same name and the same value of this label share a row.
 const GROUP_LABEL: &str = "group";
+/// The label that names what a job builds. A row shows the targets of its jobs.
+const TARGET_LABEL: &str = "target";
+/// The jobs of each further request for a page whose groups leave rows free.
+const JOBS_READ: usize = 1_000;
+/// The most jobs of a page. A larger group goes on in the next one.
+const MAX_GROUPED_JOBS: usize = 20_000;
 
 /// The states to choose from, with their names.
 const STATES: [(&str, &str); 5] = [
@@ -114,23 +120,53 @@ fn add_to_group(group: &mut JobStatus, job: &JobStatus) {
     }
 }
 
-/// A row for each job, or for each group if `is_grouped`.
-fn rows(jobs: Vec<JobStatus>, is_grouped: bool) -> Vec<JobRow> {
+/// The jobs of 1 row.
+struct Group {
+    /// The newest job, with the sums of all.
+    job: JobStatus,
+    jobs: u64,
+    /// Their different targets, newest first.
+    targets: Vec<String>,
+}
+
+/// A row for each job, or for each group unless the query names one, and the job before which the next page begins.
+async fn rows(session: &Session, query: &JobsQuery) -> Result<(Vec<JobRow>, Option<String>), Failure> {
     fn key(job: &JobStatus) -> Option<(&String, &String, &String)> {
         job.labels.get(GROUP_LABEL).map(|group| (&job.tenant, &job.name, group))
     }
-    let mut groups: Vec<(JobStatus, u64)> = Vec::new();
-    for job in jobs {
-        let own = key(&job).filter(|_| is_grouped);
-        match groups.iter_mut().find(|(other, _)| own.is_some() && key(other) == own) {
-            Some((group, jobs)) => {
-                add_to_group(group, &job);
-                *jobs += 1;
+    let is_grouped = !query.label.starts_with(&format!("{GROUP_LABEL}="));
+    let (mut groups, mut read) = (Vec::<Group>::new(), 0);
+    let mut next = Some(query.before.clone()).filter(|before| !before.is_empty());
+    'pages: loop {
+        let limit = if read == 0 { JOBS_SHOWN } else { JOBS_READ }.to_string();
+        let before = next.as_deref().map(|before| ("before", before));
+        let parameters = query.parameters().into_iter().chain([("limit", limit.as_str())]).chain(before);
+        let list: JobList = session.get(&address("/v1/jobs", parameters)).await?;
+        let is_last = list.next.is_none() || list.jobs.is_empty();
+        for job in list.jobs {
+            let (own, id, target) =
+                (key(&job).filter(|_| is_grouped), job.id.clone(), job.labels.get(TARGET_LABEL).cloned());
+            if let Some(group) = groups.iter_mut().find(|group| own.is_some() && key(&group.job) == own) {
+                add_to_group(&mut group.job, &job);
+                group.jobs += 1;
+                group.targets.extend(
+                    target.filter(|target| {
+                        group.targets.len() < LABELS_SHOWN && !group.targets.contains(target)
+                    }),
+                );
+            } else if groups.len() < JOBS_SHOWN && read < 2 * JOBS_READ {
+                groups.push(Group { job, jobs: 1, targets: Vec::from_iter(target) });
+            } else {
+                break 'pages;
             }
-            None => groups.push((job, 1)),
+            (next, read) = (Some(id), read + 1);
+        }
+        next = list.next;
+        if is_last || read == groups.len() || read >= MAX_GROUPED_JOBS {
+            break;
         }
     }
-    groups.into_iter().map(|(job, jobs)| JobRow::new(job, jobs)).collect()
+    Ok((groups.into_iter().map(JobRow::new).collect(), next))
 }
 
 struct JobRow {
@@ -150,7 +186,7 @@ struct JobRow {
 }
 
 impl JobRow {
-    fn new(job: JobStatus, jobs: u64) -> JobRow {
+    fn new(Group { job, jobs, targets }: Group) -> JobRow {
         let (address, which) = match job.labels.get(GROUP_LABEL).filter(|_| jobs > 1) {
             Some(group) => {
                 let label = format!("{GROUP_LABEL}={group}");
@@ -180,7 +216,14 @@ impl JobRow {
             summary,
             took: duration(end_ms.saturating_sub(job.created_at_ms)),
             created: Moment::new(job.created_at_ms),
-            labels: labels(&job),
+            labels: if targets.is_empty() || !job.labels.contains_key(GROUP_LABEL) {
+                labels(&job)
+            } else {
+                targets
+                    .into_iter()
+                    .map(|target| (with_label(&format!("{TARGET_LABEL}={target}")), target))
+                    .collect()
+            },
             job,
         }
     }
@@ -193,7 +236,12 @@ impl JobRow {
 /// The first labels of a job: each as text, and the address of the jobs with it.
 fn labels(job: &JobStatus) -> Vec<(String, String)> {
     let shown = job.labels.iter().take(LABELS_SHOWN).map(|(key, value)| format!("{key}={value}"));
-    shown.map(|label| (address("/ui", [("label", label.as_str())].into_iter()), label)).collect()
+    shown.map(|label| (with_label(&label), label)).collect()
+}
+
+/// The address of the jobs with a label.
+fn with_label(label: &str) -> String {
+    address("/ui", [("label", label)].into_iter())
 }
 
 #[derive(Template)]
@@ -227,11 +275,6 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
     if !user.may(Right::ReadWork) {
         return Ok(Redirect::to("/ui/audit").into_response());
     }
-    let limit = JOBS_SHOWN.to_string();
-    let before = Some(("before", query.before.as_str())).filter(|(_, before)| !before.is_empty());
-    let parameters = query.parameters().into_iter().chain([("limit", limit.as_str())]).chain(before);
-    let path = address("/v1/jobs", parameters);
-    // Only users of the whole cluster have tenants to choose from.
     let tenants = async {
         if user.identity.tenant.is_some() {
             return Ok(Vec::new());
@@ -239,9 +282,8 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
         let list: TenantList = session.get("/v1/tenants").await?;
         Ok::<_, Failure>(list.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS).collect())
     };
-    let (list, tenants) = tokio::try_join!(session.get::<JobList>(&path), tenants)?;
-    let next = list
-        .next
+    let ((rows, next), tenants) = tokio::try_join!(rows(&session, &query), tenants)?;
+    let next = next
         .map(|before| address("/ui", query.parameters().into_iter().chain([("before", before.as_str())])));
     // Older pages do not change, except for jobs that end.
     let mut chrome = Chrome::new("Jobs", "jobs", user).live("/ui/live");
@@ -249,7 +291,7 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
     Ok(page(&JobsPage {
         states: STATES.map(|(state, name)| (query.with("state", state), name, state == query.state)).to_vec(),
         tenants: if tenants.len() > 1 { tenants } else { Vec::new() },
-        rows: rows(list.jobs, !query.label.starts_with(&format!("{GROUP_LABEL}="))),
+        rows,
         next,
         has_filter: !query.parameters().is_empty() || !query.before.is_empty(),
         command: query.command(),

@@ -79,7 +79,7 @@ pub fn keep_changes_of_project(task: &mut TaskRequest) {
 
 /// Lets a task keep all new and changed files, unless it names outputs.
 pub fn keep_changes(task: &mut TaskRequest) {
-    if task.outputs.is_empty() && task.optional_outputs.is_empty() {
+    if task.outputs.is_empty() && task.optional_outputs.is_empty() && task.output_paths.is_empty() {
         task.optional_outputs.push("**".to_owned());
         task.output_limit_bytes.get_or_insert(PROJECT_OUTPUT_BYTES);
     }

@@ -8,7 +8,7 @@ use super::completions;
 use crate::cli::commands::access::{context, login, ui};
 use crate::cli::commands::evidence::{audit, verify};
 use crate::cli::commands::operate::{autoscale, bench, cluster, node, simulation, tenant, token, top, trust};
-use crate::cli::commands::work::{events, job, map, run, schedule, secret, slurm, submit, task};
+use crate::cli::commands::work::{events, image, job, map, run, schedule, secret, slurm, submit, task};
 use crate::cli::connection::global::Global;
 use crate::cli::hosting;
 
@@ -88,6 +88,9 @@ pub enum Command {
     /// Manage the nodes of a cluster
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Upload container images for build tools
+    #[command(subcommand)]
+    Image(image::ImageCommand),
     /// Run scripts and tools that were written for Slurm
     #[command(subcommand)]
     Slurm(slurm::SlurmCommand),

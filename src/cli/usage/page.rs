@@ -5,7 +5,10 @@ use clap::{Arg, Command};
 /// The commands of `grey`, by who uses them.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Run work (users)", &["run", "map", "submit", "task", "job", "schedule", "secret", "events", "ui"]),
-    ("Set up (users)", &["login", "context", "dev", "down", "doctor", "slurm", "completions", "schema"]),
+    (
+        "Set up (users)",
+        &["login", "context", "dev", "down", "doctor", "slurm", "image", "completions", "schema"],
+    ),
     ("Check results (auditors)", &["verify", "audit"]),
     ("Manage tenants (administrators)", &["tenant", "token", "whatif"]),
     (

@@ -235,6 +235,32 @@ pub const ENDPOINTS: &[Endpoint] = &[
     get("/v1/capacity", Right::ReadWork, "List the workers that a tenant can use")
         .query(TENANT)
         .gives("Capacity").named("get_capacity"),
+    post("/v1/tasks/{id}/blobs", Right::ChangeWork, "List the outputs of a task, and keep them and its logs as blobs")
+        .gives("OutputBlobs").named("keep_outputs_as_blobs"),
+    get("/v1/blobs/{digest}", Right::ChangeWork, "Read a blob of the tenant")
+        .query(&[("offset", "the first byte"), ("size_bytes", "the length that the blob must have")])
+        .gives("application/octet-stream").named("get_blob"),
+    get("/v1/producers/{digest}", Right::ReadWork, "Find the task that has produced a file")
+        .query(&[("before", "the `next` of the previous answer")])
+        .gives("Producer").named("find_producer"),
+    get("/v1/cache", Right::ReadWork, "Get the settings of a tenant's result cache")
+        .query(TENANT)
+        .gives("CacheSettings").named("get_cache_settings"),
+    post("/v1/cache", Right::ChangeTokens, "Change the settings of a tenant's result cache")
+        .query(TENANT)
+        .takes("CacheSettings")
+        .gives("CacheSettings").named("set_cache_settings"),
+    post("/v1/cache/lookup", Right::ChangeWork, "Find the cached result of a task, without submitting it")
+        .query(TENANT)
+        .takes("TaskRequest")
+        .gives("TaskResult").named("look_up_task"),
+    get("/v1/cache/unproved/{digest}", Right::ChangeWork, "Find the result that a client has stored under a key")
+        .query(TENANT)
+        .gives("UnprovedResult").named("get_unproved_result"),
+    post("/v1/cache/unproved/{digest}", Right::ChangeWork, "Store a client's own result under a key")
+        .query(TENANT)
+        .takes("UnprovedRequest")
+        .gives("UnprovedResult").named("set_unproved_result"),
     post("/v1/blobs", Right::ChangeWork, "Upload the request body as a blob, which tasks refer to by its digest")
         .query(&[
             ("digest", "for an upload in parts: the digest of the whole blob"),

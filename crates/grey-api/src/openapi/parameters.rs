@@ -32,6 +32,7 @@ pub(crate) fn in_path(path: &str, name: &str) -> (&'static str, Value) {
             ("the node's name, its identity, or the identity's first digits", json!({ "type": "string" }))
         }
         ("name", Some("tenants")) => ("the tenant", json!({ "type": "string" })),
+        ("digest", _) => ("a SHA-256 digest", text("^[0-9a-f]{64}$")),
         ("schedule", _) => ("the schedule", text("^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$")),
         ("secret", _) => ("the secret", text("^[A-Za-z_][A-Za-z0-9_.-]{0,127}$")),
         ("number", _) => ("position of the file among the result's files, from 0", number(0, None)),
@@ -46,7 +47,7 @@ pub(crate) fn in_query(path: &str, name: &str) -> Option<Value> {
         "limit" if path == "/v1/audit/export" => {
             json!({ "type": "integer", "minimum": 1, "maximum": 10_000, "default": 10_000 })
         }
-        "before" | "from" if of_audit => number(0, None),
+        "before" | "from" if of_audit || path.starts_with("/v1/producers") => number(0, None),
         "since_ms" | "until_ms" | "from_ms" => number(0, None),
         "over_ms" => {
             json!({ "type": "integer", "format": "int64", "minimum": 1_000, "maximum": 2_678_400_000_u64, "default": 3_600_000 })

@@ -23,8 +23,10 @@ use crate::types::cluster::scaling::{
 use crate::types::cluster::servers::{ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
+use crate::types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -34,7 +36,7 @@ use crate::types::jobs::{
 use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
 use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
 use crate::types::prices::{PriceChange, PriceList, PriceLists};
-use crate::types::proof::{ExecutionKey, TaskProvenance};
+use crate::types::proof::{ExecutionKey, Producer, TaskProvenance};
 use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};
 use crate::types::retention::{ContentDeleted, RetentionStatus, RetentionTimes, StoredContent};
 use crate::types::samples::{
@@ -110,6 +112,11 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TaskStatus,
     TimeoutChanged,
     Capacity,
+    CacheSettings,
+    UnprovedRequest,
+    UnprovedResult,
+    Producer,
+    OutputBlobs,
     WaitingTasks,
     TimeoutRequest,
     TreeRequest,

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::blobs::BlobCreated;
+
 /// A directory whose blobs were uploaded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -33,4 +35,26 @@ pub struct OutputDirectory {
     pub files: u64,
     /// The size of its files together.
     pub size_bytes: u64,
+}
+
+/// The outputs of a task, whose content can now be read as blobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OutputBlobs {
+    /// By name, with the entries of a directory right after it. Directories with entries may be left out.
+    pub entries: Vec<OutputEntry>,
+}
+
+/// An output file, a link, or else a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct OutputEntry {
+    /// Its path among the outputs.
+    pub path: String,
+    /// The content of a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<BlobCreated>,
+    /// Whether the owner of a file may execute it.
+    pub executable: bool,
+    /// The target of a link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
 }

@@ -59,3 +59,14 @@ pub struct ProvenanceSource {
     /// How many tasks.
     pub tasks: u64,
 }
+
+/// A step of the search for the task that has produced a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Producer {
+    /// The latest successful task with this output file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// Give it as `before` to search older results; absent at the end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+}

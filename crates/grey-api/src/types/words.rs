@@ -98,7 +98,7 @@ words! {
     /// The signal that warns of a timeout.
     WarningSignal = "USR1" | "USR2" | "HUP" | "INT" | "TERM";
     /// The use of the result cache.
-    CachePolicy = "off" | "on" | "always";
+    CachePolicy = "off" | "on" | "always" | "refresh";
     /// Whether a change took effect, or requests were refused.
     AuditOutcomeName = "applied" | "refused";
     /// `process` runs a command. `noop` runs nothing and measures the control plane.

@@ -59,6 +59,7 @@ declare_commands! {
         CreateWorkerToken = 100, since ELASTIC_LEVEL => create_worker_token;
         RemoveWorkersOfToken = 101, since ELASTIC_LEVEL => remove_workers_of_token;
         ExpireWorker = 102, since ELASTIC_LEVEL => expire_worker;
+        AllowUnprovedResults = 104, since BUILD_LEVEL => allow_unproved_results;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

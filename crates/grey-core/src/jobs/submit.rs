@@ -6,12 +6,23 @@ use super::rows::{Group, Job, KeyRecord};
 use super::submission::{GroupSubmission, IdempotencyKey, Submit};
 use crate::jobs::validate;
 use crate::model::{
-    Answer, CardPart, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, TaskId, TaskRange,
-    TenantId, limits,
+    Answer, CardPart, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, SandboxLevel, TaskId,
+    TaskRange, TaskSpec, TenantId, limits,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
 impl State {
+    /// Gives a submitted task the caps of its tenant, and its `least` isolation.
+    pub fn admit(&self, tenant: TenantId, least: SandboxLevel, spec: &mut TaskSpec) {
+        if let Some(part) = spec.options.card_part {
+            spec.options.card_part = Some(CardPart { tenant, ..part });
+        }
+        match self.capped_by_quota(tenant, spec) {
+            Some(capped) => *spec = capped,
+            None => spec.demand(least),
+        }
+    }
+
     /// Whether a tenant's idempotency key is stored. A submission with such a key creates no new job.
     pub fn knows_key(&self, tenant: TenantId, key: &str) -> bool {
         self.keys.contains_key(&(tenant, key.to_owned()))
@@ -91,13 +102,7 @@ impl Transaction<'_> {
         self.hold_secret_envs(body.tenant, groups.iter_mut().map(|(_, group)| &mut group.spec))?;
         let least = self.least_isolation(body.tenant);
         for (_, group) in &mut groups {
-            if let Some(part) = group.spec.options.card_part {
-                group.spec.options.card_part = Some(CardPart { tenant: body.tenant, ..part });
-            }
-            match self.rows.base.capped_by_quota(body.tenant, &group.spec) {
-                Some(capped) => group.spec = capped,
-                None => group.spec.demand(least),
-            }
+            self.rows.base.admit(body.tenant, least, &mut group.spec);
         }
         self.insert_groups(job, tasks, groups);
         let info = JobInfo {

@@ -176,6 +176,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     for pattern in optional {
         relative_path("optional_outputs", pattern)?;
     }
+    output_paths(spec)?;
     let directories = spec.options.directories.as_deref().unwrap_or_default();
     at_most("directories", directories.len(), limits::INPUT_DIRECTORIES)?;
     for directory in directories.iter().filter(|directory| !directory.is_project()) {
@@ -246,6 +247,18 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("network", "is both `internet` and `host`", 0);
     }
     spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+fn output_paths(spec: &TaskSpec) -> Result<(), Rejection> {
+    let Some(paths) = &spec.options.output_paths else { return Ok(()) };
+    at_most("output_paths", paths.iter().map(String::len).sum(), limits::OUTPUT_PATHS_BYTES)?;
+    if !spec.outputs.is_empty() || spec.options.optional_outputs.is_some() {
+        return refuse("output_paths", "cannot be combined with patterns of outputs", 0);
+    }
+    if !paths.is_sorted_by(|left, right| left < right) {
+        return refuse("output_paths", "name a path twice or are not sorted", 0);
+    }
+    paths.iter().filter(|path| *path != ".").try_for_each(|path| relative_path("output_paths", path))
 }
 
 /// Checks the options for the start of a program and for its end.

@@ -143,3 +143,6 @@ pub const ELASTIC_LEVEL: u16 = OPEN_LEVEL;
 /// Introduces working directories, warnings before the timeout, requeues, secret variables of single jobs, and jobs that
 /// wait for a failure.
 pub const BATCH_LEVEL: u16 = OPEN_LEVEL;
+
+/// Introduces outputs by their exact paths, tasks that replace a cached result, and results without a proof.
+pub const BUILD_LEVEL: u16 = OPEN_LEVEL;

@@ -237,6 +237,9 @@ pub const TENANT_SECRET_ENV_BYTES: u64 = 128 * 1024 * 1024;
 /// The same for all tenants. Every server keeps them in memory.
 pub const ALL_SECRET_ENV_BYTES: u64 = 512 * 1024 * 1024;
 
+/// Bytes of the paths of a task's `output_paths` together.
+pub const OUTPUT_PATHS_BYTES: usize = 512 * 1024;
+
 /// Restarts after which a task cannot requeue itself.
 pub const RESTARTS: u32 = 10_000;
 

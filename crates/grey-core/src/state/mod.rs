@@ -119,6 +119,8 @@ declare::declare_state! {
         secret_env_bytes: Table<TenantId, u64> = 73;
         /// The attempts that have run, of live tasks with the option `requeue`.
         restarts: Table<TaskId, u32> = 74;
+        /// The tenants whose clients may put their own results into the cache.
+        unproved_results: Table<TenantId, bool> = 75;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

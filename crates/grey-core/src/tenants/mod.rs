@@ -5,9 +5,11 @@ mod disconnect;
 mod isolation;
 mod network;
 mod rows;
+mod unproved;
 
 pub use apply::*;
 pub use disconnect::*;
 pub use isolation::*;
 pub use network::*;
 pub use rows::*;
+pub use unproved::*;

@@ -102,7 +102,8 @@ impl Inputs {
         let directories = execution.spec.options.directories.iter().flatten();
         let directories = directories.map(|directory| Ok((directory, index_of(execution, directory)?)));
         let mut directories = directories.collect::<Result<Vec<_>, NotPlaced>>()?;
-        if files.is_empty() && directories.is_empty() {
+        let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
+        if files.is_empty() && directories.is_empty() && outputs.is_empty() {
             return Ok(());
         }
         if files.len() != execution.inputs.len() {
@@ -122,6 +123,10 @@ impl Inputs {
         for (directory, index) in &directories {
             self.place_directory(execution, directory, index, &mut placer)?;
         }
+        outputs
+            .iter()
+            .filter_map(|path| path.rsplit_once('/'))
+            .try_for_each(|(above, _)| placer.directories(above))?;
         Ok(placer.finish()?)
     }
 

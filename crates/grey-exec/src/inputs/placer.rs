@@ -125,7 +125,7 @@ impl<'a> Placer<'a> {
     }
 
     /// Creates a directory with those above it.
-    fn directories(&mut self, path: &str) -> Result<(), NotPlaced> {
+    pub(super) fn directories(&mut self, path: &str) -> Result<(), NotPlaced> {
         let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
         for above in ends.filter_map(|end| path.get(..end)).filter(|above| !above.is_empty()) {
             self.directory(above.as_bytes()).map_err(|error| failure(above.as_bytes(), error))?;

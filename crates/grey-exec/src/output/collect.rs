@@ -76,10 +76,19 @@ impl Place<'_> {
 /// changed files of the working directory.
 fn search<'a>(
     directory: &AttemptDirectory,
-    spec: &TaskSpec,
+    spec: &'a TaskSpec,
     baseline: &'a Baseline,
     max_entries: usize,
 ) -> Result<Vec<Place<'a>>, Refusal> {
+    if let Some(paths) = &spec.options.output_paths {
+        // A task that has removed its directory has no outputs.
+        let Ok(root) = open(directory.descriptor(), WORK.as_bytes(), OFlags::DIRECTORY) else {
+            return Ok(Vec::new());
+        };
+        let mut search = Search::of_paths(root, paths);
+        let is_complete = search.walk(max_entries)?;
+        return Ok(vec![Place { name: WORK, search, numbers: vec![0], is_complete }]);
+    }
     let (patterns, mut places) = (patterns(spec), Vec::<Place<'_>>::new());
     for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
         let is_open =
@@ -163,7 +172,12 @@ pub(crate) fn collect(
         ));
     }
     let layers = Layers::of(&directory.path);
-    let mut packer = (chosen.len() > OUTPUT_FILES).then(|| Packer::new(directory, PACKS)).transpose()?;
+    let is_exact = spec.options.output_paths.is_some();
+    // A list of files cannot have links.
+    let keeps_links = is_exact
+        && chosen.iter().filter_map(|one| one.source).any(|(_, wanted)| wanted.kind == FileType::Symlink);
+    let mut packer =
+        (chosen.len() > OUTPUT_FILES || keeps_links).then(|| Packer::new(directory, PACKS)).transpose()?;
     let (mut files, mut too_large, mut left_out, mut found) =
         (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for place in &places {
@@ -223,11 +237,14 @@ pub(crate) fn collect(
     let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
     let missing =
         cut.or_else(|| without_file.map(|(number, text)| missing(number, text, &left_out, directory)));
+    let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
+    let missing = missing.or(lost.map(|(why, _)| why.clone()));
+    let dropped = if is_exact { None } else { dropped(directory, &baseline, &chosen) };
     let left_out = match &left_out[..] {
         [] => String::new(),
         all => format!("left out: {}", some_of(all.iter().map(|(why, _)| why.clone()), "; ")),
     };
-    Ok(Collected { files, missing, left_out, dropped: dropped(directory, &baseline, &chosen), is_over_limit })
+    Ok(Collected { files, missing, left_out, dropped, is_over_limit })
 }
 
 /// The size of the files in `$GREY_OUT` that match a pattern, while the task may still change them; `None` if it is

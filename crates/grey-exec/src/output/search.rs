@@ -26,6 +26,8 @@ pub(super) struct Search<'a> {
     /// The inputs, which no pattern matches unless they have changed.
     baseline: Option<&'a Baseline>,
     patterns: Vec<Pattern>,
+    /// Sorted paths that match only themselves. Together they count as 1 pattern after the others.
+    paths: &'a [String],
     /// Which patterns have a file or a directory.
     pub(super) found: Vec<bool>,
     pub(super) wanted: Vec<Wanted>,
@@ -54,6 +56,7 @@ impl<'a> Search<'a> {
             root,
             baseline: baseline.filter(|baseline| !baseline.is_empty()),
             patterns: patterns.iter().map(|text| Pattern::new(text)).collect(),
+            paths: &[],
             found: vec![false; patterns.len()],
             wanted: Vec::new(),
             empty: Vec::new(),
@@ -62,6 +65,20 @@ impl<'a> Search<'a> {
             entries: 0,
             steps_left: MATCHING_STEPS,
         }
+    }
+
+    /// A search for exact paths. It also takes inputs, which a task may leave as they are.
+    pub(super) fn of_paths(root: OwnedFd, paths: &'a [String]) -> Search<'a> {
+        Search { paths, ..Search::new(root, &[], None) }
+    }
+
+    /// The first exact path that does not sort before this one.
+    fn path_from(&self, path: &[u8]) -> Option<&[u8]> {
+        self.paths.get(self.paths.partition_point(|one| one.as_bytes() < path)).map(String::as_bytes)
+    }
+
+    fn as_exact_path(&self, path: &[u8]) -> Option<usize> {
+        (self.path_from(path) == Some(path)).then_some(self.patterns.len())
     }
 
     fn is_input(&self, path: &[u8]) -> bool {
@@ -73,7 +90,11 @@ impl<'a> Search<'a> {
 
     /// Reads at most this many entries. Returns whether it has seen every entry that can match.
     pub(super) fn walk(&mut self, max_entries: usize) -> Result<bool, Refusal> {
-        let mut waiting = VecDeque::from([Waiting { path: Vec::new(), named_by: None, may_match: true }]);
+        let mut waiting = VecDeque::from([Waiting {
+            path: Vec::new(),
+            named_by: self.as_exact_path(b"."),
+            may_match: true,
+        }]);
         let mut last = Vec::new();
         while let Some(Waiting { path, named_by, may_match }) = waiting.pop_front().or_else(|| last.pop()) {
             let name = if path.is_empty() { b"." } else { path.as_slice() };
@@ -157,12 +178,12 @@ impl<'a> Search<'a> {
                 return Ok(true);
             }
         }
-        Ok(false)
+        Ok(self.path_from(&start).is_some_and(|path| path.starts_with(&start)))
     }
 
     /// The position of the first pattern that is the path of this directory. The directory itself is then an output.
     fn named_by(&mut self, path: &[u8]) -> Option<usize> {
-        let (mut named, is_new) = (None, !self.is_input(path));
+        let (mut named, is_new) = (self.as_exact_path(path), !self.is_input(path));
         for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
             if pattern.text().as_bytes() == path {
                 (named, *found) = (named.or(Some(number)), *found || is_new);
@@ -188,7 +209,7 @@ impl<'a> Search<'a> {
 
     /// The positions of the patterns that match. Tries every pattern, because each must have a file in the end.
     fn matching(&mut self, path: &[u8]) -> Result<Vec<usize>, Refusal> {
-        let mut matching = Vec::new();
+        let mut matching = Vec::from_iter(self.as_exact_path(path));
         for (number, pattern) in self.patterns.iter().enumerate() {
             // A name may contain the characters of patterns.
             let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;

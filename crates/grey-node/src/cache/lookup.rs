@@ -5,7 +5,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use grey_api::Problem;
 use grey_core::{
@@ -16,8 +16,8 @@ use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, DigestBuilder};
 use tokio::runtime::Handle;
 
-use super::index::Index;
 use crate::clock::wall_ms;
+use crate::history::cache_index::Index;
 use crate::history::reports::{Attempt, Results};
 use crate::node::Node;
 use crate::proofs::prover::{certified, leaves_of};
@@ -46,6 +46,8 @@ struct Keyed {
     key: Digest,
     manifest: ManifestDigests,
     tier: Tier,
+    /// Whether it takes no earlier result.
+    must_run: bool,
 }
 
 /// The key of a task. It begins with a digest of its group and with its index, so the keys of an array are neighbours in
@@ -63,6 +65,16 @@ fn key(group: &GroupInputs, selection: &Digest, index: u32, manifest: &ManifestD
         .zip(of_group.0.into_iter().take(8).chain(index.to_be_bytes()))
         .for_each(|(byte, own)| *byte = own);
     key
+}
+
+/// The index of this server, with all keys that its history has.
+pub(crate) fn current_index(node: &Node) -> MutexGuard<'_, Index> {
+    let mut index = node.cache_index.lock().unwrap_or_else(PoisonError::into_inner);
+    // Records of a gap arrive after later ones.
+    if node.control.gap.borrow().index == 0 {
+        index.catch_up();
+    }
+    index
 }
 
 /// Whether a task that has missed will end without the help of another one.
@@ -100,30 +112,60 @@ impl<'a> Lookup<'a> {
         })
     }
 
-    /// The findings for tasks of a job. A task that waits for an equal one is in neither list. History must have the
-    /// entries up to `applied`.
-    pub(crate) fn resolve(
+    /// The latest task under each key.
+    pub(crate) fn holders(&self, keys: &[Digest]) -> Result<Vec<Option<TaskId>>, Problem> {
+        let mut index = current_index(self.node);
+        // The state is read after the index, which is then ahead of it only after a restore.
+        let applied = Handle::current()
+            .block_on(self.node.control.read_local(|replica| replica.state().applied_index()))?;
+        Ok(index.find(keys, applied))
+    }
+
+    /// The task and the attempt whose result a single task would take. `selection` is its [`State::selection_digest`].
+    pub(crate) fn single(
         &mut self,
-        (index, applied): (&mut Index, u64),
-        job: JobId,
-        groups: Vec<DueGroup>,
-    ) -> Result<ResolveTasks, Problem> {
+        spec: TaskSpec,
+        selection: &Digest,
+    ) -> Result<Option<(TaskId, Attempt)>, Problem> {
+        let (task, tier, mut results) =
+            (TaskId(0), spec.constraints.tier, Results::new(self.node.records.clone()));
+        let mut group = GroupInputs::new(task, Arc::new(spec), None);
+        let inputs = group.of(self.node, task, &mut results)?;
+        let key = key(&group, selection, inputs.index, &inputs.manifest);
+        let Some(holder) = self.holders(&[key])?.pop().flatten() else { return Ok(None) };
+        let success = results.success(holder).ok().flatten();
+        let Some(attempt) = success.filter(|attempt| attempt.manifest() == Some(inputs.manifest)) else {
+            return Ok(None);
+        };
+        let Ok(hit) = self.hit(task, key, holder, &attempt) else { return Ok(None) };
+        let stored = hit.stored(attempt.report.node, attempt.report.certificate);
+        Ok(self.unusable(vec![(task, stored, tier)])?.is_empty().then_some((holder, attempt)))
+    }
+
+    /// The findings for tasks of a job. A task that waits for an equal one is in neither list. History must have the
+    /// entries of the tasks.
+    pub(crate) fn resolve(&mut self, job: JobId, groups: Vec<DueGroup>) -> Result<ResolveTasks, Problem> {
         let mut found = ResolveTasks { job, misses: Vec::new(), hits: Vec::new(), wall_ms: wall_ms() };
         let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.records.clone()));
         for DueGroup { first, spec, stage, selection, tasks } in groups {
+            if let Some(key) = spec.options.unproved_key {
+                found.misses.extend(tasks.into_iter().map(|task| (task, Some(key))));
+                continue;
+            }
+            let must_run = spec.options.refresh.is_some();
             let (tier, mut group) = (spec.constraints.tier, GroupInputs::new(first, spec, stage));
             for task in tasks {
                 match group.of(self.node, task, &mut results) {
                     Ok(inputs) => {
                         let key = key(&group, &selection, inputs.index, &inputs.manifest);
-                        keyed.push(Keyed { task, key, manifest: inputs.manifest, tier });
+                        keyed.push(Keyed { task, key, manifest: inputs.manifest, tier, must_run });
                     }
                     // Its attempt names the problem.
                     Err(_) => found.misses.push((task, None)),
                 }
             }
         }
-        let holders = index.find(self.node, &keyed.iter().map(|one| one.key).collect::<Vec<_>>(), applied);
+        let holders = self.holders(&keyed.iter().map(|one| one.key).collect::<Vec<_>>())?;
         let known: Vec<TaskId> = holders.iter().flatten().copied().collect();
         let in_flight: BTreeSet<TaskId> =
             self.read(move |state| known.into_iter().filter(|task| is_in_flight(state, *task)).collect())?;
@@ -133,6 +175,7 @@ impl<'a> Lookup<'a> {
             if size_bytes >= ENTRY_BYTES {
                 break;
             }
+            let holder = holder.filter(|_| !one.must_run);
             if holder.is_some_and(|holder| in_flight.contains(&holder)) {
                 continue;
             }

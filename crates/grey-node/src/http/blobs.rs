@@ -1,11 +1,12 @@
 //! Blobs, which tasks refer to by digest.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{Extension, Query, Request, State};
+use axum::extract::{Extension, Path, Query, Request, State};
 use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobRequest, BlobsMissing, ErrorCode, Problem};
@@ -15,12 +16,13 @@ use grey_proof::Digest;
 
 use super::body_timeout::{MIN_UPLOAD_RATE, NEXT_PIECE, steady};
 use super::query::Parameters;
-use super::reply::{Refusal, json, parse, value, whole};
+use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::{Principal, Scope};
-use crate::blobs::BlobsError;
+
 use crate::blobs::bucket::{BlobCopy, BucketError, PART_BYTES, Progress, Sender, part_bytes, part_count};
 use crate::node::Node;
 use crate::problems::{blob_refused, content_refused};
+use crate::submission::checks::usable;
 use crate::submission::claims;
 
 /// The path of uploads, whose body may be as large as an output.
@@ -189,15 +191,30 @@ pub(crate) async fn missing(
     let until = node.retention.promised_until();
     let (node, scope) = (&*node, principal.scope());
     claims::learn(node, scope, digests.clone()).await?;
-    let lacking = |digest: Digest| async move {
-        // A blob that only other tenants have sent counts as missing.
-        let is_here =
-            node.claims.may_name(scope, &digest) && node.blobs.count_on(&digest, until).await?.is_some();
-        Ok::<_, BlobsError>((!is_here).then_some(digest))
+    // A blob that only other tenants have sent counts as missing.
+    let (mut doubtful, unsent): (Vec<Digest>, Vec<Digest>) =
+        digests.iter().partition(|digest| node.claims.may_name(scope, digest));
+    let mut absent = HashSet::<Digest>::from_iter(unsent);
+    if node.blobs.bucket().is_none() {
+        doubtful = node
+            .blobs
+            .local
+            .clone()
+            .count_on_all(doubtful, until)
+            .await
+            .map_err(|error| blob_refused(&error))?;
+        // An operator may name any digest, and most of these are new to the other servers, too.
+        if scope == Scope::All {
+            absent.extend(doubtful.drain(..));
+        }
+    }
+    let lacking = |digest| async move {
+        usable(node, scope, &digest, None).await.map(|size| size.is_none().then_some(digest))
     };
-    let missing =
-        stream::iter(digests).map(lacking).buffered(CONCURRENT_CHECKS).try_collect::<Vec<_>>().await;
-    let missing: Vec<Digest> = missing.map_err(content_refused)?.into_iter().flatten().collect();
+    let lacking: Vec<_> =
+        stream::iter(doubtful).map(lacking).buffered(CONCURRENT_CHECKS).try_collect().await?;
+    absent.extend(lacking.into_iter().flatten());
+    let missing: Vec<Digest> = digests.into_iter().filter(|digest| absent.contains(digest)).collect();
     let received = missing
         .iter()
         .map(|digest| (digest, node.blobs.local.received_bytes(&upload_key(principal.scope(), *digest))));
@@ -208,6 +225,32 @@ pub(crate) async fn missing(
         has_bucket: node.blobs.bucket().is_some(),
         missing: missing.iter().map(Digest::to_string).collect(),
     })
+}
+
+/// `GET /v1/blobs/{digest}`. A read keeps the blob, as an upload does.
+pub(crate) async fn read(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(digest): Path<String>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let number = |name| query.get(name).map(|text| value::<u64>(name, text)).transpose();
+    let (digest, offset, size_bytes): (Digest, _, _) =
+        (value("digest", &digest)?, number("offset")?, number("size_bytes")?);
+    claims::learn(&node, principal.scope(), vec![digest]).await?;
+    let found = usable(&node, principal.scope(), &digest, None).await?;
+    if found.is_none() || size_bytes.or(found) != found {
+        return Err(Problem::new(ErrorCode::NotFound, format!("there is no blob {digest}")).into());
+    }
+    let (_, pieces) = node.blobs.reader(&digest, offset.unwrap_or(0)).await.map_err(content_refused)?;
+    let open = node.activity.enter();
+    // An open response keeps the node from being idle.
+    Ok(typed(
+        "application/octet-stream",
+        Body::from_stream(pieces.inspect(move |_| {
+            let _reading = &open;
+        })),
+    ))
 }
 
 #[cfg(test)]

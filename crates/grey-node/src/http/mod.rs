@@ -80,6 +80,12 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .route(blobs::PATH, post(blobs::create))
         .route("/v1/blobs/missing", post(blobs::missing))
         .route(blobs::PARTS_PATH, post(blobs::parts))
+        .route("/v1/blobs/{digest}", get(blobs::read))
+        .route("/v1/tasks/{id}/blobs", post(tasks::output_blobs::create))
+        .route("/v1/producers/{digest}", get(tasks::provenance::producer))
+        .route("/v1/cache", get(tasks::cache::settings).post(tasks::cache::change_settings))
+        .route(tasks::cache::LOOKUP_PATH, post(tasks::cache::lookup))
+        .route("/v1/cache/unproved/{digest}", get(tasks::cache::unproved).post(tasks::cache::store_unproved))
         .route("/v1/events", get(events::all))
         .route("/v1/metrics", get(metrics::show))
         .route("/v1/tenants", get(tenants::list).post(tenants::create))
@@ -157,7 +163,28 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
     let state = Arc::new(MiddlewareState { entrance, node, forwarder, confirmed: SharedCheck::default() });
     let guarded = axum::middleware::from_fn_with_state(state.clone(), guard);
     let api = api.layer(guarded).layer(axum::middleware::map_request(drain_body::linger));
+    #[cfg(feature = "remote-execution")]
+    let api = with_remote_execution(api, state.clone());
     web::with_login(web_page::with_page(api, &state.entrance, &state.node), &state.node)
+}
+
+/// The API with the Remote Execution API beside it, which is its client.
+#[cfg(feature = "remote-execution")]
+fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
+    let knows_token = Box::new(move |headers: &axum::http::HeaderMap| {
+        let principal = crate::auth::principal(
+            &state.entrance,
+            headers,
+            &state.node.directory(),
+            crate::clock::wall_ms(),
+        );
+        principal.is_ok_and(|principal| principal != crate::auth::Principal::Nobody)
+    });
+    api.clone().merge(grey_reapi::routes(grey_reapi::Api {
+        routes: api,
+        knows_token,
+        keep_client: web_page::keep_client,
+    }))
 }
 
 /// Routes for the unix socket, whose file permissions control access.

@@ -16,7 +16,7 @@ use crate::node_rpc::Connection;
 use crate::problems::gone;
 
 /// Keeps the browser's address for the audit log.
-fn keep_client(from: &Extensions, to: &mut Extensions) {
+pub(super) fn keep_client(from: &Extensions, to: &mut Extensions) {
     if let Some(connection) = from.get::<Connection>() {
         to.insert(connection.clone());
     }

@@ -2,7 +2,7 @@
 //! output files that are their items.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -11,7 +11,7 @@ use grey_core::{Command, Gate, JobId, Stage, State, TaskId, TaskRange, TaskSpec,
 use tokio::task::JoinSet;
 
 use super::expansion;
-use crate::cache::{DueGroup, Index, Lookup};
+use crate::cache::{DueGroup, Lookup, current_index};
 use crate::node::Node;
 use crate::provenance::on_thread;
 
@@ -123,7 +123,6 @@ fn due(state: &State, mut cursors: Cursors) -> Due {
 /// The state of the loop.
 #[derive(Default)]
 struct Gates {
-    index: Arc<Mutex<Index>>,
     cursors: Cursors,
     expansions: JoinSet<(JobId, u32)>,
     expanding: BTreeSet<(JobId, u32)>,
@@ -142,7 +141,7 @@ impl Gates {
                 self.expanding.remove(&stage);
             }
         }
-        let (cursors, index) = (core::mem::take(&mut self.cursors), self.index.clone());
+        let cursors = core::mem::take(&mut self.cursors);
         let due = match node.leads() {
             true => node.control.read_local(move |replica| due(replica.state(), cursors)).await?,
             false => Due::default(),
@@ -165,12 +164,12 @@ impl Gates {
         // The collector must not remove the content of a hit before history has its record.
         let _naming = node.retention.name_earlier().await;
         let findings = on_thread(node, move |node| {
-            let mut index = index.lock().unwrap_or_else(PoisonError::into_inner);
-            index.catch_up(node);
+            // Followers and idle leaders keep up, too.
+            drop(current_index(node));
             let mut lookup = Lookup::new(node);
             lookups
                 .into_iter()
-                .map(|(job, groups)| lookup.resolve((&mut index, applied), job, groups))
+                .map(|(job, groups)| lookup.resolve(job, groups))
                 .collect::<Result<Vec<_>, _>>()
         });
         let findings =

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use axum::serve::{Listener, ListenerExt};
 use grey_proof::Digest;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -16,6 +17,12 @@ use crate::node::{Node, Opened};
 /// The token for the loopback interface. It stays the same for a data directory.
 pub(crate) fn token(data_dir: &std::path::Path) -> Result<String, crate::error::NodeError> {
     Ok(Digest(secret(data_dir, "token")?).to_string())
+}
+
+/// A listener whose connections send small frames at once. Otherwise an answer of several frames waits for 40 ms.
+pub(crate) fn without_delay(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
+    // A connection works without it.
+    listener.tap_io(|stream| drop(stream.set_nodelay(true)))
 }
 
 /// Answers requests for the listener, and opens it at the first one. It ends with the node.
@@ -47,7 +54,8 @@ pub(crate) async fn open_on_request(
         };
         drop(reply.send(begun.await.map(|(listener, address, token)| {
             let wait = stopping.clone();
-            let served = axum::serve(listener, http::for_loopback(node.clone(), token.clone()));
+            let served =
+                axum::serve(without_delay(listener), http::for_loopback(node.clone(), token.clone()));
             servers.spawn(served.with_graceful_shutdown(async move { wait.notified().await }).into_future());
             opened = Some((address, token.clone()));
             (address, token)

@@ -285,7 +285,7 @@ async fn serve(
     if let (Some(listener), Some(token)) = (on_loopback, token.clone()) {
         let wait = stopping.clone();
         servers.spawn(
-            axum::serve(listener, http::for_loopback(node.clone(), token))
+            axum::serve(loopback::without_delay(listener), http::for_loopback(node.clone(), token))
                 .with_graceful_shutdown(async move { wait.notified().await })
                 .into_future(),
         );

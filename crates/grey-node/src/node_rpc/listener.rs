@@ -111,6 +111,8 @@ pub(crate) async fn listen(
                     .headers()
                     .get(header::CONTENT_TYPE)
                     .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+                #[cfg(feature = "remote-execution")]
+                let is_node = is_node && !grey_reapi::has_path(request.uri().path());
                 let router = if is_node { node_plane.clone() } else { client_plane.clone() };
                 async move {
                     let answered: Result<Response<Body>, Infallible> =

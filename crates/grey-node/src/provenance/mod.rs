@@ -4,5 +4,6 @@
 pub(crate) mod bundle;
 pub(crate) mod export;
 mod inputs;
+pub(crate) mod producer;
 
 pub(crate) use inputs::{GroupInputs, JobGroups, TaskInputs, on_thread};

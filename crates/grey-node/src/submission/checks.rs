@@ -170,7 +170,7 @@ async fn check_item_lists(
 
 /// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
 /// checked that the sender may access a job that is run `again`, so the blobs of that job need no claim.
-async fn usable(
+pub(crate) async fn usable(
     node: &Node,
     scope: Scope,
     digest: &Digest,

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use grey_api::{ErrorCode, Problem};
-use grey_core::{AttemptId, Content, Epoch, TaskId};
+use grey_core::{AttemptId, BlobReference, Content, Epoch, JobId, TaskId};
 use grey_proof::Digest;
 
+use super::checks::usable;
+use super::claims;
 use crate::auth::Scope;
 use crate::blobs::OutputPlace;
 use crate::blobs::bucket::Sender;
@@ -33,22 +35,59 @@ pub(crate) async fn provide(node: &Node, scope: Scope, digest: &Digest) -> Resul
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     match file.map(|file| &file.content) {
         Some(Content::Inline(bytes)) => {
-            let until = node.blobs.kept_here(node.retention.promised_until());
-            let stored = node.blobs.local.put(Bytes::copy_from_slice(bytes), Some(until)).await;
-            stored.map_err(|error| {
-                tracing::error!(%error, "storing an output file as a blob failed");
-                Problem::new(ErrorCode::Internal, error.to_string())
-            })?;
-            // As after an upload, the loss of any server is harmless.
-            node.blobs.spread(digest, Sender::Server).await.map_err(|error| {
-                Problem::new(ErrorCode::Unavailable, error.to_string())
-                    .hint("send the request again when more servers can be reached")
-                    .retry_after_ms(1_000)
-            })?;
+            store(node, digest, bytes).await?;
         }
         Some(Content::Blob(_)) => {}
         Some(Content::Directory(_)) | None => return Ok(false),
     }
     node.claims.sent(scope, *digest);
     Ok(true)
+}
+
+/// Makes a blob of a small output.
+async fn store(node: &Node, digest: &Digest, bytes: &[u8]) -> Result<(), Problem> {
+    let until = node.blobs.kept_here(node.retention.promised_until());
+    let stored = node.blobs.local.put(Bytes::copy_from_slice(bytes), Some(until)).await;
+    stored.map_err(|error| {
+        tracing::error!(%error, "storing an output file as a blob failed");
+        Problem::new(ErrorCode::Internal, error.to_string())
+    })?;
+    // As after an upload, the loss of any server is harmless.
+    node.blobs.spread(digest, Sender::Server).await.map_err(|error| {
+        Problem::new(ErrorCode::Unavailable, error.to_string())
+            .hint("send the request again when more servers can be reached")
+            .retry_after_ms(1_000)
+    })?;
+    Ok(())
+}
+
+/// Lets a scope read and name an output as if it had uploaded it. `bytes` are those of an output that is no blob yet.
+pub(crate) async fn keep_as_blob(
+    node: &Node,
+    scope: Scope,
+    job: JobId,
+    blob: BlobReference,
+    bytes: Option<&[u8]>,
+) -> Result<(), Problem> {
+    let is_claimed = node.claims.may_name(scope, &blob.digest);
+    match bytes {
+        Some(_)
+            if is_claimed
+                && matches!(
+                    node.blobs.count_on(&blob.digest, node.retention.promised_until()).await,
+                    Ok(Some(_))
+                ) => {}
+        Some(bytes) => store(node, &blob.digest, bytes).await?,
+        None if usable(node, scope, &blob.digest, Some(job)).await?.is_some() => {}
+        None => {
+            return Err(Problem::new(
+                ErrorCode::NotFound,
+                format!("the output {} of job {job} is gone", blob.digest),
+            ));
+        }
+    }
+    if !is_claimed {
+        claims::record(node, scope, blob).await;
+    }
+    Ok(())
 }

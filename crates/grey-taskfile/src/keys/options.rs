@@ -188,6 +188,13 @@ pub static OPTIONS: &[Field] = &[
     field("constraints", "Requirements for the worker.", Shape::Table(&CONSTRAINTS))
         .merge(Merge::ReplaceWithNote),
     field(
+        "output_paths",
+        "Exact paths to keep, instead of the patterns of `outputs`. Links stay links, and the directories above the paths \
+         are created.",
+        Shape::List(&WORD, 0, limits::OUTPUT_PATHS_BYTES),
+    )
+    .flag(flag("output-path", "PATH", RESULTS)),
+    field(
         "verify",
         "`always` runs the task again on another worker once it has ended, and compares the results.",
         Shape::Word(&["always"]),
@@ -196,7 +203,7 @@ pub static OPTIONS: &[Field] = &[
     field(
         "cache",
         "Take an earlier result with the same command and inputs instead of running. A task with secrets, mounts or a \
-         network needs `always`.",
+         network needs `always`. `refresh` runs it, and replaces the earlier result.",
         CACHE,
     )
     .flag(flag("cache", "always", RESULTS)),
@@ -244,7 +251,7 @@ pub static OPTIONS: &[Field] = &[
     ),
 ];
 
-pub const CACHE: Shape = Shape::Switch(&["on", "off", "always"]);
+pub const CACHE: Shape = Shape::Switch(&["on", "off", "refresh", "always"]);
 
 /// A word of a command.
 pub static WORD: Shape = Shape::Text(&ANY);

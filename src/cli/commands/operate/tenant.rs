@@ -1,7 +1,9 @@
 //! `grey tenant`: manages the tenants of a cluster.
 
 use clap::builder::PossibleValuesParser;
-use grey_api::{SandboxName, TenantDefaults, TenantList, TenantRequest, TenantStatus};
+use grey_api::{
+    CacheSettings, SandboxName, TenantDefaults, TenantList, TenantRequest, TenantStatus, percent_encoded,
+};
 
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
@@ -64,6 +66,14 @@ pub enum TenantCommand {
         name: String,
         #[command(flatten)]
         setting: DisconnectArguments,
+    },
+    /// Show or change whether build tools may put their own results into a tenant's cache
+    Cache {
+        /// Name of the tenant
+        name: String,
+        /// Allow results that have no proof. Every submitter can then choose the outputs that others get
+        #[arg(long, value_name = "true|false")]
+        unproved: Option<bool>,
     },
     /// Suspend a tenant: new submissions are refused, existing tasks continue
     Suspend {
@@ -222,6 +232,21 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
                     }
                     None => before,
                 }
+            }
+            TenantCommand::Cache { name, unproved } => {
+                let path = format!("/v1/cache?tenant={}", percent_encoded(name));
+                let settings: CacheSettings = match *unproved {
+                    Some(unproved) => client.post_repeatable(&path, &CacheSettings { unproved }).await?,
+                    None => client.get(&path).await?,
+                };
+                let results = if settings.unproved {
+                    "also the unproved results of clients"
+                } else {
+                    "only results with a proof"
+                };
+                return output
+                    .result(&settings, || format!("the cache of {name} has {results}\n"))
+                    .map(|()| 0);
             }
             TenantCommand::Suspend { name } => {
                 client.post_repeatable(&format!("{}/suspend", path(name)?), &nothing).await?

@@ -2,6 +2,7 @@
 
 pub mod events;
 mod exec;
+pub mod image;
 pub mod job;
 mod job_usage;
 pub mod listing;

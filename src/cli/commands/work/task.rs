@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    CancelResponse, Client, ExecutionKey, TaskExplanation, TaskList, TaskResult, TaskStatus, TimeoutChanged,
-    TimeoutRequest,
+    CancelResponse, Client, ExecutionKey, Producer, TaskExplanation, TaskList, TaskResult, TaskStatus,
+    TimeoutChanged, TimeoutRequest,
 };
 
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
@@ -18,6 +18,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::files::atomic_file::write_whole;
+use crate::cli::files::reading::digest_of;
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::outcome::{failure, summarise};
 use crate::cli::output::{About, Output, harmless};
@@ -83,7 +84,11 @@ pub enum TaskCommand {
     /// Write the signed proof of an attempt
     Proof {
         /// The task
-        task: String,
+        #[arg(required_unless_present = "of")]
+        task: Option<String>,
+        /// Take the latest task that has produced a file with this content
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["task", "attempt"])]
+        of: Option<PathBuf>,
         /// Number of the attempt [default: the latest]
         #[arg(long)]
         attempt: Option<u32>,
@@ -377,10 +382,12 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 output.result(&result, || result_text(&result))?;
                 Ok(0)
             }
-            TaskCommand::Proof { task, bundle: Some(path), commands, .. } => {
+            TaskCommand::Proof { task, of, bundle: Some(path), commands, .. } => {
+let task = &proved_task(&client, task, of, output).await?;
                 save_bundle(&client, vec![(number_of(task)?, 1)], (path, *commands), output).await.map(|()| 0)
             }
-            TaskCommand::Proof { task, out, slsa: true, commands, .. } => {
+            TaskCommand::Proof { task, of, out, slsa: true, commands, .. } => {
+                let task = &proved_task(&client, task, of, output).await?;
                 let envelope = client.get_bytes(&format!("/v1/tasks/{}/slsa?commands={commands}", segment(task)?)).await?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => write_whole(path, &envelope)?,
@@ -388,7 +395,8 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 }
                 Ok(0)
             }
-            TaskCommand::Proof { task, attempt, out, .. } => {
+            TaskCommand::Proof { task, of, attempt, out, .. } => {
+                let task = &proved_task(&client, task, of, output).await?;
                 let task = segment(task)?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => {
@@ -421,6 +429,28 @@ TaskCommand::Timeout { task, time } => {
             }
         }
     })
+}
+
+/// The task that is named, or the one that has produced a file.
+async fn proved_task(
+    client: &Client,
+    task: &Option<String>,
+    file: &Option<PathBuf>,
+    output: &Output,
+) -> Result<String, CliError> {
+    let Some(file) = file else { return Ok(task.clone().unwrap_or_default()) };
+    let ((_, digest), mut next) =
+        (output.during_blocking("reading the file", || digest_of(file))?, Some(u64::MAX));
+    while let Some(before) = next {
+        let found: Producer = client.get(&format!("/v1/producers/{digest}?before={before}")).await?;
+        if let Some(task) = found.task {
+            output.note(&format!("task {task} has produced {}", file.display()));
+            return Ok(task);
+        }
+        next = found.next;
+    }
+    let error = CliError::failed(format!("no task of this cluster has produced {}", file.display()));
+    Err(error.hint("the file was changed or built elsewhere, or the record of its task has expired"))
 }
 
 /// Changes a timeout, and prints for how many tasks.

@@ -22,9 +22,10 @@ use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
 use crate::model::ids::{AttemptId, JobId};
 use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL, INPUTS_LEVEL,
-    LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, SECRETS_LEVEL,
-    SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL, VERIFICATION_LEVEL,
+    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, FULL_ISOLATION_LEVEL,
+    INPUTS_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL, NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL,
+    SECRETS_LEVEL, SHARING_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, USAGE_LEVEL,
+    VERIFICATION_LEVEL,
 };
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
@@ -130,6 +131,8 @@ task_options! {
         secret_env: Digest = 46, since BATCH_LEVEL;
         /// The program is the worker's own binary.
         own_binary: () = 47, since BATCH_LEVEL;
+        /// The exact paths of the outputs in the working directory, ascending, instead of patterns. `.` is all of it.
+        output_paths: Vec<String> = 50, since BUILD_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
@@ -176,6 +179,10 @@ task_options! {
         sealed_env: Box<SealedVariables> = 48, since BATCH_LEVEL;
         /// Those of `after_jobs` that must not succeed, ascending.
         after_failure: Vec<JobId> = 49, since BATCH_LEVEL;
+        /// The lookup of a task with `cache` misses, so that its result replaces an earlier one.
+        refresh: () = 51, since BUILD_LEVEL;
+        /// The task holds a client's own result as its standard input, and has this key in the cache.
+        unproved_key: Digest = 52, since BUILD_LEVEL;
     }
 }
 
@@ -268,7 +275,13 @@ impl TaskOptions {
     /// variables count only by their presence.
     pub(crate) fn as_variables(&self) -> impl Iterator<Item = (String, String)> {
         let secret = self.secret_env.map(|_| ("GREY_SECRET_ENV".to_owned(), String::new()));
-        secret.into_iter().chain(self.workdir.clone().map(|path| ("GREY_WORKDIR".to_owned(), path)))
+        // No path has an empty part.
+        let outputs =
+            self.output_paths.as_ref().map(|paths| ("GREY_OUTPUT_PATHS".to_owned(), paths.join("//")));
+        secret
+            .into_iter()
+            .chain(outputs)
+            .chain(self.workdir.clone().map(|path| ("GREY_WORKDIR".to_owned(), path)))
     }
 
     /// Whether no option is set.

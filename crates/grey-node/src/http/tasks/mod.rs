@@ -1,8 +1,10 @@
 //! Tasks, their streams, files and proofs.
 
+pub(crate) mod cache;
 pub(crate) mod ended;
 pub(crate) mod exec;
 pub(crate) mod logs;
+pub(crate) mod output_blobs;
 pub(crate) mod outputs;
 pub(crate) mod provenance;
 pub(crate) mod usage;
@@ -27,7 +29,7 @@ use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
 use crate::auth::Principal;
 use crate::blobs::BlobsError;
-use crate::cache;
+
 use crate::history::reports::LastReport;
 use crate::node::Node;
 use crate::problems::content_refused;
@@ -109,7 +111,7 @@ pub(crate) async fn explain(
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
     let explanation = views::explanation(&node, id).await?;
-    json(&TaskExplanation { cache: cache::explanation(&node, id).await?, ..explanation })
+    json(&TaskExplanation { cache: crate::cache::explanation(&node, id).await?, ..explanation })
 }
 
 /// `GET /v1/tasks/{id}/result`.

@@ -14,7 +14,7 @@ use crate::http::query::Parameters;
 use crate::http::reply::{Refusal, json, typed, value, with_next};
 use crate::node::Node;
 use crate::provenance::bundle::{self, Selection};
-use crate::provenance::{export, on_thread};
+use crate::provenance::{export, on_thread, producer};
 use crate::views;
 
 fn has_commands(query: &Parameters) -> Result<bool, Refusal> {
@@ -69,4 +69,24 @@ pub(crate) async fn slsa(
 /// `GET /v1/cluster/export-key`.
 pub(crate) async fn export_key(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     Ok(typed("application/x-pem-file", export_key_pem(&node.prover.export_key()?.verifying_key())))
+}
+
+/// `GET /v1/producers/{digest}`.
+pub(crate) async fn producer(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(digest): Path<String>,
+    Query(query): Query<Parameters>,
+) -> Result<Response, Refusal> {
+    let (file, before) =
+        (value("digest", &digest)?, query.get("before").map(|text| value("before", text)).transpose()?);
+    let tenant = principal.tenant().map(|tenant| node.tenant_name(tenant));
+    node.control.read_with_history(|_| ()).await?;
+    node.control.wait_for_missing_history().await?;
+    let permit = node.reports.take(principal.scope()).await?;
+    let found = on_thread(&node, move |node| {
+        let _permit = permit;
+        producer::find(node, tenant.as_deref(), file, before.unwrap_or(u64::MAX))
+    });
+    json(&found.await?)
 }

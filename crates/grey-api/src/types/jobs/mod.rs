@@ -1,5 +1,7 @@
 //! Requests and responses about jobs and tasks.
 
+pub(crate) mod cache;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -159,6 +161,10 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub optional_outputs: Vec<String>,
+    /// Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
+    /// exist at the end, and the directories above them exist at the start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub output_paths: Vec<String>,
     /// Directories of any size for the working directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
@@ -288,7 +294,7 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after_any: Vec<String>,
     /// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
-    /// granted network. `always` does so even then.
+    /// granted network. `always` does so even then. `refresh` runs the task, and its result replaces an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<CachePolicy>)]
     pub cache: Option<String>,

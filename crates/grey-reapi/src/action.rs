@@ -1,0 +1,111 @@
+//! An action, and the task that runs it.
+
+use std::collections::BTreeSet;
+
+use bazel_remote_apis::build::bazel::remote::execution::v2::{self, Command};
+use grey_api::TaskRequest;
+use grey_directory::Blob;
+use tonic::Status;
+
+use crate::caller::Caller;
+use crate::digest::named;
+use crate::status::{Result, missing};
+use crate::{input_root, platform};
+
+/// The variable by which the proof and the key in the cache cover the whole action, also its salt and its timeout.
+const DIGEST_VARIABLE: &str = "REMOTE_ACTION_DIGEST";
+/// The usual limit of tasks is too low for programs with debug information.
+const OUTPUT_LIMIT_BYTES: u64 = 2 << 30;
+
+pub(crate) struct Action {
+    pub(crate) blob: Blob,
+    pub(crate) message: v2::Action,
+    pub(crate) command: Command,
+    pub(crate) root: Blob,
+}
+
+#[expect(deprecated, reason = "clients of version 2.0 send only these fields")]
+impl Action {
+    pub(crate) async fn read(caller: &Caller, blob: Blob) -> Result<Action> {
+        let message: v2::Action = caller.message(blob).await?.ok_or_else(|| missing([blob]))?;
+        let (command, root) =
+            (named(message.command_digest.as_ref())?, named(message.input_root_digest.as_ref())?);
+        Ok(Action {
+            blob,
+            message,
+            command: caller.message(command).await?.ok_or_else(|| missing([command]))?,
+            root,
+        })
+    }
+
+    /// The outputs, as the client names them.
+    pub(crate) fn outputs(&self) -> BTreeSet<&String> {
+        let Command { output_paths, output_files, output_directories, .. } = &self.command;
+        if output_paths.is_empty() {
+            output_files.iter().chain(output_directories).collect()
+        } else {
+            output_paths.iter().collect()
+        }
+    }
+
+    /// Whether an output has to be a directory or a file. Only the older lists say that.
+    pub(crate) fn must_be_directory(&self, output: &String) -> Option<bool> {
+        self.command.output_paths.is_empty().then(|| self.command.output_directories.contains(output))
+    }
+
+    /// A path of the working directory, from the input root. The root itself is the empty path.
+    pub(crate) fn below_root(&self, path: &str) -> Result<String> {
+        let outside = || {
+            Status::invalid_argument(format!(
+                "the path `{path:.200}` or the working directory leaves the input root"
+            ))
+        };
+        let (mut names, directory) = (Vec::new(), &self.command.working_directory);
+        for name in directory.split('/').chain(path.split('/')) {
+            match name {
+                "" | "." => {}
+                ".." => drop(names.pop().ok_or_else(outside)?),
+                name => names.push(name),
+            }
+        }
+        if path.starts_with('/') || directory.starts_with('/') { Err(outside()) } else { Ok(names.join("/")) }
+    }
+
+    /// The task, whose input root has only its digest so far.
+    pub(crate) async fn task(&self, caller: &Caller) -> Result<TaskRequest> {
+        let Action { blob, message, command, root } = self;
+        if let Some(property) = command.output_node_properties.first() {
+            return Err(Status::invalid_argument(format!(
+                "the node property `{property:.100}` is not supported"
+            )));
+        }
+        let timeout_ms = message.timeout.map_or(0, |time| {
+            time.seconds.saturating_mul(1_000).saturating_add((i64::from(time.nanos) + 999_999) / 1_000_000)
+        });
+        let timeout_ms =
+            u64::try_from(timeout_ms).map_err(|_| Status::invalid_argument("the timeout is negative"))?;
+        let variables = command
+            .environment_variables
+            .iter()
+            .map(|variable| (variable.name.clone(), variable.value.clone()));
+        let outputs = self.outputs().into_iter().map(|path| {
+            self.below_root(path).map(|path| if path.is_empty() { ".".to_owned() } else { path })
+        });
+        let mut task = TaskRequest {
+            command: command.arguments.clone(),
+            env: variables.chain([(DIGEST_VARIABLE.to_owned(), blob.digest.to_string())]).collect(),
+            workdir: Some(self.below_root("")?).filter(|path| !path.is_empty()),
+            directories: (root.size_bytes > 0).then(|| input_root::by_digest(*root)).into_iter().collect(),
+            output_paths: outputs.collect::<Result<_>>()?,
+            cpu_millicores: Some(1_000),
+            timeout_ms: (timeout_ms > 0).then_some(timeout_ms),
+            output_limit_bytes: Some(OUTPUT_LIMIT_BYTES),
+            cache: (!message.do_not_cache).then(|| "always".to_owned()),
+            ..TaskRequest::default()
+        };
+        if let Some(platform) = message.platform.as_ref().or(command.platform.as_ref()) {
+            platform::apply(caller, &platform.properties, &mut task).await?;
+        }
+        Ok(task)
+    }
+}

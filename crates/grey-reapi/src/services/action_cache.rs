@@ -1,0 +1,102 @@
+//! The service `ActionCache`. A lookup derives the task from the action, so no client chooses the key of a proved result.
+
+use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_server::ActionCache;
+use bazel_remote_apis::build::bazel::remote::execution::v2::{
+    ActionResult, GetActionResultRequest, Tree, UpdateActionResultRequest,
+};
+use grey_api::{UnprovedRequest, UnprovedResult};
+use grey_directory::Blob;
+use prost::Message;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Answer, Services};
+use crate::action::Action;
+use crate::caller::{Caller, of_instance};
+use crate::digest::{self, check_function, named};
+use crate::input_root::files_of;
+use crate::outputs::action_result;
+use crate::status::{Result, missing};
+
+/// The most blobs that an error names in the trailers of a call, for which clients allow 8 KiB.
+const MAX_NAMED: usize = 32;
+
+async fn proved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
+    let action = Action::read(caller, action).await?;
+    let result = caller.post(&of_instance("/v1/cache/lookup", instance), &action.task(caller).await?).await?;
+    action_result(caller, &action, &result).await
+}
+
+fn unproved_path(instance: &str, action: Blob) -> String {
+    of_instance(&format!("/v1/cache/unproved/{}", action.digest), instance)
+}
+
+/// The blobs that a client's result names. Fails unless all are stored.
+async fn stored_blobs(caller: &Caller, result: &ActionResult) -> Result<Vec<Blob>> {
+    let streams = result.stdout_digest.iter().chain(&result.stderr_digest).map(Some);
+    let files = result.output_files.iter().map(|file| file.digest.as_ref());
+    let mut blobs = streams.chain(files).map(named).collect::<Result<Vec<Blob>>>()?;
+    for directory in &result.output_directories {
+        let blob = named(directory.tree_digest.as_ref())?;
+        let tree: Tree = caller.message(blob).await?.ok_or_else(|| missing([blob]))?;
+        blobs.extend(files_of(tree.root.iter().chain(&tree.children))?.into_iter().chain([blob]));
+    }
+    match caller.missing(&blobs).await? {
+        absent if absent.is_empty() => Ok(blobs.into_iter().filter(|blob| blob.size_bytes > 0).collect()),
+        absent => Err(missing(absent.into_iter().take(MAX_NAMED))),
+    }
+}
+
+fn marked(mut result: ActionResult, UnprovedResult { job, submitter, .. }: &UnprovedResult) -> ActionResult {
+    result.execution_metadata.get_or_insert_default().worker =
+        format!("unproved, from {submitter} (job {job})");
+    result
+}
+
+async fn unproved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
+    let entry: UnprovedResult = caller.get(&unproved_path(instance, action)).await?;
+    let value = digest::blob(&entry.value.digest, entry.value.size_bytes)?;
+    let result = caller.message(value).await?.ok_or_else(|| missing([value]))?;
+    stored_blobs(caller, &result).await.map(|_| marked(result, &entry))
+}
+
+#[tonic::async_trait]
+impl ActionCache for Services {
+    async fn get_action_result(&self, request: Request<GetActionResultRequest>) -> Answer<ActionResult> {
+        let (caller, request) = Caller::of(request)?;
+        check_function(request.digest_function)?;
+        let (instance, action) = (&request.instance_name, named(request.action_digest.as_ref())?);
+        let is_absent = |status: &Status| matches!(status.code(), Code::NotFound | Code::FailedPrecondition);
+        let found = match proved(&caller, instance, action).await {
+            // A client may have run an action that Grey cannot run.
+            Err(status) if is_absent(&status) || status.code() == Code::InvalidArgument => {
+                unproved(&caller, instance, action).await
+            }
+            found => found,
+        };
+        found.map(Response::new).map_err(|status| {
+            if is_absent(&status) { Status::not_found("the action has no result") } else { status }
+        })
+    }
+
+    async fn update_action_result(
+        &self,
+        request: Request<UpdateActionResultRequest>,
+    ) -> Answer<ActionResult> {
+        let (caller, request) = Caller::of(request)?;
+        check_function(request.digest_function)?;
+        let action = named(request.action_digest.as_ref())?;
+        let mut result =
+            request.action_result.ok_or_else(|| Status::invalid_argument("the result is missing"))?;
+        let blobs = stored_blobs(&caller, &result).await?.into_iter().map(digest::request).collect();
+        // The empty blob is never stored.
+        result.execution_metadata.get_or_insert_default();
+        let content = result.encode_to_vec();
+        let value = Blob::of(&content);
+        caller.write(value, content.into()).await?;
+        let entry = UnprovedRequest { value: digest::request(value), blobs };
+        Ok(Response::new(marked(
+            result,
+            &caller.post(&unproved_path(&request.instance_name, action), &entry).await?,
+        )))
+    }
+}

@@ -1,0 +1,51 @@
+//! The service `Capabilities`.
+
+use bazel_remote_apis::build::bazel::remote::execution::v2::capabilities_server::Capabilities;
+use bazel_remote_apis::build::bazel::remote::execution::v2::priority_capabilities::PriorityRange;
+use bazel_remote_apis::build::bazel::remote::execution::v2::{
+    ActionCacheUpdateCapabilities, CacheCapabilities, ExecutionCapabilities, GetCapabilitiesRequest,
+    PriorityCapabilities, ServerCapabilities, digest_function, symlink_absolute_path_strategy,
+};
+use bazel_remote_apis::build::bazel::semver::SemVer;
+use grey_api::CacheSettings;
+use tonic::{Request, Response};
+
+use super::{Answer, MAX_BATCH_BYTES, Services, USUAL_PRIORITY};
+use crate::caller::{Caller, of_instance};
+
+#[tonic::async_trait]
+impl Capabilities for Services {
+    async fn get_capabilities(&self, request: Request<GetCapabilitiesRequest>) -> Answer<ServerCapabilities> {
+        let (caller, request) = Caller::of(request)?;
+        let settings: CacheSettings = caller.get(&of_instance("/v1/cache", &request.instance_name)).await?;
+        let (sha256, version) = (digest_function::Value::Sha256.into(), |minor| {
+            Some(SemVer { major: 2, minor, ..SemVer::default() })
+        });
+        let priorities = vec![PriorityRange {
+            min_priority: USUAL_PRIORITY - i32::from(u8::MAX),
+            max_priority: USUAL_PRIORITY,
+        }];
+        Ok(Response::new(ServerCapabilities {
+            cache_capabilities: Some(CacheCapabilities {
+                digest_functions: vec![sha256],
+                action_cache_update_capabilities: Some(ActionCacheUpdateCapabilities {
+                    update_enabled: settings.unproved,
+                }),
+                max_batch_total_size_bytes: MAX_BATCH_BYTES as i64,
+                max_cas_blob_size_bytes: grey_request::limits::OUTPUT_LIMIT_BYTES as i64,
+                symlink_absolute_path_strategy: symlink_absolute_path_strategy::Value::Disallowed.into(),
+                ..CacheCapabilities::default()
+            }),
+            execution_capabilities: Some(ExecutionCapabilities {
+                digest_function: sha256,
+                digest_functions: vec![sha256],
+                exec_enabled: true,
+                execution_priority_capabilities: Some(PriorityCapabilities { priorities }),
+                supported_node_properties: Vec::new(),
+            }),
+            deprecated_api_version: None,
+            low_api_version: version(0),
+            high_api_version: version(3),
+        }))
+    }
+}
