@@ -50,6 +50,17 @@ const OPTIONS: TaskOptions = TaskOptions {
     gpu_model: None,
     gpu_memory_bytes: None,
     gang_end: None,
+    workdir: None,
+    warning: None,
+    requeue: None,
+    restarts: None,
+    secret_env: None,
+    own_binary: None,
+    output_paths: None,
+    sealed_env: None,
+    after_failure: None,
+    refresh: None,
+    unproved_key: None,
 };
 
 fn patient(name: &str) -> TaskSpec {
