@@ -106,7 +106,7 @@ type TaskRequest struct {
 	// succeeded.
 	AfterAny []string `json:"after_any,omitempty"`
 	// `on` takes an earlier result with the same key instead of running the task, unless it has secrets, mounts or a
-	// granted network. `always` does so even then.
+	// granted network. `always` does so even then. `refresh` runs the task, and its result replaces an earlier one.
 	Cache string `json:"cache,omitempty"`
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.
@@ -135,6 +135,9 @@ type TaskRequest struct {
 	ItemsFrom string `json:"items_from,omitempty"`
 	// Patterns of files to keep that need no match.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
+	// Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
+	// exist at the end, and the directories above them exist at the start.
+	OutputPaths []string `json:"output_paths,omitempty"`
 	// Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
 	Placeholders bool `json:"placeholders,omitempty"`
 	// Whether it may preempt tasks of its own tenant that have a lower priority.

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
         BlobCreated,
         BlobParts,
         BlobRequest,
+        CacheSettings,
         CancelResponse,
         Capacity,
         ClusterLoad,
@@ -54,9 +55,11 @@ if TYPE_CHECKING:
         MachinesWanted,
         NodeList,
         NodeStatus,
+        OutputBlobs,
         Preemption,
         PriceChange,
         PriceLists,
+        Producer,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -87,6 +90,8 @@ if TYPE_CHECKING:
         TransferRequest,
         TrustPolicyChange,
         TrustPolicyStatus,
+        UnprovedRequest,
+        UnprovedResult,
         UsageReport,
         WaitingTasks,
         WebPage,
@@ -457,6 +462,24 @@ class AsyncClient:
         """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
         return await self._run(self.client.upload_blob_parts, body)
 
+    async def get_cache_settings(self, *, tenant: str | None = None) -> CacheSettings:
+        """Get the settings of a tenant's result cache."""
+        return await self._run(self.client.get_cache_settings, tenant=tenant)
+
+    async def set_cache_settings(self, body: CacheSettings, *, tenant: str | None = None) -> CacheSettings:
+        """Change the settings of a tenant's result cache."""
+        return await self._run(self.client.set_cache_settings, body, tenant=tenant)
+
+    async def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
+        """Find the result that a client has stored under a key."""
+        return await self._run(self.client.get_unproved_result, digest, tenant=tenant)
+
+    async def set_unproved_result(
+        self, digest: str, body: UnprovedRequest, *, tenant: str | None = None
+    ) -> UnprovedResult:
+        """Store a client's own result under a key."""
+        return await self._run(self.client.set_unproved_result, digest, body, tenant=tenant)
+
     async def get_capacity(self, *, tenant: str | None = None) -> Capacity:
         """List the workers that a tenant can use."""
         return await self._run(self.client.get_capacity, tenant=tenant)
@@ -688,6 +711,10 @@ class AsyncClient:
         """
         return await self._run(self.client.set_prices, body)
 
+    async def find_producer(self, producer: str, *, before: int | None = None) -> Producer:
+        """Find the task that has produced a file."""
+        return await self._run(self.client.find_producer, producer, before=before)
+
     async def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""
         return await self._run(self.client.list_schedules, tenant=tenant)
@@ -722,6 +749,10 @@ class AsyncClient:
     async def list_busiest_tasks(self) -> TaskList:
         """List the 20 running tasks that use the most processor time now."""
         return await self._run(self.client.list_busiest_tasks)
+
+    async def keep_outputs_as_blobs(self, task: str) -> OutputBlobs:
+        """List the outputs of a task, and keep them and its logs as blobs."""
+        return await self._run(self.client.keep_outputs_as_blobs, task)
 
     async def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
         AuditList,
         BlobParts,
         BlobRequest,
+        CacheSettings,
         Capacity,
         ClusterLoad,
         DemandList,
@@ -36,9 +37,11 @@ if TYPE_CHECKING:
         MachinesWanted,
         NodeList,
         NodeStatus,
+        OutputBlobs,
         Preemption,
         PriceChange,
         PriceLists,
+        Producer,
         QuotaCaps,
         QuotaLimits,
         QuotaRequest,
@@ -62,6 +65,8 @@ if TYPE_CHECKING:
         TransferRequest,
         TrustPolicyChange,
         TrustPolicyStatus,
+        UnprovedRequest,
+        UnprovedResult,
         WaitingTasks,
         WebPage,
         WhatIf,
@@ -124,6 +129,36 @@ class Operations:
     def upload_blob_parts(self, body: BlobRequest) -> BlobParts:
         """Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones."""
         return cast("BlobParts", self.request("POST", "/v1/blobs/parts", json=body))
+
+    def get_cache_settings(self, *, tenant: str | None = None) -> CacheSettings:
+        """Get the settings of a tenant's result cache."""
+        return cast("CacheSettings", self.request("GET", "/v1/cache", query={"tenant": tenant}))
+
+    def set_cache_settings(self, body: CacheSettings, *, tenant: str | None = None) -> CacheSettings:
+        """Change the settings of a tenant's result cache."""
+        return cast(
+            "CacheSettings", self.request("POST", "/v1/cache", query={"tenant": tenant}, json=body, repeatable=True)
+        )
+
+    def get_unproved_result(self, digest: str, *, tenant: str | None = None) -> UnprovedResult:
+        """Find the result that a client has stored under a key."""
+        return cast(
+            "UnprovedResult",
+            self.request("GET", f"/v1/cache/unproved/{quote(digest, safe='')}", query={"tenant": tenant}),
+        )
+
+    def set_unproved_result(self, digest: str, body: UnprovedRequest, *, tenant: str | None = None) -> UnprovedResult:
+        """Store a client's own result under a key."""
+        return cast(
+            "UnprovedResult",
+            self.request(
+                "POST",
+                f"/v1/cache/unproved/{quote(digest, safe='')}",
+                query={"tenant": tenant},
+                json=body,
+                repeatable=True,
+            ),
+        )
 
     def get_capacity(self, *, tenant: str | None = None) -> Capacity:
         """List the workers that a tenant can use."""
@@ -356,6 +391,12 @@ class Operations:
         """
         return cast("PriceLists", self.request("POST", "/v1/prices", json=body, repeatable=True))
 
+    def find_producer(self, producer: str, *, before: int | None = None) -> Producer:
+        """Find the task that has produced a file."""
+        return cast(
+            "Producer", self.request("GET", f"/v1/producers/{quote(producer, safe='')}", query={"before": before})
+        )
+
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""
         return cast("ScheduleList", self.request("GET", "/v1/schedules", query={"tenant": tenant or self.tenant}))
@@ -421,6 +462,10 @@ class Operations:
     def list_busiest_tasks(self) -> TaskList:
         """List the 20 running tasks that use the most processor time now."""
         return cast("TaskList", self.request("GET", "/v1/tasks/busiest"))
+
+    def keep_outputs_as_blobs(self, task: str) -> OutputBlobs:
+        """List the outputs of a task, and keep them and its logs as blobs."""
+        return cast("OutputBlobs", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/blobs"))
 
     def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""

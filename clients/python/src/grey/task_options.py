@@ -39,6 +39,7 @@ TASK_MEMBERS: dict[str, type] = {
     "open_files": int,
     "optional_outputs": list,
     "output_limit_bytes": int,
+    "output_paths": list,
     "outputs": list,
     "placeholders": bool,
     "preempt": bool,

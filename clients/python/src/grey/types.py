@@ -237,6 +237,13 @@ class BlobRequest(TypedDict):
     size_bytes: int
 
 
+class CacheSettings(TypedDict):
+    """The settings of a tenant's result cache."""
+
+    # Whether clients may store and find their own results, which have no proof.
+    unproved: bool
+
+
 class CancelResponse(TypedDict):
     """The result of a cancellation."""
 
@@ -1188,6 +1195,13 @@ class Outlook(_Outlook, total=False):
     preempted: int | None
 
 
+class OutputBlobs(TypedDict):
+    """The outputs of a task, whose content can now be read as blobs."""
+
+    # By name, with the entries of a directory right after it. Directories with entries may be left out.
+    entries: list[OutputEntry]
+
+
 class OutputDirectory(TypedDict):
     """Output files that are too many to list."""
 
@@ -1197,6 +1211,21 @@ class OutputDirectory(TypedDict):
     files: int
     # The size of its files together.
     size_bytes: int
+
+
+class _OutputEntry(TypedDict):
+    # Whether the owner of a file may execute it.
+    executable: bool
+    # Its path among the outputs.
+    path: str
+
+
+class OutputEntry(_OutputEntry, total=False):
+    """An output file, a link, or else a directory."""
+
+    file: BlobCreated | None
+    # The target of a link.
+    link: str | None
 
 
 class OutputsRequest(TypedDict):
@@ -1284,6 +1313,15 @@ class Problem(_Problem, total=False):
     retry_after_ms: int | None
     # Usage of the limit without this request, in the same unit, if known.
     usage: int | None
+
+
+class Producer(TypedDict, total=False):
+    """A step of the search for the task that has produced a file."""
+
+    # Give it as `before` to search older results; absent at the end.
+    next: int | None
+    # The latest successful task with this output file.
+    task: str | None
 
 
 class ProgressPoint(TypedDict):
@@ -1864,6 +1902,9 @@ class TaskRequest(TypedDict, total=False):
     optional_outputs: list[str]
     # The most that an attempt may write, in bytes.
     output_limit_bytes: int | None
+    # Exact paths of files, links and directories of the working directory to keep, instead of patterns. They need not
+    # exist at the end, and the directories above them exist at the start.
+    output_paths: list[str]
     # Patterns of files to keep, relative to `GREY_OUT`.
     outputs: list[str]
     # Whether the item replaces `{}`, `{.}`, `{/}`, `{//}` and `{/.}` in the command, as in GNU parallel.
@@ -2319,6 +2360,29 @@ class TrustPolicyStatus(_TrustPolicyStatus, total=False):
 
     # In the answer to a change: the evidence that the policy accepts and the replaced one did not, one kind an item.
     newly_allowed: list[str] | None
+
+
+class _UnprovedRequest(TypedDict):
+    # Its uploaded description, in any format.
+    value: BlobRequest
+
+
+class UnprovedRequest(_UnprovedRequest, total=False):
+    """A client's own result."""
+
+    # The uploaded blobs that it names. The 1,024 largest count as inputs of the tenant.
+    blobs: list[BlobRequest]
+
+
+class UnprovedResult(TypedDict):
+    """A result that a client has stored."""
+
+    # The job that holds it. Deleting the job's content removes it.
+    job: str
+    # The name of the token that has stored it.
+    submitter: str
+    # Its description.
+    value: BlobRequest
 
 
 class _UsageReport(TypedDict):
