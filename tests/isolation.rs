@@ -8,7 +8,7 @@ mod choice;
 mod container;
 mod devices;
 mod files;
-mod images;
+pub(crate) mod images;
 mod machine;
 mod mounts;
 mod registries;

@@ -12,7 +12,7 @@ use bazel_remote_apis::google::bytestream::{QueryWriteStatusRequest, ReadRequest
 use bazel_remote_apis::google::longrunning::{Operation, operation};
 use grey_testkit::bazel::Dev;
 use grey_testkit::cluster::TestCluster;
-use grey_testkit::wait_until;
+use grey_testkit::{Ran, wait_until};
 use prost::Message;
 use tonic::codegen::tokio_stream::{self, StreamExt};
 use tonic::transport::{Channel, Endpoint};
@@ -339,4 +339,24 @@ async fn tenant_sees_nothing_of_another_one() {
             .success()
     };
     assert!(finds(&astro) && !finds(&bio));
+}
+
+#[tokio::test]
+async fn action_runs_in_an_uploaded_image() {
+    let cluster = TestCluster::founded(1).at_newest_level();
+    cluster.start_worker("w1");
+    wait_until("the worker has joined", || cluster.workers() == 1);
+    if !cluster.isolates_fully() {
+        return;
+    }
+    let client = Client::of_tenant(&cluster, "astro").await;
+    let image = crate::isolation::images::image(&serde_json::json!({ "WorkingDir": "/app" }));
+    std::fs::write(cluster.path("app.tar"), image).unwrap();
+    let upload = cluster.command(&["image", "upload", "app.tar"]).env("GREY_TOKEN", &client.token).output();
+    let (image, command) = (Ran::of(upload.unwrap()).text, script("/bin/cat /app/note >out", &["out"]));
+    let response = client
+        .run(&client.action(&command, &Directory::default(), Some(("image", image.trim()))).await)
+        .await;
+    let files = &response.result.as_ref().unwrap().output_files;
+    assert!(files.iter().any(|file| file.digest == Some(digest(b"from the image\n"))), "{response:?}");
 }

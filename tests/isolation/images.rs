@@ -36,7 +36,7 @@ pub(super) fn add(archive: &mut Builder<Vec<u8>>, path: &str, content: &[u8]) {
 }
 
 /// An image as `docker save` writes it.
-pub(super) fn image(config: &Value) -> Vec<u8> {
+pub(crate) fn image(config: &Value) -> Vec<u8> {
     image_with(config, &[])
 }
 

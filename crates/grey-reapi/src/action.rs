@@ -88,15 +88,16 @@ impl Action {
             .environment_variables
             .iter()
             .map(|variable| (variable.name.clone(), variable.value.clone()));
-        let outputs = self.outputs().into_iter().map(|path| {
+        let of_task = |path: &str| {
             self.below_root(path).map(|path| if path.is_empty() { ".".to_owned() } else { path })
-        });
+        };
         let mut task = TaskRequest {
             command: command.arguments.clone(),
             env: variables.chain([(DIGEST_VARIABLE.to_owned(), blob.digest.to_string())]).collect(),
-            workdir: Some(self.below_root("")?).filter(|path| !path.is_empty()),
+            // Without it, an image would choose the directory.
+            workdir: Some(of_task("")?),
             directories: (root.size_bytes > 0).then(|| input_root::by_digest(*root)).into_iter().collect(),
-            output_paths: outputs.collect::<Result<_>>()?,
+            output_paths: self.outputs().into_iter().map(|path| of_task(path)).collect::<Result<_>>()?,
             cpu_millicores: Some(1_000),
             timeout_ms: (timeout_ms > 0).then_some(timeout_ms),
             output_limit_bytes: Some(OUTPUT_LIMIT_BYTES),

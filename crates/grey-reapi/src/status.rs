@@ -34,6 +34,10 @@ struct Violation {
 /// The most missing blobs that an error names. They fit into a message of 4 MiB.
 const MAX_VIOLATIONS: usize = 30_000;
 
+/// Build tools do not read `GREY_TOKEN`, which the API's own hint names.
+const SEND_TOKEN: &str = "send a token from `grey dev` or `grey token create` in a header, for Bazel with \
+                          --remote_header='authorization=Bearer TOKEN'";
+
 /// A message under the full name of its type.
 pub(crate) fn any(name: &str, message: &impl Message) -> Any {
     Any { type_url: format!("type.googleapis.com/{name}"), value: message.encode_to_vec() }
@@ -81,7 +85,8 @@ pub(crate) fn of_problem(problem: Problem) -> Status {
         (_, 400..500) => Code::InvalidArgument,
         _ => Code::Internal,
     };
-    let message = [problem.detail].into_iter().chain(problem.hint).collect::<Vec<_>>().join("; ");
+    let hint = if code == Code::Unauthenticated { Some(SEND_TOKEN.to_owned()) } else { problem.hint };
+let message = [problem.detail].into_iter().chain(hint).collect::<Vec<_>>().join("; ");
     let Some(delay_ms) = problem.retry_after_ms else { return Status::new(code, message) };
     let delay = Duration { seconds: (delay_ms / 1_000) as i64, nanos: (delay_ms % 1_000 * 1_000_000) as i32 };
     with_detail(code, message, any("google.rpc.RetryInfo", &RetryInfo { retry_delay: Some(delay) }))

@@ -264,7 +264,7 @@ fn output_paths(spec: &TaskSpec) -> Result<(), Rejection> {
 /// Checks the options for the start of a program and for its end.
 fn start_and_stop(options: &TaskOptions) -> Result<(), Rejection> {
     match options.workdir.as_deref() {
-        None => {}
+        None | Some(".") => {}
         Some(path) if path.starts_with('/') => {
             no_nul("workdir", path)?;
             at_most("workdir", path.len(), limits::PLACE_BYTES)?;
