@@ -1,7 +1,5 @@
 //! The Remote Execution API. `cargo xtask interop bazel` has the long builds.
 
-#[path = "security/channel.rs"]
-mod channel;
 mod protocol;
 
 use std::path::Path;

@@ -4,7 +4,7 @@
 
 /// The files in `tests/security`.
 mod security {
-    mod channel;
+
     pub mod enclave;
     pub mod log_commands;
     pub mod node_calls;

@@ -35,7 +35,7 @@ const MAY_IMPORT: [(&str, &[&str]); 25] = [
     ("tree", &["proof"]),
     ("attest", &["core", "proof"]),
     ("wire", &["proof", "core"]),
-    ("testkit", &["api", "attest", "replica", "store"]),
+    ("testkit", &["api", "attest", "proof", "replica", "store", "trust"]),
     (
         "node",
         &[

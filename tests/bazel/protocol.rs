@@ -61,7 +61,7 @@ impl Client {
         let token =
             cluster.grey(&["token", "create", tenant, "--role", "submitter", "--tenant", tenant]).text;
         let id = cluster.json(&["cluster", "root"]).unwrap()["cluster"].as_str().unwrap().parse().unwrap();
-        let channel = super::channel::connect((id, &cluster.join()), None).await.unwrap();
+        let channel = grey_testkit::channel::connect((id, &cluster.join()), None).await.unwrap();
         Client { channel, token: token.trim().to_owned(), instance: tenant.to_owned() }
     }
 

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use grey_proof::{Digest, derive_seed};
+use grey_testkit::channel::connect;
 use grey_trust::{IdentityHandle, TlsIdentity};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request, Status};
-
-use super::channel::connect;
 
 const SCHEMA: &str = include_str!("../../crates/grey-wire/proto/grey/node/v1/node.proto");
 /// A call that waits for more messages has accepted its caller.

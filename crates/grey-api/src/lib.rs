@@ -56,6 +56,7 @@ pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, Out
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
+pub use types::jobs::resources::TaskResources;
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -63,7 +64,7 @@ pub use types::jobs::{
     TimeoutRequest,
 };
 pub use types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
-pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+pub use types::page::{CommitTimes, Identity, JobStages, StageStatus, WebPage};
 pub use types::prices::{PriceChange, PriceList, PriceLists, price_micros};
 pub use types::proof::{ExecutionKey, Producer, ProvenanceInput, ProvenanceSource, TaskProvenance};
 pub use types::quota::{

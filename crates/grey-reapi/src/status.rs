@@ -86,7 +86,7 @@ pub(crate) fn of_problem(problem: Problem) -> Status {
         _ => Code::Internal,
     };
     let hint = if code == Code::Unauthenticated { Some(SEND_TOKEN.to_owned()) } else { problem.hint };
-let message = [problem.detail].into_iter().chain(hint).collect::<Vec<_>>().join("; ");
+    let message = [problem.detail].into_iter().chain(hint).collect::<Vec<_>>().join("; ");
     let Some(delay_ms) = problem.retry_after_ms else { return Status::new(code, message) };
     let delay = Duration { seconds: (delay_ms / 1_000) as i64, nanos: (delay_ms % 1_000 * 1_000_000) as i32 };
     with_detail(code, message, any("google.rpc.RetryInfo", &RetryInfo { retry_delay: Some(delay) }))

@@ -9,6 +9,8 @@ pub mod bazel;
 #[cfg(feature = "nodes")]
 pub mod bucket;
 #[cfg(feature = "nodes")]
+pub mod channel;
+#[cfg(feature = "nodes")]
 pub mod cluster;
 #[cfg(feature = "nodes")]
 pub mod collector;

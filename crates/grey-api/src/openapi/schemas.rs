@@ -27,6 +27,7 @@ use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 use crate::types::jobs::cache::{CacheSettings, UnprovedRequest, UnprovedResult};
+use crate::types::jobs::resources::TaskResources;
 use crate::types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
     JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
@@ -34,7 +35,7 @@ use crate::types::jobs::{
     TimeoutRequest,
 };
 use crate::types::login::{LoginProvider, LoginProviders, LoginRequest, RootLoginRequest};
-use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, TaskResources, WebPage};
+use crate::types::page::{CommitTimes, Identity, JobStages, StageStatus, WebPage};
 use crate::types::prices::{PriceChange, PriceList, PriceLists};
 use crate::types::proof::{ExecutionKey, Producer, TaskProvenance};
 use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantQuota};

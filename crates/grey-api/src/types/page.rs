@@ -1,12 +1,9 @@
-//! Messages that the web page needs: the sender's identity, stages of a job, and resources of a task.
-
-use std::collections::BTreeMap;
+//! Messages that the web page needs: the sender's identity, stages of a job, and times of commits.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::jobs::RetriesRequest;
-use super::words::{SandboxName, StageState};
+use super::words::StageState;
 
 /// The identity of the sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -46,34 +43,6 @@ pub struct StageStatus {
     pub state: String,
     /// Positions of the stages that must succeed first, from 0.
     pub after: Vec<u32>,
-}
-
-/// Resources that a task asks for, and limits of its attempts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct TaskResources {
-    /// Thousandths of a processor core.
-    pub cpu_millicores: u64,
-    /// Memory in bytes.
-    pub memory_bytes: u64,
-    /// Scratch disk in bytes.
-    pub disk_bytes: u64,
-    /// Longest run of an attempt in milliseconds.
-    pub timeout_ms: u64,
-    /// The most that an attempt may write, in bytes.
-    pub output_limit_bytes: u64,
-    /// 0–255, higher first.
-    pub priority: u8,
-    /// Number of retries by cause.
-    pub retries: RetriesRequest,
-    /// Number of devices of each kind.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub devices: BTreeMap<String, u32>,
-    /// Labels that the worker must have.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub labels: BTreeMap<String, String>,
-    /// The lowest sandbox level of the worker.
-    #[schema(value_type = SandboxName)]
-    pub sandbox: String,
 }
 
 /// Times from a proposal until it was durable and applied, of the latest proposals to a leader.

@@ -256,7 +256,10 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
 fn published_options_keep_their_form() {
     assert_eq!(
         TaskOptions::KNOWN_TAGS,
-        [1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 256, 257]
+        [
+            1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
+            50, 256, 257
+        ]
     );
     assert_eq!(OPTIONS.named().collect::<Vec<_>>(), [("stop_grace_ms", 1)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);

@@ -460,7 +460,7 @@ mod tests {
     #[test]
     fn secrets_follow_the_environment_and_keep_their_form() {
         let secret = PlannedSecret { name: "a".to_owned(), value: b"bc".to_vec() };
-        let with = Plan { secrets: vec![secret], workdir: Some("/data".into()), ..plan() };
+        let with = Plan { secrets: vec![secret], ..plan() };
         let (plain, bytes) = (plan().encode(), with.encode());
         let expected = b"\xff\xff\xff\xff\x01\0\0\0\x01\0\0\0a\x02\0\0\0bc";
         assert_eq!(&bytes[plain.len()..], expected);
@@ -468,7 +468,8 @@ mod tests {
         for end in plain.len() + 1..bytes.len() {
             assert_eq!(Plan::decode(&bytes[4..end]), None, "{end} bytes were taken");
         }
-        let limited = Plan { resource_caps: Some(ResourceCaps::default()), ..with };
+        let limited =
+            Plan { resource_caps: Some(ResourceCaps::default()), workdir: Some("/data".into()), ..with };
         assert_eq!(Plan::decode(&limited.encode()[4..]).as_ref(), Some(&limited));
         assert!(!format!("{limited:?}").contains("98, 99"));
     }

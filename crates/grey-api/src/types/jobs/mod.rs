@@ -1,15 +1,16 @@
 //! Requests and responses about jobs and tasks.
 
 pub(crate) mod cache;
+pub(crate) mod resources;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::resources::TaskResources;
 use super::directories::{DirectoryRequest, OutputDirectory};
 use super::disconnect::DisconnectedAttempt;
-use super::page::TaskResources;
 use super::samples::UsageSample;
 use super::surroundings::{MountRequest, TreeRequest};
 use super::verification::{TaskVerification, VerdictCounts};
