@@ -6,5 +6,6 @@ mod interop {
     mod bazel;
     mod slurm;
     mod slurm_clients;
+    mod story;
     mod torch;
 }
