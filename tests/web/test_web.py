@@ -31,6 +31,12 @@ def address(page: Page, path: str) -> str:
     return f"{here.scheme}://{here.netloc}{path}"
 
 
+def press_shortcut(page: Page, key: str) -> None:
+    """Press a key once the page's script listens, which is after its text appears."""
+    expect(page.locator("html.scripted")).to_be_attached()
+    page.keyboard.press(key)
+
+
 def test_link_logs_in_and_hides_its_token(
     local: Cluster, page: Page, context: BrowserContext
 ) -> None:
@@ -78,16 +84,16 @@ def test_jobs_are_found_by_text_state_and_keyboard(
     page.get_by_role("link", name="Failed", exact=True).click()
     expect(rows).to_have_count(1)
     expect(page.locator(".head code")).to_have_text("grey job list --state failed")
-    page.keyboard.press("/")
+    press_shortcut(page, "/")
     page.keyboard.type("TEAM=film")
     page.keyboard.press("Enter")
     expect(page.get_by_text("“TEAM=film”")).to_be_visible()
     expect(rows).to_have_count(1)
-    page.keyboard.press("j")
+    press_shortcut(page, "j")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="thumbnails")).to_be_visible()
     # An id leads to its page.
-    page.keyboard.press("/")
+    press_shortcut(page, "/")
     page.keyboard.type("t1")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="Attempts")).to_be_visible()
