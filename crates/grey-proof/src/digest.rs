@@ -26,8 +26,11 @@ impl Digest {
 }
 
 impl fmt::Display for Digest {
+    // A request can name 10,000 digests, and `{:02x}` for each byte would take most of its time.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(formatter, "{byte:02x}"))
+        let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+        let digits = self.0.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+        formatter.write_str(str::from_utf8(digits.as_flattened()).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -42,24 +45,16 @@ impl FromStr for Digest {
     type Err = ProofError;
 
     fn from_str(text: &str) -> Result<Digest, ProofError> {
-        fn nibble(digit: u8) -> Option<u8> {
-            match digit {
-                b'0'..=b'9' => Some(digit - b'0'),
-                b'a'..=b'f' => Some(digit - b'a' + 10),
-                _ => None,
-            }
-        }
-        let mut bytes = [0u8; 32];
-        let digits = text.as_bytes();
-        if digits.len() != 64 {
+        let digits: &[u8; 64] = text.as_bytes().try_into().map_err(|_| ProofError::NotADigest)?;
+        // The digits are random, so a branch for each one would be mispredicted often.
+        let is_digit = |digit: &u8| digit.is_ascii_digit() | (b'a'..=b'f').contains(digit);
+        if !digits.iter().fold(true, |are_all, digit| are_all & is_digit(digit)) {
             return Err(ProofError::NotADigest);
         }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = match pair {
-                [high, low] => nibble(*high).zip(nibble(*low)).map(|(high, low)| high << 4 | low),
-                _ => None,
-            }
-            .ok_or(ProofError::NotADigest)?;
+        let nibble = |digit: u8| (digit & 15) + 9 * u8::from(digit >= b'a');
+        let mut bytes = [0u8; 32];
+        for (byte, [high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
+            *byte = nibble(*high) << 4 | nibble(*low);
         }
         Ok(Digest(bytes))
     }
@@ -183,6 +178,17 @@ mod tests {
         assert_eq!(digest.to_string().parse::<Digest>().unwrap(), digest);
         for wrong in ["", "ba", &digest.to_string().to_uppercase(), &format!("{digest}0"), &"é".repeat(32)] {
             assert!(wrong.parse::<Digest>().is_err(), "{wrong} was taken");
+        }
+    }
+
+    #[test]
+    fn digest_writes_every_byte_and_reads_only_hexadecimal_digits() {
+        for byte in 0..=u8::MAX {
+            let text = Digest([byte; 32]).to_string();
+            assert_eq!(text, format!("{byte:02x}").repeat(32));
+            assert_eq!(text.parse::<Digest>().unwrap(), Digest([byte; 32]));
+            let text = format!("{}{}", "0".repeat(63), char::from(byte));
+            assert_eq!(text.parse::<Digest>().is_ok(), b"0123456789abcdef".contains(&byte), "{byte}");
         }
     }
 
