@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::pipeline::Pipeline;
 use crate::process::{cargo, output_of, read_text, results, root, run_logged, text_of, write};
+use crate::tools::from_conda;
 
 /// The workflows with their targets and modules.
 const TABLE: &str = ".ci/coverage";
@@ -100,14 +101,18 @@ fn judge(workflows: &[Workflow], files: &BTreeMap<String, Lines>) -> Result<(Str
     Ok((table, below))
 }
 
-/// The tools of the compiler's own LLVM. Those of other versions refuse its profiles.
+/// A tool of the compiler's own LLVM, or of the same version from conda-forge. Other versions refuse its profiles.
 fn llvm_tool(name: &str) -> Result<Command, String> {
     let library = text_of(Command::new("rustc").args(["--print", "target-libdir"]))?;
     let tool = Path::new(&library).with_file_name("bin").join(name);
     if tool.exists() {
         return Ok(Command::new(tool));
     }
-    Err(format!("{} is missing: run `rustup component add llvm-tools`", tool.display()))
+    let about = text_of(Command::new("rustc").arg("-vV"))?;
+    let version = about.lines().find_map(|line| line.strip_prefix("LLVM version: ")).unwrap_or_default();
+    from_conda("llvm-tools", version, name).map(Command::new).map_err(|error| {
+        format!("{} is missing: run `rustup component add llvm-tools` ({error})", tool.display())
+    })
 }
 
 /// All binaries of the instrumented build: the tests and `grey`.

@@ -47,7 +47,7 @@ fn findings(report: &Value, ignored: &[&str]) -> Result<Vec<(String, bool)>, Str
 
 /// High and critical findings, without the ignored ones. A deep scan has those of every severity, and secrets.
 pub fn scan(ignored: &[&str], is_deep: bool) -> Result<Vec<(String, bool)>, String> {
-    let program = from_conda("trivy", TRIVY_VERSION).map_err(|error| format!("{NOT_RUN}{error}"))?;
+    let program = from_conda("trivy", TRIVY_VERSION, "trivy").map_err(|error| format!("{NOT_RUN}{error}"))?;
     let report = |kind: &str, scanners: &str, target: &str| {
         let mut trivy = Command::new(&program);
         trivy.args([kind, "--quiet", "--disable-telemetry", "--skip-version-check", "--format", "json"]);

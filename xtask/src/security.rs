@@ -60,7 +60,7 @@ fn configuration(database: Option<&str>) -> Result<PathBuf, String> {
 }
 
 fn deny(arguments: &[&str], database: Option<&str>) -> Result<Command, String> {
-    let mut command = Command::new(from_conda(CARGO_DENY.0, CARGO_DENY.1)?);
+    let mut command = Command::new(from_conda(CARGO_DENY.0, CARGO_DENY.1, CARGO_DENY.0)?);
     // `--config` is an option of the subcommand.
     command.current_dir(root()).args(arguments).arg("--config").arg(configuration(database)?);
     Ok(command)
@@ -276,7 +276,7 @@ For a test.
     #[test]
     fn critical_advisory_of_a_named_database_blocks() {
         use std::os::unix::process::CommandExt;
-        if let Err(error) = from_conda(CARGO_DENY.0, CARGO_DENY.1) {
+        if let Err(error) = from_conda(CARGO_DENY.0, CARGO_DENY.1, CARGO_DENY.0) {
             return grey_testkit::missing("conda-forge", &error);
         }
         let directory = std::env::temp_dir().join(format!("grey-advisories-{}", std::process::id()));

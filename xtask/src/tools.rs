@@ -31,9 +31,9 @@ pub fn missing(capability: &str, subject: &str, reason: &str) -> Result<(), Stri
     run(script.args([capability, subject, reason]))
 }
 
-/// A program from conda-forge.
-pub fn from_conda(name: &str, version: &str) -> Result<PathBuf, String> {
-    text_of(Command::new(root().join(".ci/conda")).args([name, version])).map(PathBuf::from)
+/// A program of a package from conda-forge.
+pub fn from_conda(package: &str, version: &str, program: &str) -> Result<PathBuf, String> {
+    text_of(Command::new(root().join(".ci/conda")).args([package, version, program])).map(PathBuf::from)
 }
 
 /// Installs the packages of a list with hashes from PyPI into a directory, unless `program` is there.
