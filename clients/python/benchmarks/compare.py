@@ -1,7 +1,7 @@
 """Compares small Python calls on Grey, Dask distributed and Ray, each as on one machine with 2 processors.
 
 The systems run in turn, and each round starts them anew. Processor time counts the program and everything that the
-system has started. `docs/benchmarks.md` has the command and its figures.
+system has started. `docs/benchmarks-work.md` has the command and its figures.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ def main():
             loads.append(os.getloadavg()[0])
             session = f"{os.getpid()}-{turn}-{name}"
             command = [sys.executable, __file__, "--only", name, "--calls", str(options.calls)]
-            environment = {**os.environ, "BENCHMARK_SESSION": session}
+            environment = {**os.environ, "BENCHMARK_SESSION": session, "RAY_USAGE_STATS_ENABLED": "0"}
             ran = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True, text=True)
             found[name].append(json.loads(ran.stdout.splitlines()[-1]))
             print(f"round {turn + 1}, {name}: {found[name][-1]}", file=sys.stderr)
