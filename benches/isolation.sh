@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# The rate of `true` tasks at each isolation level, as a share of that at `pid-namespace`. It needs root:
+# benches/isolation.sh GREY [ROUNDS] [TASKS]
+set -euo pipefail
+grey=$(realpath "$1") rounds=${2:-6} tasks=${3:-2000} levels=(pid-namespace limits full)
+folder=$(mktemp -d)
+trap '"$grey" down --quiet || true; rm -rf "$folder"' EXIT
+cd "$folder"
+unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA
+export GREY_DATA=$folder/data XDG_CACHE_HOME=$folder/cache
+
+"$grey" run --quiet -- true
+for ((round = 0; round < rounds; round++)); do
+  for level in "${levels[@]}"; do
+    echo "version = 1
+task = [{ count = $tasks, command = ['true'], constraints.sandbox = '$level' }]" >job.toml
+    begun=${EPOCHREALTIME/./}
+    "$grey" submit job.toml --wait >log 2>&1 || { cat log >&2; exit 1; }
+    echo $((tasks * 1000000 / (${EPOCHREALTIME/./} - begun))) >>"$level"
+  done
+done
+median() { sort -n "$1" | sed -n "$(((rounds + 1) / 2))p"; }
+for level in "${levels[@]}"; do
+  printf '%-14s %5d/s %4d %%\n' "$level" "$(median "$level")" $((100 * $(median "$level") / $(median pid-namespace)))
+done
