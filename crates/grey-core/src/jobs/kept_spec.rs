@@ -6,7 +6,12 @@ use std::sync::{Arc, OnceLock};
 use grey_proof::Digest;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::{Stage, TaskOptions, TaskSpec, tail};
+use crate::model::{SpecOptions, Stage, TaskId, TaskOptions, TaskSpec, decode_whole, tail};
+use crate::state::State;
+use crate::table::RowKey;
+
+/// The number of the newest groups whose options a further group can share. Several clients may submit in turn.
+const SHARING_GROUPS: usize = 8;
 
 /// A specification and its execution key. The key is neither stored nor compared, because it follows from the
 /// specification and its stage, whose executed part never changes.
@@ -34,6 +39,21 @@ impl KeptSpec {
     /// Caches a key that was computed elsewhere from this specification and its stage.
     pub(crate) fn keep_exec_key(&self, key: Digest) {
         self.exec_key.get_or_init(|| key);
+    }
+}
+
+impl State {
+    /// The options that a further group can share.
+    pub(crate) fn newest_options(&self) -> impl Iterator<Item = &SpecOptions> {
+        self.specs.values().rev().take(SHARING_GROUPS).map(|spec| &spec.options)
+    }
+
+    /// Adds a specification of a checkpoint. `None` if it does not decode.
+    pub(crate) fn load_spec(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let (group, mut kept): (TaskId, KeptSpec) = (RowKey::read(key)?, decode_whole(value)?);
+        Arc::make_mut(&mut kept.spec).options.share(self.newest_options());
+        self.specs.load(group, kept);
+        Some(())
     }
 }
 

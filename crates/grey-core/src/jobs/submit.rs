@@ -6,8 +6,8 @@ use super::rows::{Group, Job, KeyRecord};
 use super::submission::{GroupSubmission, IdempotencyKey, Submit};
 use crate::jobs::validate;
 use crate::model::{
-    Answer, CardPart, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, SandboxLevel, TaskId,
-    TaskRange, TaskSpec, TenantId, limits,
+    Answer, CardPart, Counts, Effect, Event, EventKind, JobId, JobInfo, Rejection, SandboxLevel, SpecOptions,
+    TaskId, TaskRange, TaskSpec, TenantId, limits,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
@@ -147,8 +147,10 @@ impl Transaction<'_> {
     }
 
     fn insert_groups(&mut self, job: JobId, all: TaskRange, groups: Vec<(TaskRange, GroupSubmission)>) {
-        let mut queued_at_ms = self.rows.meta.time_ms;
-        for (tasks, group) in groups {
+        let (mut queued_at_ms, mut previous) = (self.rows.meta.time_ms, SpecOptions::default());
+        for (tasks, mut group) in groups {
+            group.spec.options.share([&previous].into_iter().chain(self.rows.base.newest_options()));
+            previous.clone_from(&group.spec.options);
             // A chain of arrays finishes the items that it has begun, so few released tasks wait.
             let follows = group.spec.follows_by_item();
             queued_at_ms = queued_at_ms.saturating_sub(follows.into());

@@ -98,7 +98,12 @@ impl StateLoader {
         if table != META_TABLE {
             self.state.check_draft()?;
         }
-        self.state.load_row(table, key, value).ok_or_else(|| LoadError::Row {
+        let loaded = if table == TABLES.specs {
+            self.state.load_spec(key, value)
+        } else {
+            self.state.load_row(table, key, value)
+        };
+        loaded.ok_or_else(|| LoadError::Row {
             table,
             key: key.iter().map(|byte| format!("{byte:02x}")).collect(),
         })

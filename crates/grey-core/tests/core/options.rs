@@ -199,6 +199,22 @@ fn options_are_persisted_and_rows_without_them_stay_unchanged() {
 }
 
 #[test]
+fn waiting_tasks_share_equal_options_in_memory_also_after_a_load() {
+    let (mut state, _) = founded_at_newest();
+    let other = TaskSpec { options: TaskOptions { stop_grace_ms: Some(1), ..OPTIONS }.into(), ..spec("c") };
+    for groups in [vec![(patient("a"), 1), (patient("b"), 1)], vec![(other, 1)], vec![(patient("d"), 1)]] {
+        applied(&mut state, Command::Submit(submit(groups))).answer.unwrap();
+    }
+    let rows = state.all_rows();
+    let loaded = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
+    for state in [&state, &loaded] {
+        let options = |task| -> &TaskOptions { &state.spec(TaskId(task)).unwrap().options };
+        assert_eq!([2, 3, 4].map(|task| std::ptr::eq(options(1), options(task))), [true, false, true]);
+        assert_eq!([3, 4].map(|task| options(task).stop_grace_ms), [Some(1), Some(30_000)]);
+    }
+}
+
+#[test]
 fn attempt_is_overdue_only_after_its_stop_grace() {
     let (mut state, _) = founded_at_newest();
     applied(&mut state, understanding(1, &[1])).answer.unwrap();

@@ -186,13 +186,25 @@ task_options! {
     }
 }
 
-/// The options of a specification. They take almost no memory while none is set, as in most of the waiting tasks.
+/// The options of a specification. They take more memory than all of its other fields, so they are absent while none is
+/// set, and specifications share them until one writes.
 #[derive(Debug, Clone, Default)]
-pub struct SpecOptions(Option<Box<TaskOptions>>);
+pub struct SpecOptions(Option<Arc<TaskOptions>>);
+
+impl SpecOptions {
+    /// Drops this copy for the first equal one among `known`.
+    pub(crate) fn share<'a>(&mut self, known: impl IntoIterator<Item = &'a SpecOptions>) {
+        if self.0.is_some()
+            && let Some(equal) = known.into_iter().find(|known| **known == *self)
+        {
+            self.clone_from(equal);
+        }
+    }
+}
 
 impl From<TaskOptions> for SpecOptions {
     fn from(options: TaskOptions) -> SpecOptions {
-        SpecOptions((!options.is_empty()).then(|| Box::new(options)))
+        SpecOptions((!options.is_empty()).then(|| Arc::new(options)))
     }
 }
 
@@ -206,7 +218,7 @@ impl Deref for SpecOptions {
 
 impl DerefMut for SpecOptions {
     fn deref_mut(&mut self) -> &mut TaskOptions {
-        self.0.get_or_insert_default()
+        Arc::make_mut(self.0.get_or_insert_default())
     }
 }
 
