@@ -1,6 +1,6 @@
 //! A node replaces a blob that its disk has damaged.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
@@ -8,6 +8,17 @@ use grey_testkit::wait_until;
 fn blob(cluster: &TestCluster, node: &str, content: &str) -> PathBuf {
     let digest = grey_proof::Digest::of(content.as_bytes()).to_string();
     cluster.data_seen(node).join("blobs").join(&digest[..2]).join(&digest)
+}
+
+/// A fault of a disk leaves the file's time alone. On a server, that time keeps a new blob from a running sweep.
+fn damage_keeping_time(blob: &Path) {
+    let damaged = blob.with_extension("damaged");
+    std::fs::write(&damaged, "y".repeat(100_000)).unwrap();
+    std::fs::File::open(&damaged)
+        .unwrap()
+        .set_modified(blob.metadata().unwrap().modified().unwrap())
+        .unwrap();
+    std::fs::rename(damaged, blob).unwrap();
 }
 
 #[test]
@@ -29,10 +40,10 @@ fn worker_and_server_replace_damaged_copies() {
     run();
     assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
     let leader = super::leader(&cluster).unwrap();
-    std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
+    damage_keeping_time(&blob(&cluster, &leader, &content));
     let followed = cluster.grey(&["task", "logs", "t1", "--follow"]);
     assert!(followed.status == 0 && followed.text == content, "{}", followed.errors);
-    std::fs::write(blob(&cluster, &leader, &content), "y".repeat(100_000)).unwrap();
+    damage_keeping_time(&blob(&cluster, &leader, &content));
     let results = cluster.path("results");
     let saved = cluster.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
     assert_eq!(saved.status, 0, "{}", saved.errors);
