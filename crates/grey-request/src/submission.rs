@@ -134,10 +134,7 @@ pub fn submission(
     groups.iter().try_for_each(check_placeholders)?;
     let (flow, links) = flow(&groups, fields.parallel, fields.max_failures)?;
     let (after, after_failure) = (after_jobs(&fields)?, failing_jobs(&fields)?);
-    let mut groups = groups
-        .into_iter()
-        .map(|group| Ok(GroupSubmission { count: group.count, spec: spec(group.request, settings)? }))
-        .collect::<Result<Vec<_>, Problem>>()?;
+    let mut groups = specs(groups, settings)?;
     for (group, links) in groups.iter_mut().zip(links).filter(|(_, links)| links.is_some()) {
         group.spec.options.links = links;
     }
@@ -165,6 +162,17 @@ pub fn submission(
         wall_ms,
         within_quota: fields.within_quota,
     })
+}
+
+/// Converts each group. Neighbours share equal options, which are most of a large batch's memory otherwise.
+fn specs(groups: Vec<TaskGroup>, settings: &TenantSettings<'_>) -> Result<Vec<GroupSubmission>, Problem> {
+    let mut converted: Vec<GroupSubmission> = Vec::with_capacity(groups.len());
+    for TaskGroup { request, count, .. } in groups {
+        let mut spec = spec(request, settings)?;
+        spec.options.share(converted.last().map(|previous| &previous.spec.options));
+        converted.push(GroupSubmission { count, spec });
+    }
+    Ok(converted)
 }
 
 /// The jobs that a job waits for. A job that is named twice counts once, and has to succeed if one list demands it.

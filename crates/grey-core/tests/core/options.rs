@@ -215,6 +215,18 @@ fn waiting_tasks_share_equal_options_in_memory_also_after_a_load() {
 }
 
 #[test]
+fn decoded_submission_shares_the_equal_options_of_neighbours() {
+    let other = TaskSpec { options: TaskOptions { stop_grace_ms: Some(1), ..OPTIONS }.into(), ..spec("c") };
+    let command = Command::Submit(submit(vec![(patient("a"), 1), (patient("b"), 1), (other, 1)]));
+    let entry = Entry { time_ms: 1, command };
+    let decoded = Entry::decode(&entry.encode().unwrap()).unwrap();
+    assert_eq!(decoded, entry);
+    let Command::Submit(decoded) = decoded.command else { panic!("{decoded:?}") };
+    let options = |group: usize| -> &TaskOptions { &decoded.groups[group].spec.options };
+    assert_eq!([1, 2].map(|group| std::ptr::eq(options(0), options(group))), [true, false]);
+}
+
+#[test]
 fn attempt_is_overdue_only_after_its_stop_grace() {
     let (mut state, _) = founded_at_newest();
     applied(&mut state, understanding(1, &[1])).answer.unwrap();

@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use grey_proof::Digest;
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::array_part::ArrayPart;
@@ -193,7 +194,7 @@ pub struct SpecOptions(Option<Arc<TaskOptions>>);
 
 impl SpecOptions {
     /// Drops this copy for the first equal one among `known`.
-    pub(crate) fn share<'a>(&mut self, known: impl IntoIterator<Item = &'a SpecOptions>) {
+    pub fn share<'a>(&mut self, known: impl IntoIterator<Item = &'a SpecOptions>) {
         if self.0.is_some()
             && let Some(equal) = known.into_iter().find(|known| **known == *self)
         {
@@ -224,7 +225,7 @@ impl DerefMut for SpecOptions {
 
 impl PartialEq for SpecOptions {
     fn eq(&self, other: &SpecOptions) -> bool {
-        **self == **other
+        core::ptr::eq::<TaskOptions>(&**self, &**other) || **self == **other
     }
 }
 
@@ -367,13 +368,37 @@ impl TaskSpec {
 }
 
 /// The options of a list of specifications. They are stored behind the list, each with the index of its specification.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ListedOptions(Vec<(u32, TaskOptions)>);
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+#[serde(transparent)]
+pub struct ListedOptions(Vec<(u32, SpecOptions)>);
+
+/// Shares equal neighbours while it reads. An allocator keeps the memory of a large batch's copies after they are freed.
+impl<'de> Deserialize<'de> for ListedOptions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ListedOptions, D::Error> {
+        deserializer.deserialize_seq(ListedOptions::default())
+    }
+}
+
+impl<'de> Visitor<'de> for ListedOptions {
+    type Value = ListedOptions;
+
+    fn expecting(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        formatter.write_str("a list of options")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<ListedOptions, A::Error> {
+        while let Some((place, mut options)) = list.next_element::<(u32, SpecOptions)>()? {
+            options.share(self.0.last().map(|(_, previous)| previous));
+            self.0.push((place, options));
+        }
+        Ok(self)
+    }
+}
 
 impl ListedOptions {
     pub fn of<'a>(specs: impl Iterator<Item = &'a TaskSpec>) -> ListedOptions {
         let listed = (0..).zip(specs).filter(|(_, spec)| !spec.options.is_empty());
-        ListedOptions(listed.map(|(place, spec)| (place, TaskOptions::clone(&spec.options))).collect())
+        ListedOptions(listed.map(|(place, spec)| (place, spec.options.clone())).collect())
     }
 
     /// Whether no specification has an option.
@@ -393,7 +418,7 @@ impl ListedOptions {
             if options.is_empty() {
                 return None;
             }
-            spec.options = options.into();
+            spec.options = options;
         }
         Some(())
     }
