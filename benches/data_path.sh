@@ -2,12 +2,9 @@
 # Large and many files through a new local cluster, as ratios to plain tools on the same disk:
 # benches/data_path.sh GREY [MIB] [FILES]
 set -euo pipefail
-grey=$(realpath "$1") mib=${2:-1024} files=${3:-20000}
-folder=$(mktemp -d)
-trap '"$grey" down --quiet || true; rm -rf "$folder"' EXIT
-cd "$folder"
-unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA
-export GREY_DATA=$folder/data XDG_CACHE_HOME=$folder/cache
+# shellcheck source=benches/local_cluster.sh
+. "$(dirname "$0")/local_cluster.sh"
+mib=${2:-1024} files=${3:-20000}
 
 seconds() { # COMMAND...
   sync

@@ -2,12 +2,9 @@
 # The rate of `true` tasks at each isolation level, as a share of that at `pid-namespace`. It needs root:
 # benches/isolation.sh GREY [ROUNDS] [TASKS]
 set -euo pipefail
-grey=$(realpath "$1") rounds=${2:-6} tasks=${3:-2000} levels=(pid-namespace limits full)
-folder=$(mktemp -d)
-trap '"$grey" down --quiet || true; rm -rf "$folder"' EXIT
-cd "$folder"
-unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA
-export GREY_DATA=$folder/data XDG_CACHE_HOME=$folder/cache
+# shellcheck source=benches/local_cluster.sh
+. "$(dirname "$0")/local_cluster.sh"
+rounds=${2:-6} tasks=${3:-2000} levels=(pid-namespace limits full)
 
 "$grey" run --quiet -- true
 for ((round = 0; round < rounds; round++)); do

@@ -1,12 +1,8 @@
 #!/usr/bin/env bash
 # The result cache, bundles, and arrays that follow by item, each on a new local cluster: benches/pipelines.sh GREY
 set -euo pipefail
-grey=$(realpath "$1")
-folder=$(mktemp -d)
-trap '"$grey" down --quiet || true; rm -rf "$folder"' EXIT
-cd "$folder"
-unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA
-export GREY_DATA=$folder/data XDG_CACHE_HOME=$folder/cache
+# shellcheck source=benches/local_cluster.sh
+. "$(dirname "$0")/local_cluster.sh"
 
 seconds() { # ARGUMENTS OF GREY...
   local begun=$EPOCHREALTIME

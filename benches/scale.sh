@@ -1,12 +1,8 @@
 #!/usr/bin/env bash
 # Time, memory and disk space of a local cluster with millions of tasks: benches/scale.sh GREY
 set -euo pipefail
-grey=$(realpath "$1")
-folder=$(mktemp -d)
-trap '"$grey" down --quiet || true; rm -rf "$folder"' EXIT
-cd "$folder"
-unset GREY_ADDR GREY_CONTEXT GREY_TOKEN GREY_CA
-export GREY_DATA=$folder/data XDG_CACHE_HOME=$folder/cache
+# shellcheck source=benches/local_cluster.sh
+. "$(dirname "$0")/local_cluster.sh"
 
 milliseconds() { # COMMAND...
   local begun=${EPOCHREALTIME/./}
