@@ -118,7 +118,7 @@ fn steps_wait_for_the_processors_of_their_job() {
 
 #[test]
 fn nodes_are_a_gang_whose_environment_has_no_token_and_reaches_no_disk() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     ["w1", "w2"].iter().for_each(|name| cluster.start_worker(name));
     wait_until("the workers are there", || cluster.workers() == 2);
     assert_eq!(cluster.grey(&["tenant", "create", "lab"]).status, 0);
@@ -144,8 +144,7 @@ END
 #[test]
 fn job_at_the_level_full_runs_only_in_a_granted_mount() {
     // A task has its own /tmp, so a mount cannot keep a path there.
-    let (cluster, shared) =
-        (TestCluster::founded(1).at_newest_level(), tempfile::tempdir_in("/var/tmp").unwrap());
+    let (cluster, shared) = (TestCluster::founded(1), tempfile::tempdir_in("/var/tmp").unwrap());
     std::fs::set_permissions(&shared, PermissionsExt::from_mode(0o777)).unwrap();
     let table = format!(
         "[worker.mounts]\nhome = {{ path = {:?}, writable = true, tenants = ['lab'] }}\n",

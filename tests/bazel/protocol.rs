@@ -309,7 +309,7 @@ async fn result_of_a_client_needs_consent_and_yields_to_a_proved_one() {
 
 #[tokio::test]
 async fn tenant_sees_nothing_of_another_one() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker has joined", || cluster.workers() == 1);
     let (astro, bio) = (Client::of_tenant(&cluster, "astro").await, Client::of_tenant(&cluster, "bio").await);
@@ -343,7 +343,7 @@ async fn tenant_sees_nothing_of_another_one() {
 
 #[tokio::test]
 async fn action_runs_in_an_uploaded_image() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker has joined", || cluster.workers() == 1);
     if !cluster.isolates_fully() {

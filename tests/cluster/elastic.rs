@@ -27,7 +27,7 @@ fn reason(cluster: &TestCluster, task: &str) -> String {
 
 #[test]
 fn template_token_fixes_labels_and_tenants_and_takes_its_workers_with_it() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     succeeds(&cluster, "tenant create ada");
     let token = succeeds(
         &cluster,
@@ -59,7 +59,7 @@ fn template_token_fixes_labels_and_tenants_and_takes_its_workers_with_it() {
 
 #[test]
 fn worker_leaves_when_idle_and_at_its_deadline_and_joins_again_from_its_directory() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     let token = succeeds(&cluster, "cluster token --role worker --uses 3");
     let leaves = || {
         assert_eq!(cluster.status_of("w1"), Some(0));
@@ -86,7 +86,7 @@ fn only_the_lost_worker_of_a_template_expires() {
     let cluster = TestCluster::new(1);
     cluster.set_variables(vec![("GREY_EXPIRE_WORKERS_AFTER", "1s".to_owned())]);
     cluster.init();
-    let cluster = cluster.led().at_newest_level();
+    let cluster = cluster.led();
     cluster.start_worker("own");
     start(&cluster, "rented", &succeeds(&cluster, "cluster token --role worker --uses 5"), &[]);
     wait_until("the workers are there", || cluster.workers() == 2);
@@ -99,7 +99,7 @@ fn only_the_lost_worker_of_a_template_expires() {
 
 #[test]
 fn autoscaler_backs_off_and_keeps_its_machines_through_a_kill() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     let (grey, directory) = (grey_testkit::grey_binary(), cluster.path("").display().to_string());
     // The machines of the second pool boot once the file `boot` exists.
     let pools = format!(

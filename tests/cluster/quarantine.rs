@@ -13,7 +13,7 @@ fn with_workers() -> TestCluster {
     cluster.start_worker("w1");
     cluster.start_worker("w2");
     wait_until("the workers are there", || cluster.workers() == 2);
-    cluster.at_newest_level()
+    cluster
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn succeeds(cluster: &TestCluster, arguments: &[&str]) -> String {
 }
 
 fn with_workers(names: &[&str]) -> TestCluster {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     names.iter().for_each(|name| cluster.start_worker(name));
     wait_until("the workers are there", || cluster.workers() == names.len());
     cluster
@@ -246,7 +246,7 @@ if rank == "1":
 /// No machine of the tests has a card, so a script prints what `nvidia-smi` prints for 2 of them.
 #[test]
 fn worker_finds_its_cards_and_tasks_ask_for_models_and_parts() {
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     let (tools, card) = (cluster.path("tools"), "NVIDIA A100-SXM4-80GB, 81920");
     std::fs::create_dir(&tools).unwrap();
     std::fs::write(

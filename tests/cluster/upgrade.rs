@@ -75,8 +75,11 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
 
 #[test]
 fn new_cluster_starts_at_newest_feature_level_and_enforces_quota() {
-    let cluster = TestCluster::founded(1);
-    wait_until("the newest level is in force", || level(&cluster) == NEW);
+    let cluster = TestCluster::new(1);
+    cluster.init();
+    cluster.start_server("s1");
+    let first = std::iter::repeat_with(|| cluster.json(&["cluster", "status"])).take(1_000).flatten().next();
+    assert_eq!(first.unwrap()["feature_level"], NEW, "already in its first answer");
     let set = cluster
         .json(&["tenant", "quota", "default", "--queued", "3", "--rate", "2", "--burst", "4"])
         .unwrap();

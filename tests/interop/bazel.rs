@@ -41,7 +41,7 @@ const SCRIPT: &str = r#"
     grey verify --root ../root.json ../proof.json"#;
 
 fn builds(version: &str) {
-    let cluster = TestCluster::of_three().at_newest_level();
+    let cluster = TestCluster::of_three();
     assert_eq!(cluster.grey(&["cluster", "disconnect", "--max", "3s"]).status, 0);
     ["w1", "w2"].into_iter().for_each(|worker| cluster.start_worker(worker));
     wait_until("the workers have joined", || cluster.workers() == 2);

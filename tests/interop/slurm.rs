@@ -9,7 +9,7 @@ use grey_testkit::{grey_binary, wait_until};
 #[test]
 fn job_on_a_cluster_without_workers_runs_in_allocations_that_are_given_back() {
     let Some(slurm) = Slurm::start() else { return };
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     let pool = "name = 'batch'\ncpus = 1\nmemory = '1GiB'\nmax = 2\nidle = '3s'\ntime = '10m'\nslurm = ['--partition=batch']";
     std::fs::write(
         cluster.path("pools.toml"),

@@ -97,7 +97,7 @@ fn three_teams_get_right_results_proofs_and_bills_through_faults() {
     let cluster = TestCluster::new(3);
     cluster.set_variables(bucket.variables("content"));
     cluster.init();
-    let cluster = &cluster.led().grown().at_newest_level();
+    let cluster = &cluster.led().grown();
     bash(&mut cluster.command_of(Path::new("bash"), &[]), SETUP);
     // A task has its own /tmp, so a mount cannot keep a path there.
     let directory = tempfile::tempdir_in("/var/tmp").unwrap();

@@ -21,7 +21,7 @@ dist.destroy_process_group()
 #[test]
 fn torchrun_trains_across_2_workers_without_flags_for_its_nodes() {
     let Some(torchrun) = conda_program("pytorch-cpu", "2", "torchrun") else { return };
-    let cluster = TestCluster::founded(1).at_newest_level();
+    let cluster = TestCluster::founded(1);
     ["w1", "w2"].iter().for_each(|name| cluster.start_worker(name));
     wait_until("the workers are there", || cluster.workers() == 2);
     std::fs::write(cluster.path("train.py"), TRAINING).unwrap();

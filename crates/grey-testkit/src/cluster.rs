@@ -91,16 +91,6 @@ impl TestCluster {
         cluster
     }
 
-    /// Waits until a new cluster has raised its feature level, which takes its first moments.
-    pub fn at_newest_level(self) -> TestCluster {
-        wait_until("the newest level is in force", || {
-            let level = |row: Option<Value>| row?["feature_level"].as_u64();
-            let understood = level(self.node("s1"));
-            understood.is_some() && level(self.json(&["cluster", "status"])) == understood
-        });
-        self
-    }
-
     /// A cluster of three servers that vote, with room for a fourth.
     pub fn of_three() -> TestCluster {
         TestCluster::founded(4).grown()

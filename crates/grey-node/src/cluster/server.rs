@@ -468,6 +468,9 @@ async fn serve(
         nodes: Arc::new(server_config(&trust, &handle)?),
         clients: Arc::new(client_plane_config(for_clients)?),
     };
+    // Connections wait in the listener's queue for the founding, or their requests would meet an early feature level.
+    let (founding_ended, founded) = oneshot::channel::<()>();
+    let founding_ended = threads.is_first_start.then_some(founding_ended);
     // A wrong setting above must not interrupt the founding, which happens only once.
     let founding = Founding::read(&config.data_dir)?.map(|founding| {
         let (engine_control, role, directory) =
@@ -477,6 +480,7 @@ async fn serve(
             if let Err(error) = enrol(engine_control, role, directory, cluster, founding, version).await {
                 tracing::error!(%error, "the cluster could not be founded");
             }
+            drop(founding_ended);
         })
     });
     // The history thread ends only after these tasks are aborted below. An early return would skip that.
@@ -502,17 +506,13 @@ async fn serve(
     spawn_task("billing", keep_books(Arc::downgrade(&node)));
     spawn_task("over-time", record_over_time(Arc::downgrade(&node)));
     let (stop, stopping) = watch::channel(false);
-    let listens = spawn_task(
-        "listen",
-        listen(
-            listener,
-            tls,
-            node_plane,
-            http::for_cluster(node.clone(), forwarder),
-            connections.clone(),
-            stopping,
-        ),
-    );
+    let client_plane = http::for_cluster(node.clone(), forwarder);
+    let listens = listen(listener, tls, node_plane, client_plane, connections.clone(), stopping);
+    let listens = spawn_task("listen", async move {
+        // The sender is only ever dropped.
+        let _ = founded.await;
+        listens.await
+    });
     on_ready(&ServerReady {
         server: own,
         listen: listening,

@@ -47,6 +47,8 @@ pub(crate) struct ThreadHandles {
 
 /// A server's threads, and the channels and data that they share with request handlers.
 pub(crate) struct ServerThreads {
+    /// Whether the log had no entry at the start.
+    pub(crate) is_first_start: bool,
     pub(crate) control: Sender<Message>,
     pub(crate) side: SyncSender<HistoryRequest>,
     pub(crate) history: HistoryCollector,
@@ -134,7 +136,7 @@ pub(crate) fn start_server_threads(
         checkpoint_bytes: options.checkpoint_bytes,
         version: options.version,
     };
-    let checkpoint_index = recovered.checkpoint_index;
+    let (checkpoint_index, is_first_start) = (recovered.checkpoint_index, recovered.last_index == 0);
     let replica = Replica::new(&replica_options, recovered, Box::new(storage.log.reader()))?;
     if replica.state().meta().cluster.is_some_and(|cluster| cluster != options.cluster) {
         return Err(NodeError::ForeignKeys { directory: data_dir.display().to_string() });
@@ -179,6 +181,7 @@ pub(crate) fn start_server_threads(
         outcome
     })?;
     Ok(ServerThreads {
+        is_first_start,
         control,
         side: side_requests,
         history,
