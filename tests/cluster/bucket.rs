@@ -92,7 +92,9 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
 
 #[test]
 fn python_writes_to_the_bucket_and_a_client_without_parts_through_the_server() {
-    let Some(bucket) = TestBucket::start().filter(|_| require("python3")) else { return };
+    let Some(bucket) = TestBucket::start().filter(|_| require("python3") && require("cloudpickle")) else {
+        return;
+    };
     let cluster = founded(&bucket, 1);
     let (digest, script) = (
         Digest::of(&data(&cluster)).to_string(),

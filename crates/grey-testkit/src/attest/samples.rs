@@ -11,12 +11,12 @@ use grey_attest::{DcapEvidence, HexDigest, SgxPolicy, TcbLevel, TdxPolicy, Trust
 fn samples() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        // Other platforms have dependencies that were never downloaded.
+        // Cargo downloads what the tests have not needed, such as the benchmarks' dependencies. The filter keeps that few.
         let rustc = Command::new("rustc").arg("-vV").output().unwrap();
         let rustc = String::from_utf8(rustc.stdout).unwrap();
         let host = rustc.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
         let metadata = Command::new(env!("CARGO"))
-            .args(["metadata", "--format-version", "1", "--locked", "--offline", "--filter-platform", host])
+            .args(["metadata", "--format-version", "1", "--locked", "--filter-platform", host])
             .current_dir(env!("CARGO_MANIFEST_DIR"))
             .output()
             .unwrap();
