@@ -164,7 +164,7 @@ fn job_at_the_level_full_runs_only_in_a_granted_mount() {
 [ -n "$SLURM_RESTART_COUNT" ] || { scontrol requeue $SLURM_JOB_ID; sleep 600; }
 srun sh -c 'test -e /etc/shadow || echo confined'
 END
-        tail -1 log
+        grep -x confined log || cat log
         sbatch --wait -A other --wrap true 2>&1 | grep -o 'must lie in a mount'"#;
     assert_eq!(
         on_cluster(&cluster, &format!("cd {:?}\n{script}", shared.path())),
