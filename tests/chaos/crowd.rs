@@ -15,7 +15,7 @@ const TENANTS: &str = "GREY_CHAOS_TENANTS";
 /// Tasks of one job.
 const BATCH: u64 = 1_000;
 /// Weight of a tenant that needs more than its equal share: 1000 times the default.
-const HEAVY_WEIGHT: &str = "1000000";
+pub const HEAVY_WEIGHT: &str = "1000000";
 /// How often the waiting tasks are counted.
 const PACE: Duration = Duration::from_secs(1);
 

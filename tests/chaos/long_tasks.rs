@@ -6,6 +6,8 @@ use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::{Value, json};
 
+use super::crowd::HEAVY_WEIGHT;
+
 const TENANT: &str = "long";
 /// Prints numbered lines until a file exists, and then their count.
 const SCRIPT: &str = "n=0; until test -e \"$0\"; do n=$((n+1)); echo $n; sleep 0.2; done; echo $n lines";
@@ -29,6 +31,8 @@ impl<'a> LongTasks<'a> {
     pub fn start(cluster: &'a TestCluster, round: u64) -> LongTasks<'a> {
         // It exists from the second round on.
         cluster.grey(&["tenant", "create", TENANT]);
+        // Beside 1,000 tenants, its first task alone is more than an equal share, and the second one would wait.
+        succeeds(cluster, &["tenant", "quota", TENANT, "--weight", HEAVY_WEIGHT]);
         let end = cluster.path(&format!("end-of-round-{round}"));
         let task = json!({ "command": ["sh", "-c", SCRIPT, end], "cpu": "10m", "disconnect": "10m" });
         std::fs::write(cluster.path("long.json"), json!({ "version": 1, "task": [task] }).to_string())
