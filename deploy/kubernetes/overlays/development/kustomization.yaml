@@ -5,8 +5,8 @@ namespace: grey-development
 resources:
   - ../../base
 images:
-  - { name: grey, newTag: 0.3.0 }
-  - { name: grey-worker, newTag: 0.3.0 }
+  - { name: grey, newTag: 0.4.0 }
+  - { name: grey-worker, newTag: 0.4.0 }
 replicas:
   - { name: grey-server, count: 1 }
   - { name: grey-worker, count: 1 }

@@ -8,7 +8,7 @@ components:
   - ../../components/egress
   - ../../components/monitoring
 images:
-  - { name: grey, newTag: 0.3.0 }
-  - { name: grey-worker, newTag: 0.3.0 }
+  - { name: grey, newTag: 0.4.0 }
+  - { name: grey-worker, newTag: 0.4.0 }
 patches:
   - path: servers.yaml
