@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_tree::{Layers, TreeError, unpack_archive};
+use grey_image::{Layers, TreeError, unpack_archive};
 use tar::{Builder, EntryType, Header};
 
 use crate::bytes::Bytes;

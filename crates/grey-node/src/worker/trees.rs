@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use grey_agent::{Execution, ShownTree, Surroundings};
 use grey_core::{BlobReference, TaskSpec, TaskTree};
+use grey_image::{ImageSettings, Tree, TreeCache, TreeError};
 use grey_proof::{Digest, DigestBuilder};
-use grey_tree::{ImageSettings, Tree, TreeCache, TreeError};
 
 use super::inputs::Inputs;
 use super::room_wait::{RoomWait, waits_for_room};

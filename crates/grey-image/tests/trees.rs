@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use grey_image::{ImageSettings, TreeCache, TreeError, unpack_archive};
 use grey_proof::Digest;
-use grey_tree::{ImageSettings, TreeCache, TreeError, unpack_archive};
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
 
@@ -86,7 +86,7 @@ impl Unpacked {
 }
 
 use EntryType::{Char, Directory, Fifo, Link, Regular, Symlink};
-use grey_tree::Layers;
+use grey_image::Layers;
 
 #[test]
 fn archive_keeps_content_links_and_times_for_every_reader() {
