@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use grey_attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote, TcbStatus};
+use grey_testkit::attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote, TcbStatus};
 
 /// The quotes that the enclave returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -15,13 +15,8 @@ use crate::tools::from_conda;
 /// The workflows with their targets and modules.
 const TABLE: &str = ".ci/coverage";
 /// Crates that only test the product.
-const TOOLS: [&str; 5] = [
-    "crates/grey-fixtures",
-    "crates/grey-fuzz",
-    "crates/grey-sim",
-    "crates/grey-testkit",
-    "crates/grey-attest/src/lab",
-];
+const TOOLS: [&str; 4] =
+    ["crates/grey-fixtures", "crates/grey-fuzz", "crates/grey-sim", "crates/grey-testkit"];
 /// Instrumented tests take about twice as long as others.
 const LIMIT: Duration = Duration::from_secs(90 * 60);
 

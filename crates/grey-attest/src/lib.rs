@@ -9,8 +9,6 @@ mod dcap;
 mod evidence;
 mod exchange;
 mod hex_digest;
-#[cfg(feature = "lab")]
-pub mod lab;
 mod policy;
 mod policy_change;
 mod refusal;

@@ -213,7 +213,6 @@ impl World {
             certificate: None,
             wall_ms,
         };
-        #[cfg(feature = "node-mutants")]
         let used = match self.node_mutant {
             Some(crate::NodeMutant::RenewChallenge) => AdmitNode { nonce: fresh, ..used },
             _ => used,
@@ -285,7 +284,6 @@ impl World {
             }
             // A server signs the checkpoint that it computes itself.
             let signed = SignedCheckpoint::new(self.cluster, size, root);
-            #[cfg(feature = "node-mutants")]
             let signed = match self.node_mutant {
                 Some(crate::NodeMutant::SignAnything) => own.clone(),
                 _ => signed,

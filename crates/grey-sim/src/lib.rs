@@ -16,7 +16,6 @@ mod load;
 mod membership_operator;
 mod message;
 mod mixed_tenants;
-#[cfg(feature = "node-mutants")]
 mod mutant;
 mod network;
 mod process_lifecycle;
@@ -52,7 +51,6 @@ pub use grey_core::Mutant;
 pub use ledger::{Ledger, Run};
 pub use load::{LoadOptions, LoadReport, Refused, Work};
 pub use message::Told;
-#[cfg(feature = "node-mutants")]
 pub use mutant::NodeMutant;
 pub use network::{LinkOptions, NodeIndex};
 pub use scenario::{Scenario, ScenarioOptions, links};
@@ -88,7 +86,6 @@ pub struct Options {
     #[cfg(feature = "mutants")]
     pub mutant: Option<grey_core::Mutant>,
     /// The deliberate mistake of the code around the core.
-    #[cfg(feature = "node-mutants")]
     pub node_mutant: Option<NodeMutant>,
 }
 
@@ -105,7 +102,6 @@ impl Options {
             without_operations: BTreeSet::new(),
             #[cfg(feature = "mutants")]
             mutant: None,
-            #[cfg(feature = "node-mutants")]
             node_mutant: None,
         }
     }
@@ -229,10 +225,7 @@ fn simulate(
     {
         world.mutant = options.mutant;
     }
-    #[cfg(feature = "node-mutants")]
-    {
-        world.node_mutant = options.node_mutant;
-    }
+    world.node_mutant = options.node_mutant;
     for index in 0..servers + options.workers {
         world.queue.push(index as u64, Event::Start { node: index });
     }

@@ -42,7 +42,6 @@ impl World {
             version: self.version(index),
             #[cfg(feature = "mutants")]
             mutant: self.mutant,
-            #[cfg(feature = "node-mutants")]
             node_mutant: self.node_mutant,
             behaviour: self.behaviour.clone(),
             paced: self.nodes.get(index).is_some_and(|node| node.entry_us > 0),
@@ -108,10 +107,7 @@ impl World {
         {
             identity.mutant = self.mutant;
         }
-        #[cfg(feature = "node-mutants")]
-        {
-            identity.node_mutant = self.node_mutant;
-        }
+        identity.node_mutant = self.node_mutant;
         let Some(node) = self.nodes.get_mut(index) else { return };
         let wall_ms = WALL_MS + node.wall_offset_ms + now_us / 1_000;
         let mut shim = identity.shim.take().unwrap_or_default();

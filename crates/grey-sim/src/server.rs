@@ -99,7 +99,6 @@ pub struct StartOptions {
     pub version: NodeVersion,
     #[cfg(feature = "mutants")]
     pub mutant: Option<grey_core::Mutant>,
-    #[cfg(feature = "node-mutants")]
     pub node_mutant: Option<crate::NodeMutant>,
     /// Options for its admission control, links and leases.
     pub behaviour: ServerOptions,
@@ -160,7 +159,6 @@ pub struct Server {
     /// Number of the next transfer. Each life of a server starts at another number, so that it rejects pieces for an
     /// earlier life.
     next_transfer: u64,
-    #[cfg(feature = "node-mutants")]
     node_mutant: Option<crate::NodeMutant>,
     pub ordered: Vec<Ordered>,
     pub protocol: Option<Recorder>,
@@ -232,7 +230,6 @@ impl Server {
             source: Source::default(),
             arriving: None,
             next_transfer: options.election_seed << 16,
-            #[cfg(feature = "node-mutants")]
             node_mutant: options.node_mutant,
             ordered: Vec::new(),
             protocol,
@@ -395,7 +392,6 @@ impl Server {
                         {
                             body.groups.iter_mut().for_each(|group| group.spec.options = Default::default());
                         }
-                        #[cfg(feature = "node-mutants")]
                         if self.node_mutant == Some(crate::NodeMutant::TrustSender)
                             && let Command::Cancel(body) = &mut *command
                             && let grey_core::Target::Job(job) = body.target
@@ -415,14 +411,12 @@ impl Server {
                     }
                 }
             }
-            #[cfg(feature = "node-mutants")]
             Packet::FromWorker(FromWorker::Report(report))
                 if self.node_mutant == Some(crate::NodeMutant::TrustReports) =>
             {
                 let ticket = self.ticket();
                 self.server.propose(ticket, Command::Report(report));
             }
-            #[cfg(feature = "node-mutants")]
             Packet::FromWorker(FromWorker::Register(mut body))
                 if self.node_mutant == Some(crate::NodeMutant::TrustCertificate) =>
             {

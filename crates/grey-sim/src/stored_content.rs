@@ -101,7 +101,6 @@ impl World {
             let until_ms = retained.into_iter().map(|retained| (retained, until_ms)).collect();
             commands.push(Command::ReleaseStorage(ReleaseStorage { until_ms }));
         }
-        #[cfg(feature = "node-mutants")]
         if self.node_mutant == Some(crate::NodeMutant::DeleteForAnother) {
             for body in &mut self.content.to_delete {
                 body.tenant = grey_core::TenantId(1 + body.tenant.0 % crate::workload::TENANTS);

@@ -44,7 +44,6 @@ pub struct Identity {
     pub stores_content: bool,
     #[cfg(feature = "mutants")]
     pub mutant: Option<grey_core::Mutant>,
-    #[cfg(feature = "node-mutants")]
     pub node_mutant: Option<crate::NodeMutant>,
 }
 
@@ -69,7 +68,6 @@ impl Identity {
             stores_content: false,
             #[cfg(feature = "mutants")]
             mutant: None,
-            #[cfg(feature = "node-mutants")]
             node_mutant: None,
         }
     }
@@ -120,7 +118,6 @@ pub struct Worker {
     pub ordered: Vec<Ordered>,
     #[cfg(feature = "mutants")]
     mutant: Option<grey_core::Mutant>,
-    #[cfg(feature = "node-mutants")]
     node_mutant: Option<crate::NodeMutant>,
 }
 
@@ -223,7 +220,6 @@ impl Worker {
             ordered: Vec::new(),
             #[cfg(feature = "mutants")]
             mutant: identity.mutant,
-            #[cfg(feature = "node-mutants")]
             node_mutant: identity.node_mutant,
         };
         // Adopt the attempts of the earlier life before they can end.
@@ -305,7 +301,6 @@ impl Worker {
         let times = self.shim.get(attempt).map(|one| (one.begun_us, one.ended.map_or(now_us, |end| end.0)));
         let (begun_us, ended_us) = times.unwrap_or((now_us, now_us));
         let duration_us = ended_us.saturating_sub(begun_us);
-        #[cfg(feature = "node-mutants")]
         let duration_us = match self.node_mutant {
             Some(crate::NodeMutant::UnderstateUsage) => duration_us / 10,
             _ => duration_us,

@@ -219,7 +219,6 @@ pub struct World {
     pub begun: BTreeSet<(usize, u64)>,
     #[cfg(feature = "mutants")]
     pub mutant: Option<grey_core::Mutant>,
-    #[cfg(feature = "node-mutants")]
     pub node_mutant: Option<crate::NodeMutant>,
     highest_applied: u64,
     founded_term: u64,
@@ -316,7 +315,6 @@ impl World {
             begun: BTreeSet::new(),
             #[cfg(feature = "mutants")]
             mutant: None,
-            #[cfg(feature = "node-mutants")]
             node_mutant: None,
             highest_applied: 0,
             founded_term: 0,

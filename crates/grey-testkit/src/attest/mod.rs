@@ -1,6 +1,7 @@
 //! Security modules, their manufacturers, and genuine quotes of enclaves.
 
 mod authority;
+pub mod lab;
 mod samples;
 mod simulator;
 

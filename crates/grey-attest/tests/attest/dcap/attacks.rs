@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use dcap_qvl::quote::Quote;
-use grey_attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote, Revoked, TcbStatus};
 use grey_attest::{
     DcapEvidence, EVIDENCE_BYTES, HexDigest, LabPolicy, Refusal, RootClass, SgxPolicy, TcbLevel, TdxPolicy,
     TrustPolicy, Verified, kind_of, verify_dcap,
 };
 use grey_core::Tier;
+use grey_testkit::attest::lab::{DcapLab, LabCollateral, LabKind, LabQuote, Revoked, TcbStatus};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

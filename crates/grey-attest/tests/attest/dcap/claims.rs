@@ -1,9 +1,9 @@
 //! The verdict on all evidence of a node under a policy.
 
-use grey_attest::lab::LabKind;
 use grey_attest::{Claims, HexDigest, PlatformEvidence, TrustPolicy};
 use grey_core::Tier;
 use grey_proof::Digest;
+use grey_testkit::attest::lab::LabKind;
 
 use super::attacks::{BINDING, NOW_S, evidence, policy};
 

@@ -5,8 +5,8 @@ use std::io::Read;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
-use grey_attest::lab::{LabCollateral, LabKind, LabQuote};
 use grey_attest::{CollectError, DcapEvidence, DcapSources, collect_dcap, read_collateral, verify_dcap};
+use grey_testkit::attest::lab::{LabCollateral, LabKind, LabQuote};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use tempfile::TempDir;
 

@@ -11,7 +11,11 @@ use serde_json::json;
 use super::certificates::{AUTHORITY_SERIAL, PLATFORM_SERIAL, PLATFORM_SVN, date};
 use super::quote::{QE_SIGNER, qe_product};
 use super::{DcapLab, LAB_FMSPC, LabKind, TcbStatus, sign};
-use crate::dcap::utc;
+
+/// A time as Intel writes it.
+fn utc(unix_s: u64) -> String {
+    grey_proof::utc(unix_s * 1_000).unwrap().replace(".000Z", "Z")
+}
 
 /// The revoked certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
