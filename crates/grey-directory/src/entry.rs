@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use grey_proof::Digest;
+pub use grey_proof::BlobReference as Blob;
 
 /// The most files and links of a directory.
 pub const MAX_FILES: u64 = 1_000_000;
@@ -10,19 +10,6 @@ pub const MAX_FILES: u64 = 1_000_000;
 pub const MAX_ENTRIES: u64 = 2 * MAX_FILES;
 /// The most bytes of a path that Linux opens.
 pub const MAX_PATH_BYTES: usize = 4_095;
-
-/// Content by its digest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Blob {
-    pub digest: Digest,
-    pub size_bytes: u64,
-}
-
-impl Blob {
-    pub fn of(bytes: &[u8]) -> Blob {
-        Blob { digest: Digest::of(bytes), size_bytes: bytes.len() as u64 }
-    }
-}
 
 /// The kind of an entry, with its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

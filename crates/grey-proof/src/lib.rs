@@ -8,6 +8,7 @@ mod audit;
 mod audit_export;
 mod batch_hash;
 mod bill;
+mod blob_reference;
 mod bundle;
 mod canonical;
 mod certificate;
@@ -43,6 +44,7 @@ pub use bill::{
     Amounts, AttemptUsage, BILL_TYPE, BillEntry, BillHeader, BillReader, BillWriter, Ending, PriceList,
     Priced, Reservation, StorageDay, UnknownPrice, UsageSum,
 };
+pub use blob_reference::BlobReference;
 pub use bundle::{
     BUNDLE_TYPE, BUNDLE_TYPE_V2, BundledLeaf, BundledLog, MAX_BUNDLE_BYTES, ProofBundle, ProofBundleV2,
 };

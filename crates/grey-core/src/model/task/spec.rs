@@ -1,5 +1,6 @@
 //! The specification of a task: the part of a submission that workers receive.
 
+pub use grey_proof::BlobReference;
 use grey_proof::{Digest, ExecInputs, exec_key};
 use serde::{Deserialize, Serialize};
 
@@ -80,15 +81,6 @@ impl ExecutorKind {
             ExecutorKind::Noop => "noop",
         }
     }
-}
-
-/// Content named by its digest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BlobReference {
-    /// SHA-256 of the content.
-    pub digest: Digest,
-    /// The content's length in bytes.
-    pub size_bytes: u64,
 }
 
 /// A file that is placed into the task's working directory before the start.
