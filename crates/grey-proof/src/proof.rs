@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::{BUNDLE_TYPE_V2, ProofBundle, ProofBundleV2};
-use crate::claims::{Claims, Statement};
 use crate::error::ProofError;
 use crate::result::ResultManifest;
 use crate::root::{RootFile, pretty};
+use crate::signed_claims::{Claims, Statement};
 use crate::verify::{Evidence, Subject, Verification, Verifier, verify_as};
 
 /// A proof of either version.

@@ -7,7 +7,6 @@ use serde::Serialize;
 use crate::bundle::{BundledLog, ProofBundle};
 use crate::certificate::{Certificate, MAX_ISSUERS, Role};
 use crate::checkpoint::SignedCheckpoint;
-use crate::claims::{Claims, ExecutionEvidence, Statement};
 use crate::digest::{Digest, DigestBuilder};
 use crate::envelope::Envelope;
 use crate::error::ProofError;
@@ -16,6 +15,7 @@ use crate::merkle::{leaf_hash, verify_inclusion};
 use crate::report::{ReportHeader, report_digest};
 use crate::result::{DIRECTORY_MARK, ResultManifest};
 use crate::root::{RootClass, RootFile};
+use crate::signed_claims::{Claims, ExecutionEvidence, Statement};
 
 /// One output file that the verifier has.
 #[derive(Debug, Clone, PartialEq, Eq)]

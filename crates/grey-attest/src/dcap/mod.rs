@@ -1,9 +1,9 @@
 //! Quotes of Intel SGX enclaves and TDX trust domains.
 
-mod claims;
 mod collateral;
 mod collect;
 mod identity;
+mod quote_claims;
 mod roots;
 mod tcb;
 mod verifier_error;
@@ -77,7 +77,7 @@ pub fn verify_dcap(
     Ok(Verified {
         tier: platform.tier,
         root,
-        claims: claims::describe(&facts, &platform, root),
+        claims: quote_claims::describe(&facts, &platform, root),
         valid_until_s: ends_s.into_iter().flatten().min(),
     })
 }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::manifest::{GivenInputs, Input, InputKind, Item, Program};
 use crate::canonical::utc;
-use crate::claims::Claims;
 use crate::digest::Digest;
 use crate::envelope::Envelope;
 use crate::keys::{SigningKey, VerifyingKey};
+use crate::signed_claims::Claims;
 use crate::statement::STATEMENT_TYPE;
 
 /// The DER of an Ed25519 `SubjectPublicKeyInfo` before the key (RFC 8410).
