@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use grey_core::{
-    Answer, AttemptResult, Bootstrap, Command, Content, Entry, Epoch, Finished, FlowSubmission,
+    Abilities, Answer, AttemptResult, Bootstrap, Command, Content, Entry, Epoch, Finished, FlowSubmission,
     GroupSubmission, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Outcome, RaiseFeatureLevel, RegisterWorker,
     Report, Resources, SandboxLevel, SignedRoot, State, StatementVersion, Submit, TaskDefaults, TaskId,
     TaskRange, TaskSpec, TenantId, TenantRecord, Usage, UsageSource, WorkerId, apply_entry, plan,
@@ -105,7 +105,7 @@ impl Cluster {
                 devices: Vec::new(),
                 certificate: node,
                 holding: Vec::new(),
-                options: Default::default(),
+                abilities: Abilities::default(),
             }));
             let Answer::Registered { worker, .. } = answer else { panic!("{answer:?}") };
             cluster.order.push_back(worker);

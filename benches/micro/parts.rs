@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use grey_core::{
-    Answer, Applied, AttemptResult, Bootstrap, Command, Entry, Finished, GroupSubmission,
+    Abilities, Answer, Applied, AttemptResult, Bootstrap, Command, Entry, Finished, GroupSubmission,
     NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, RaiseFeatureLevel, RegisterWorker, Report, ReportCheck,
     ReportedRun, Resources, RunContext, SandboxLevel, SignedRoot, Signer, State, StatementVersion, Submit,
     TaskDefaults, TaskRange, TaskSpec, TenantRecord, Usage, UsageSource, WorkerId, apply_entry, leaves, plan,
@@ -61,7 +61,7 @@ fn founded() -> State {
         devices: Vec::new(),
         certificate: SIGNER.certificate,
         holding: Vec::new(),
-        options: Default::default(),
+        abilities: Abilities::default(),
     };
     step(&mut state, Command::RegisterWorker(register)).unwrap();
     state

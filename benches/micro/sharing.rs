@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use grey_core::{
-    AttemptId, Bootstrap, Command, Entry, GroupSubmission, INTERRUPTION_TAG, NEWEST_FEATURE_LEVEL,
+    Abilities, Ability, AttemptId, Bootstrap, Command, Entry, GroupSubmission, NEWEST_FEATURE_LEVEL,
     OLDEST_FEATURE_LEVEL, PreemptionSetting, RaiseFeatureLevel, RegisterWorker, Report, Resources,
-    SandboxLevel, SetPreemption, State, Submit, TaskDefaults, TaskOptions, TaskSpec, TenantId, TenantRecord,
-    TraceJob, apply_entry, limits, plan, preempt, replay,
+    SandboxLevel, SetPreemption, State, Submit, TaskDefaults, TaskSpec, TenantId, TenantRecord, TraceJob,
+    apply_entry, limits, plan, preempt, replay,
 };
 use grey_proof::Digest;
 
@@ -55,7 +55,7 @@ fn cluster(tenants: usize, workers: u32, cores_each: u64, preempts: bool) -> Sta
             devices: Vec::new(),
             certificate: node,
             holding: Vec::new(),
-            options: [TaskOptions::KNOWN_TAGS, &[INTERRUPTION_TAG]].concat(),
+            abilities: Abilities::for_all_options().with([Ability::Interruption]),
         };
         step(&mut state, Command::RegisterWorker(worker));
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use grey_agent::{Agent, AgentOptions, Output as AgentOutput, Start};
 use grey_core::{
-    Answer, AttemptId, AttemptResult, Bootstrap, Command, Content, Counts, Effect, EventKind,
+    Abilities, Answer, AttemptId, AttemptResult, Bootstrap, Command, Content, Counts, Effect, EventKind,
     GroupSubmission, HistoryRecord, JobId, JobRecord, Outcome, Phase, RateLimit, RateRefusal, Rejection,
     ReportRecord, Resources, SandboxLevel, Signer, State, Submit, TaskDefaults, TaskId, TaskSpec, TenantId,
     TenantRecord, Tier, Usage,
@@ -208,7 +208,7 @@ impl Simulation {
             is_successor: true,
             capacity,
             sandbox: SandboxLevel::PidNamespace,
-            task_options: Vec::new(),
+            abilities: Abilities::default(),
             labels: Vec::new(),
             devices: Vec::new(),
             parallel: 4,

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use contact::Age;
 use drain::Drain;
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, BlobReference, Closure, DEREGISTER_TAG, DirectoryReference,
-    Finished, FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked,
-    SIGNS_V2_TAG, SUCCESSOR_TAG, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId,
-    WorkerMessage, limits,
+    Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, DirectoryReference, Finished,
+    FromWorker, JobId, Outcome, RegisterWorker, Report, ReportAnswer, Resources, Revoked, SandboxLevel,
+    SaveState, StatementVersion, ToWorker, Usage, WorkerId, WorkerMessage, limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
@@ -347,10 +346,10 @@ impl Agent {
         }
     }
 
-    /// Switches to other task options. The worker has to announce them first.
-    pub fn understands(&mut self, task_options: Vec<u16>) {
-        if self.options.task_options != task_options {
-            self.options.task_options = task_options;
+    /// Switches to other abilities. The worker has to announce them first.
+    pub fn set_abilities(&mut self, abilities: Abilities) {
+        if self.options.abilities != abilities {
+            self.options.abilities = abilities;
             self.link = Link::Down;
         }
     }
@@ -393,22 +392,16 @@ impl Agent {
             session: self.session,
             capacity: self.options.capacity,
             slots: self.announced_slots,
-            // Earlier leaders do not know the levels above. The tags of the options say what more the worker enforces.
+            // Earlier leaders do not know the levels above. The abilities say what more the worker enforces.
             sandbox: self.options.sandbox.min(SandboxLevel::PidNamespace),
             labels: self.announced_labels(),
             devices: self.options.devices.clone(),
             certificate: self.options.signer.certificate,
             holding,
-            options: self
-                .options
-                .task_options
-                .iter()
-                .copied()
-                .chain([SIGNS_V2_TAG])
-                .chain(self.options.is_successor.then_some(SUCCESSOR_TAG))
-                .chain(closure.map(Closure::tag))
-                .chain(self.drain.iter().filter(|drain| drain.deregisters).map(|_| DEREGISTER_TAG))
-                .collect(),
+            abilities: (self.options.abilities.clone().with([Ability::SignVersion2]))
+                .with(self.options.is_successor.then_some(Ability::Successor))
+                .with(closure.map(Ability::Closed))
+                .with(self.drain.iter().filter(|drain| drain.deregisters).map(|_| Ability::Deregister)),
         })));
     }
 

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptId, DirectoryReference, Outcome, Resources, Sample, SandboxLevel, TaskOptions, TaskSpec,
-    Tolerance, Usage, UsageSource,
+    Abilities, AttemptId, DirectoryReference, Outcome, Resources, Sample, SandboxLevel, TaskSpec, Tolerance,
+    Usage, UsageSource,
 };
 use grey_proof::Digest;
 
@@ -142,8 +142,8 @@ pub enum ExecutorEvent {
     Started(AttemptId),
     /// The attempt has ended and every process of it is gone.
     Finished(Box<Executed>),
-    /// The executor supports other task options than before; with their tags, ascending.
-    TaskOptions(Vec<u16>),
+    /// The executor has other abilities than before.
+    Abilities(Abilities),
     /// The present use of resources by running attempts.
     Sampled(Vec<(AttemptId, Sample)>),
 }
@@ -158,8 +158,7 @@ pub struct Capabilities {
     pub sandbox: SandboxLevel,
     /// Its resources for tasks.
     pub resources: Resources,
-    /// The tags of the task options that it understands, ascending.
-    pub task_options: Vec<u16>,
+    pub abilities: Abilities,
     /// Facts for `grey doctor`: what is enforced and why something is not, one sentence each.
     pub notes: Vec<String>,
 }
@@ -167,13 +166,7 @@ pub struct Capabilities {
 impl Capabilities {
     /// The highest isolation that a task can ask for.
     pub fn highest(&self) -> SandboxLevel {
-        if self.task_options.contains(&TaskOptions::FULL_ISOLATION_TAG) {
-            SandboxLevel::Full
-        } else if self.task_options.contains(&TaskOptions::LIMITS_TAG) {
-            self.sandbox.max(SandboxLevel::Limits)
-        } else {
-            self.sandbox
-        }
+        self.abilities.isolation(self.sandbox)
     }
 }
 
@@ -221,7 +214,7 @@ pub trait Tail: Send + Sync {
 /// Runs attempts. Every accepted `start` is answered by exactly one `Finished`, whatever happens.
 pub trait Executor: Send + Sync {
     /// The isolation, resources and task options of this executor. Only the options can change;
-    /// [`ExecutorEvent::TaskOptions`] reports that.
+    /// [`ExecutorEvent::Abilities`] reports that.
     fn capabilities(&self) -> Capabilities;
 
     /// Starts an attempt and returns at once; a failure to start is a `Finished` too.

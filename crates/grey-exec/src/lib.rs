@@ -46,7 +46,7 @@ pub use os::clock::boot_ns;
 pub use os::machine::machine_resources;
 pub use os::system::{close_on_exec, raise_descriptors};
 pub use port::SocketReports;
-pub use process::{EXEC_MARK, PORT_MARK, ProcessExecutor, ProcessOptions};
+pub use process::{ProcessExecutor, ProcessOptions};
 pub use protocol::exec_order::{ExecOrder, TerminalSize};
 pub use sandbox::aliases::Aliases;
 pub use sandbox::network::destinations::{AddressRange, is_machine_local};

@@ -7,7 +7,7 @@ use grey_agent::{
     Capabilities, Captured, EventSink, Executed, Execution, Executor, ExecutorEvent, OutputStream,
     StopReason, Tail,
 };
-use grey_core::{AttemptId, Outcome, Resources, SandboxLevel, TaskOptions, Tolerance, Usage, UsageSource};
+use grey_core::{Abilities, AttemptId, Outcome, Resources, SandboxLevel, Tolerance, Usage, UsageSource};
 
 /// Ends every attempt at once with status 0, on the caller's thread and before `start` returns.
 pub struct NoopExecutor {
@@ -34,7 +34,7 @@ impl Executor for NoopExecutor {
         Capabilities {
             sandbox: SandboxLevel::None,
             resources: self.resources,
-            task_options: TaskOptions::KNOWN_TAGS.to_vec(),
+            abilities: Abilities::for_all_options(),
             notes: vec!["The noop executor runs nothing, so it enforces nothing.".to_owned()],
         }
     }

@@ -12,8 +12,8 @@ use grey_agent::{
 };
 use grey_core::limits::WORKER_SLOTS;
 use grey_core::{
-    AttemptId, INTERRUPTION_TAG, LimitsObstacle, Outcome, Resources, SAMPLES_TAG, SandboxLevel,
-    TOLERANCE_TAG, TaskLimits, TaskOptions, Tolerance, architecture_tag,
+    Abilities, Ability, Architecture, AttemptId, LimitsObstacle, Outcome, Resources, SandboxLevel,
+    TaskLimits, Tolerance,
 };
 
 use crate::attempt::limits::Limits;
@@ -43,10 +43,6 @@ use crate::usage::sampler::{MIN_PAUSE, Sampler};
 const ACCEPTED: usize = WORKER_SLOTS as usize;
 /// The stack of an attempt's thread in bytes; it keeps its buffers on the heap.
 const STACK_BYTES: usize = 512 * 1024;
-/// Announced beside the tags of task options by workers that start programs inside of attempts. No option has it.
-pub const EXEC_MARK: u16 = 0xf301;
-/// Announced likewise by workers that connect to ports of attempts.
-pub const PORT_MARK: u16 = 0xf302;
 /// How long a thread waits for another attempt before it ends.
 const IDLE: Duration = Duration::from_secs(1);
 /// How long the last thread waits before it frees what only later attempts would need.
@@ -221,7 +217,7 @@ impl ProcessExecutor {
         let capabilities = Capabilities {
             sandbox: probed.fence.level(),
             resources: options.resources,
-            task_options: task_options(&shim_client, &limits, &confiner, &internet),
+            abilities: abilities(&shim_client, &limits, &confiner, &internet),
             notes,
         };
         let found = held.into_iter().map(|found| (found.attempt, found)).collect();
@@ -325,7 +321,7 @@ impl Drop for ProcessExecutor {
 
 impl Executor for ProcessExecutor {
     fn capabilities(&self) -> Capabilities {
-        Capabilities { task_options: self.shared.task_options(), ..self.shared.capabilities.clone() }
+        Capabilities { abilities: self.shared.abilities(), ..self.shared.capabilities.clone() }
     }
 
     /// Ignores a second start of an unfinished attempt, which has only one result.
@@ -429,7 +425,7 @@ impl Executor for ProcessExecutor {
                     probe_full(shim_client, *fence, work, limits.is_ok(), std::iter::empty())
                 });
                 probe_network(internet, shim_client, *fence, work, confiner);
-                (self.shared.sink)(ExecutorEvent::TaskOptions(self.shared.task_options()));
+                (self.shared.sink)(ExecutorEvent::Abilities(self.shared.abilities()));
             }
             Err(error) => {
                 tracing::warn!(%error, "the shim of an earlier version was not replaced; retrying after the next task")
@@ -475,46 +471,39 @@ fn probe_network(
     }
 }
 
-/// Tags of the supported task options, and of the obstacles to limits, to the level `full` and to the network
-/// `internet`. Each option also needs support by the shim.
-fn task_options(
+/// The abilities of this machine. Each task option also needs support by the shim.
+fn abilities(
     shim_client: &ShimClient,
     limits: &Result<Limits, Unenforceable>,
     confiner: &OnceLock<Result<Confiner, Unconfinable>>,
     internet: &OnceLock<Result<(), Unconnectable>>,
-) -> Vec<u16> {
+) -> Abilities {
     let is_full = matches!(confiner.get(), Some(Ok(_)));
-    let is_supported = |tag: &u16| match *tag {
-        TaskOptions::FULL_ISOLATION_TAG => is_full,
-        TaskOptions::MOUNTS_TAG => is_full && shim_client.takes_mounts(),
-        TaskOptions::INTERNET_TAG => matches!(internet.get(), Some(Ok(()))),
-        TaskOptions::HOST_NETWORK_TAG => shim_client.takes_networks(),
-        TaskOptions::TREES_TAG => is_full && shim_client.takes_images() && image_root::is_supported(),
-        TaskOptions::LIMITS_TAG => shim_client.takes_limits() && limits.is_ok(),
-        TaskOptions::SECRETS_TAG => shim_client.takes_secrets(),
-        TaskOptions::ARRAY_PART_TAG => true,
-        TaskOptions::WORKDIR_TAG => shim_client.takes_workdirs(),
-        TaskOptions::WARNING_TAG => shim_client.takes_warnings(),
+    let is_supported = |ability: &Ability| match ability {
+        Ability::FullIsolation => is_full,
+        Ability::Mounts => is_full && shim_client.takes_mounts(),
+        Ability::Internet => matches!(internet.get(), Some(Ok(()))),
+        Ability::HostNetwork => shim_client.takes_networks(),
+        Ability::Trees => is_full && shim_client.takes_images() && image_root::is_supported(),
+        Ability::Limits => shim_client.takes_limits() && limits.is_ok(),
+        Ability::Secrets => shim_client.takes_secrets(),
+        Ability::ArrayPart => true,
+        Ability::Workdir => shim_client.takes_workdirs(),
+        Ability::Warning => shim_client.takes_warnings(),
         _ => shim_client.takes_grace(),
     };
-    let no_limits = limits.as_ref().err().map(|why| why.obstacle.tag());
-    let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err()).map(|why| why.obstacle.tag());
-    let known = TaskOptions::KNOWN_TAGS.iter().copied().filter(is_supported);
-    let no_internet =
-        internet.get().and_then(|internet| internet.as_ref().err()).map(|why| why.obstacle.tag());
-    let programs = shim_client.takes_programs().then_some(EXEC_MARK);
-    let ports = shim_client.takes_sockets().then_some(PORT_MARK);
-    let tolerances = (shim_client.outlives() && shim_client.takes_tolerances()).then_some(TOLERANCE_TAG);
-    known
-        .chain(no_limits)
-        .chain(not_full)
-        .chain(no_internet)
-        .chain(programs)
-        .chain(ports)
-        .chain(tolerances)
-        .chain(shim_client.takes_grace().then_some(INTERRUPTION_TAG))
-        .chain([SAMPLES_TAG, architecture_tag(std::env::consts::ARCH)])
-        .collect()
+    let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err());
+    let no_internet = internet.get().and_then(|internet| internet.as_ref().err());
+    let options: Abilities = Abilities::for_all_options().iter().filter(is_supported).collect();
+    options
+        .with(limits.as_ref().err().map(|why| Ability::NoLimits(why.obstacle)))
+        .with(not_full.map(|why| Ability::NoFullIsolation(why.obstacle)))
+        .with(no_internet.map(|why| Ability::NoInternet(why.obstacle)))
+        .with(shim_client.takes_programs().then_some(Ability::Exec))
+        .with(shim_client.takes_sockets().then_some(Ability::Port))
+        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
+        .with(shim_client.takes_grace().then_some(Ability::Interruption))
+        .with([Ability::Samples, Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }
 
 impl State {
@@ -547,8 +536,8 @@ impl State {
 }
 
 impl Shared {
-    fn task_options(&self) -> Vec<u16> {
-        task_options(&self.shim_client, &self.limits, &self.confiner, &self.internet)
+    fn abilities(&self) -> Abilities {
+        abilities(&self.shim_client, &self.limits, &self.confiner, &self.internet)
     }
 
     fn confiner(&self) -> Option<&Confiner> {

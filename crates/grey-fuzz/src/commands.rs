@@ -1,10 +1,10 @@
 //! Targets for log entries: arbitrary bytes, and sequences of mostly valid commands.
 
 use grey_core::{
-    AbandonVerification, Answer, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout, Command,
-    ComparedResult, Constraints, Content, CountWait, Devices, Entry, Epoch, ExecutorKind, ExtendLease,
-    Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker, Outcome,
-    ParkAttempt, Placement, Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report,
+    AbandonVerification, Abilities, Answer, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout,
+    Command, ComparedResult, Constraints, Content, CountWait, Devices, Entry, Epoch, ExecutorKind,
+    ExtendLease, Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker,
+    Outcome, ParkAttempt, Placement, Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report,
     Resources, Retries, Revoked, Sample, SandboxLevel, Series, SetQuarantine, SignedRoot, Source, StageInput,
     StageSubmission, StartVerification, State, StatementVersion, Submit, SuspectWorker, Target, TaskDefaults,
     TaskId, TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord,
@@ -455,7 +455,7 @@ fn register(state: &State, bytes: &mut Bytes<'_>) -> Command {
         devices: devices(bytes),
         certificate: node,
         holding,
-        options: if slots.is_multiple_of(2) { TaskOptions::KNOWN_TAGS.to_vec() } else { Vec::new() },
+        abilities: if slots.is_multiple_of(2) { Abilities::for_all_options() } else { Abilities::default() },
     })
 }
 

@@ -3,9 +3,9 @@
 
 use grey_agent::{Adoptable, Agent, AgentError, AgentOptions, Output, WorkerLeaseOptions};
 use grey_core::{
-    Assignment, AttemptId, AttemptResult, Content, Epoch, ExecutorKind, Finished, FromWorker, JobId,
-    OutputFile, Placement, ReportedRun, Resources, RunContext, SandboxLevel, Signer, TaskId, TaskRange,
-    TaskSpec, Usage, WorkerId, limits,
+    Abilities, Assignment, AttemptId, AttemptResult, Content, Epoch, ExecutorKind, Finished, FromWorker,
+    JobId, OutputFile, Placement, ReportedRun, Resources, RunContext, SandboxLevel, Signer, TaskId,
+    TaskRange, TaskSpec, Usage, WorkerId, limits,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -24,7 +24,7 @@ fn agent(records: &[(u64, Vec<u8>)], adoptable: &[Adoptable]) -> Result<Agent, A
         is_successor: true,
         capacity: Resources::default(),
         sandbox: SandboxLevel::PidNamespace,
-        task_options: Vec::new(),
+        abilities: Abilities::default(),
         labels: Vec::new(),
         devices: Vec::new(),
         parallel: 4,

@@ -1,29 +1,35 @@
 //! Parts of the protocol that a worker may use only once the feature level allows them.
 
-use grey_core::{
-    SAMPLES_TAG, SIGNS_V2_TAG, STATEMENT_V2_LEVEL, TOLERANCE_LEVEL, TOLERANCE_TAG, USAGE_LEVEL, WorkerMessage,
-};
+use grey_core::{Abilities, Ability, STATEMENT_V2_LEVEL, TOLERANCE_LEVEL, USAGE_LEVEL, WorkerMessage};
 use grey_proof::Digest;
 
 use crate::server::Server;
 
 /// A message that permits a part of the protocol for the rest of a session.
 pub(crate) struct Offer {
-    /// The tag with which a worker announces that it understands the message.
-    tag: u16,
+    /// The ability of workers that understand the message.
+    ability: Ability,
     level: u16,
     message: WorkerMessage,
 }
 
 impl Offer {
-    /// The offers for a worker that has announced these tags.
-    pub(crate) fn for_tags(tags: &[u16]) -> Vec<Offer> {
+    /// The offers for a worker with these abilities.
+    pub(crate) fn for_abilities(abilities: &Abilities) -> Vec<Offer> {
         let all = [
-            Offer { tag: SIGNS_V2_TAG, level: STATEMENT_V2_LEVEL, message: WorkerMessage::SignVersion2 },
-            Offer { tag: TOLERANCE_TAG, level: TOLERANCE_LEVEL, message: WorkerMessage::OfferTolerances },
-            Offer { tag: SAMPLES_TAG, level: USAGE_LEVEL, message: WorkerMessage::OfferSamples },
+            Offer {
+                ability: Ability::SignVersion2,
+                level: STATEMENT_V2_LEVEL,
+                message: WorkerMessage::SignVersion2,
+            },
+            Offer {
+                ability: Ability::Tolerance,
+                level: TOLERANCE_LEVEL,
+                message: WorkerMessage::OfferTolerances,
+            },
+            Offer { ability: Ability::Samples, level: USAGE_LEVEL, message: WorkerMessage::OfferSamples },
         ];
-        all.into_iter().filter(|offer| tags.contains(&offer.tag)).collect()
+        all.into_iter().filter(|offer| abilities.has(offer.ability)).collect()
     }
 }
 

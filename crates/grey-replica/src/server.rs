@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use grey_core::{
-    Answer, Applied, AttemptId, Command, Effect, FETCH_LEVEL, FromWorker, Heartbeat, NodeVersion,
+    Abilities, Answer, Applied, AttemptId, Command, Effect, FETCH_LEVEL, FromWorker, Heartbeat, NodeVersion,
     OPTIONS_LEVEL, RecordSeries, RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId,
     ToWorker, WorkerId, WorkerMessage, WorkerSeries, limits,
 };
@@ -492,10 +492,11 @@ impl Server {
         if !self.replica.leads() {
             return self.unavailable(node, body.incarnation, body.session);
         }
-        let offers = Offer::for_tags(&body.options);
-        let lacks_options = !body.options.is_empty() && self.replica.state().feature_level() < OPTIONS_LEVEL;
+        let offers = Offer::for_abilities(&body.abilities);
+        let lacks_options =
+            !body.abilities.is_empty() && self.replica.state().feature_level() < OPTIONS_LEVEL;
         if lacks_options {
-            body.options.clear();
+            body.abilities = Abilities::default();
         }
         let session = body.session;
         let opened = Session {

@@ -310,7 +310,7 @@ mod tests {
             devices: Vec::new(),
             certificate: Digest([1; 32]),
             holding: Vec::new(),
-            options: Vec::new(),
+            abilities: grey_core::Abilities::default(),
         })
     }
 

@@ -4,7 +4,7 @@
 //! A worker can also lie about an attempt that it holds. Only a second execution shows that, so it is not simulated.
 
 use grey_core::{
-    AdmitNode, Command, CreateJoinToken, Epoch, Finished, FromWorker, LiveTask, Outcome, Presence,
+    Abilities, AdmitNode, Command, CreateJoinToken, Epoch, Finished, FromWorker, LiveTask, Outcome, Presence,
     RegisterWorker, RenewNode, Report, ReportedRun, RunContext, SandboxLevel, SignedRoot, Signer, State,
     StatementVersion, TaskId, TaskRange, Tier, Usage, Worker, WorkerId, report_root,
 };
@@ -182,7 +182,7 @@ impl World {
             devices: Vec::new(),
             certificate: Digest::of(&other.node.0),
             holding: Vec::new(),
-            options: Vec::new(),
+            abilities: Abilities::default(),
         });
         for body in registrations {
             self.send(attacker, leader, Packet::FromWorker(FromWorker::Register(body)));

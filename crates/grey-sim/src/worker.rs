@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use grey_agent::{Agent, AgentOptions, Output, Start, StopReason, WorkerLeaseOptions};
 use grey_core::{
-    AttemptId, AttemptResult, BlobReference, Content, FromWorker, INTERRUPTION_TAG, Outcome, OutputFile,
-    Resources, SandboxLevel, Signer, TOLERANCE_TAG, TaskOptions, ToWorker, Usage, WorkerMessage,
+    Abilities, Ability, AttemptId, AttemptResult, BlobReference, Content, FromWorker, Outcome, OutputFile,
+    Resources, SandboxLevel, Signer, ToWorker, Usage, WorkerMessage,
 };
 use grey_proof::{Digest, SigningKey, VerifyingKey};
 use grey_store::Journal;
@@ -177,7 +177,7 @@ impl Worker {
             incarnation: identity.incarnation,
             capacity: identity.capacity,
             sandbox: SandboxLevel::PidNamespace,
-            task_options: [TaskOptions::KNOWN_TAGS, &[TOLERANCE_TAG, INTERRUPTION_TAG]].concat(),
+            abilities: Abilities::for_all_options().with([Ability::Tolerance, Ability::Interruption]),
             // Every third life cannot tell that it is no copy, as after a move of its directory.
             is_successor: !identity.incarnation.is_multiple_of(3),
             labels: vec![("parity".to_owned(), (identity.number % 2).to_string())],

@@ -2,8 +2,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use grey_core::{
-    DirectoryReference, FromWorker, NodeVersion, Report, Stage, StatementVersion, ToWorker, WorkerMessage,
-    limits,
+    Abilities, DirectoryReference, FromWorker, NodeVersion, Report, Stage, StatementVersion, ToWorker,
+    WorkerMessage, limits,
 };
 use grey_proof::Digest;
 use serde::Serialize;
@@ -67,11 +67,11 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, Wi
     }
 }
 
-/// Encodes a worker's message. The tags of the task options that the worker understands are a separate field, and so
-/// are reports of version 2, because the encoding of the message itself never changes.
+/// Encodes a worker's message. Its abilities are a separate field, and so are reports of version 2, because the encoding
+/// of the message itself never changes.
 pub fn encode_from_worker(message: &FromWorker) -> WorkRequest {
     let task_options = match message {
-        FromWorker::Register(body) => body.options.iter().copied().map(u32::from).collect(),
+        FromWorker::Register(body) => body.abilities.numbers().iter().copied().map(u32::from).collect(),
         _ => Vec::new(),
     };
     let message = match message {
@@ -92,7 +92,7 @@ pub fn decode_report_v2(bytes: &[u8]) -> Result<FromWorker, WireError> {
     Report::of_version_2(decode(bytes, WHAT)?).map(FromWorker::Report).ok_or(WireError::Malformed(WHAT))
 }
 
-/// Reads a worker's message and the tags of task options beside it.
+/// Reads a worker's message and the abilities beside it.
 ///
 /// # Errors
 /// [`WireError::Malformed`].
@@ -100,9 +100,8 @@ pub fn decode_from_worker(bytes: &[u8], task_options: &[u32]) -> Result<FromWork
     let mut message = decode(bytes, "message of a worker")?;
     match &mut message {
         FromWorker::Register(body) => {
-            let tags = task_options.iter().map(|tag| u16::try_from(*tag));
-            body.options =
-                tags.collect::<Result<_, _>>().map_err(|_| WireError::Malformed("tag of a task option"))?;
+            let numbers = task_options.iter().map(|number| u16::try_from(*number)).collect::<Result<_, _>>();
+            body.abilities = Abilities::of_numbers(numbers.map_err(|_| WireError::Malformed("ability"))?);
         }
         _ if task_options.is_empty() => {}
         _ => return Err(WireError::Malformed("message of a worker")),
@@ -233,9 +232,10 @@ mod tests {
             devices: Vec::new(),
             certificate: Digest::of(b"certificate"),
             holding: Vec::new(),
-            options: TaskOptions::KNOWN_TAGS.to_vec(),
+            abilities: Abilities::for_all_options(),
         };
-        let plain = FromWorker::Register(RegisterWorker { options: Vec::new(), ..announced.clone() });
+        let plain =
+            FromWorker::Register(RegisterWorker { abilities: Abilities::default(), ..announced.clone() });
         let said = FromWorker::Register(announced);
         assert_eq!(encode_from_worker(&said).message, encode_from_worker(&plain).message);
         assert_eq!(read_back(&encode_from_worker(&said)), Ok(said));

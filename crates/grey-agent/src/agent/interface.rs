@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use grey_core::{
-    AttemptId, Devices, FromWorker, Resources, SandboxLevel, Signer, Stage, TaskSpec, Tolerance,
+    Abilities, AttemptId, Devices, FromWorker, Resources, SandboxLevel, Signer, Stage, TaskSpec, Tolerance,
 };
 
 #[cfg(doc)]
@@ -24,8 +24,8 @@ pub struct AgentOptions {
     pub capacity: Resources,
     /// The isolation that it can enforce.
     pub sandbox: SandboxLevel,
-    /// The tags of the task options that it understands, ascending.
-    pub task_options: Vec<u16>,
+    /// The abilities of its executors.
+    pub abilities: Abilities,
     /// Its labels, sorted by key.
     pub labels: Vec<(String, String)>,
     /// Its devices, sorted by name.

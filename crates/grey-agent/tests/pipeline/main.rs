@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use grey_agent::{Adoptable, Agent, AgentOptions, Output, Start, StopReason, WorkerLeaseOptions};
 use grey_core::{
-    Answer, Assignment, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout, Command, Content,
-    Devices, Effect, Entry, Epoch, FromWorker, GroupSubmission, HistoryRecord, JobId, LoseWorker, Outcome,
-    Placement, RegisterWorker, Rejection, ReportAnswer, ReportRecord, ReportRefusal, Resources, SIGNS_V2_TAG,
-    SandboxLevel, Signer, State, Submit, Target, TaskDefaults, TaskId, TaskRange, TaskSpec, TenantId,
-    TenantRecord, ToWorker, Usage, WorkerId, WorkerMessage, apply_entry, check_report, leaves, plan,
+    Abilities, Ability, Answer, Assignment, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout,
+    Command, Content, Devices, Effect, Entry, Epoch, FromWorker, GroupSubmission, HistoryRecord, JobId,
+    LoseWorker, Outcome, Placement, RegisterWorker, Rejection, ReportAnswer, ReportRecord, ReportRefusal,
+    Resources, SandboxLevel, Signer, State, Submit, Target, TaskDefaults, TaskId, TaskRange, TaskSpec,
+    TenantId, TenantRecord, ToWorker, Usage, WorkerId, WorkerMessage, apply_entry, check_report, leaves,
+    plan,
 };
 use grey_health::LeaseOptions;
 use grey_proof::{Digest, SigningKey, merkle_root};
@@ -43,7 +44,7 @@ fn options(incarnation: u64) -> AgentOptions {
         is_successor: true,
         capacity: Resources { cpu_millicores: 2_000, memory_bytes: 1 << 30, disk_bytes: 0 },
         sandbox: SandboxLevel::PidNamespace,
-        task_options: Vec::new(),
+        abilities: Abilities::default(),
         labels: Vec::new(),
         devices: vec![Devices { name: "gpu".to_owned(), count: 2 }],
         parallel: 4,
@@ -191,7 +192,7 @@ impl TestCluster {
                         self.agent.receive(ToWorker { incarnation, session, number: 0, message }, 1);
                     }
                     // As a leader does at this feature level.
-                    let body = RegisterWorker { options: Vec::new(), ..body };
+                    let body = RegisterWorker { abilities: Abilities::default(), ..body };
                     match self.propose(Command::RegisterWorker(body)) {
                         Ok(Answer::Registered { worker, unknown }) => self.agent.registered(worker, &unknown),
                         other => panic!("{other:?}"),
@@ -493,10 +494,10 @@ fn certificate_change_resends_pending_results_and_reruns_no_task() {
 #[test]
 fn worker_registers_again_when_supported_options_change() {
     let mut agent = TestCluster::new().agent;
-    agent.understands(vec![1, 2]);
+    agent.set_abilities(Abilities::from_iter([Ability::StopGrace, Ability::Limits]));
     assert!(agent.is_down());
     agent.announce();
-    let announces = |output| matches!(output, Output::Send(FromWorker::Register(body)) if body.options == [1, 2, SIGNS_V2_TAG, grey_core::SUCCESSOR_TAG]);
+    let announces = |output| matches!(output, Output::Send(FromWorker::Register(body)) if body.abilities.iter().eq([Ability::StopGrace, Ability::Limits, Ability::SignVersion2, Ability::Successor]));
     assert!(agent.outputs().any(announces));
 }
 

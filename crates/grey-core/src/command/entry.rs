@@ -101,8 +101,8 @@ impl Entry {
             Command::Submit(body) if body.groups.iter().any(|group| !group.spec.options.is_empty()) => {
                 with_body(header, KIND_SUBMIT_OPTIONS, &(body, body.listed_options()))
             }
-            Command::RegisterWorker(body) if !body.options.is_empty() => {
-                with_body(header, KIND_REGISTER_WORKER_OPTIONS, &(body, &body.options))
+            Command::RegisterWorker(body) if !body.abilities.is_empty() => {
+                with_body(header, KIND_REGISTER_WORKER_OPTIONS, &(body, &body.abilities))
             }
             Command::Report(body) if body.version() == StatementVersion::V2 => {
                 with_body(header, KIND_REPORT_V2, &body.as_version_2())
@@ -147,7 +147,7 @@ impl Entry {
                 .and_then(|(submit, options): (Submit, _)| submit.with_options(options))
                 .map(|submit| Command::Submit(Submit { within_quota: true, ..submit })),
             KIND_REGISTER_WORKER_OPTIONS => decode_whole(body)
-                .map(|(worker, options)| Command::RegisterWorker(RegisterWorker { options, ..worker })),
+                .map(|(worker, abilities)| Command::RegisterWorker(RegisterWorker { abilities, ..worker })),
             KIND_REPORT_V2 => decode_whole(body).and_then(Report::of_version_2).map(Command::Report),
             KIND_REQUESTED => decode_requested(body)?,
             KIND_TICK => body.is_empty().then_some(Command::Tick),

@@ -35,6 +35,10 @@ pub(crate) struct TaskKind {
     limited_by: Option<JobId>,
 }
 
+fn tags(spec: &TaskSpec) -> impl Iterator<Item = u16> {
+    spec.options.required().iter().map(|(_, ability)| ability.number())
+}
+
 impl TaskKind {
     /// The kind of a task. `limited_by` is its job, if that has a limit.
     pub(crate) fn of(spec: &TaskSpec, limited_by: Option<JobId>) -> TaskKind {
@@ -47,7 +51,7 @@ impl TaskKind {
             output_limit_bytes: spec.output_limit_bytes,
             devices: spec.devices.clone(),
             constraints: spec.constraints.clone(),
-            options: spec.options.tags().collect(),
+            options: tags(spec).collect(),
             mounts: spec.options.mounts.clone(),
             limited_by,
         }
@@ -60,7 +64,7 @@ impl TaskKind {
             && self.executor == spec.executor
             && self.devices == spec.devices
             && self.constraints == spec.constraints
-            && self.options.iter().copied().eq(spec.options.tags())
+            && self.options.iter().copied().eq(tags(spec))
             && self.mounts == spec.options.mounts
             && (self.cards.0, self.cards.1.as_deref(), self.cards.2) == spec.options.cards()
             && self.preemption == (spec.options.non_preemptible, spec.options.preempts)

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cancel::Target;
 use super::rows::{LiveTask, Phase};
-use crate::model::{Answer, INTERRUPTION_TAG, InterruptionCause, Outcome, TaskId, TenantId};
+use crate::model::{Ability, Answer, InterruptionCause, Outcome, TaskId, TenantId};
 use crate::state::{State, Stop, Transaction, refuse};
 
 /// Stops the running attempt of a task, or those of its gang, and returns it to the queue.
@@ -30,7 +30,7 @@ impl Transaction<'_> {
         let Some(Phase::Running { worker }) = self.rows.live.get(&body.task).map(|live| live.phase) else {
             return refuse("task", "does not run, so it has no attempt to stop", 0);
         };
-        if !self.announced_by(worker).contains(&INTERRUPTION_TAG) {
+        if !self.has_ability(worker, Ability::Interruption) {
             return refuse("task", "runs on a worker of an earlier version; upgrade the worker", 0);
         }
         members

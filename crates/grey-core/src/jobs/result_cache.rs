@@ -9,22 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Answer, AttemptPointer, AttemptResult, CacheKeys, Effect, Epoch, Event, EventKind, Finished,
+    Ability, Answer, AttemptPointer, AttemptResult, CacheKeys, Effect, Epoch, Event, EventKind, Finished,
     HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields, ReportRecord, ReportedRun,
     Reused, RunContext, SignedRoot, StatementVersion, TaskId, TaskRange, TaskSpec, TenantId, Tier, Usage,
     Verdict, certified_tier, limits,
 };
 use crate::state::{State, Stop, Transaction};
-
-/// The tags by which workers announce their processor's architecture. They stand among the tags of task options.
-const ARCHITECTURE_TAGS: core::ops::Range<u16> = 0xf600..0xf700;
-
-/// The tag of an architecture, as Rust names it. A tag never changes its meaning.
-pub fn architecture_tag(name: &str) -> u16 {
-    let known = ["x86_64", "aarch64", "riscv64", "powerpc64", "s390x", "loongarch64", "x86", "arm"];
-    let number = (1..).zip(known).find(|(_, known)| *known == name).map_or(0, |(number, _)| number);
-    ARCHITECTURE_TAGS.start + number
-}
 
 /// The findings of lookups in the result cache. Those that the state does not confirm are skipped, and their tasks stay at
 /// the gate.
@@ -111,17 +101,14 @@ impl Hit {
 }
 
 impl State {
-    /// The tags of the architectures of the workers that could run a task.
+    /// The numbers of the architectures of the workers that could run a task.
     pub fn architectures_for(&self, spec: &TaskSpec) -> BTreeSet<u16> {
         // A worker that is blocked or leaves must not change the keys of the results of others.
         let has_labels =
             |labels: &[(String, String)]| spec.constraints.labels.iter().all(|label| labels.contains(label));
         let workers = self.workers.values().filter(|worker| has_labels(&worker.labels));
-        workers
-            .flat_map(|worker| &worker.options)
-            .copied()
-            .filter(|tag| ARCHITECTURE_TAGS.contains(tag))
-            .collect()
+        let abilities = workers.flat_map(|worker| worker.abilities.iter());
+        abilities.filter(|ability| matches!(ability, Ability::Architecture(_))).map(Ability::number).collect()
     }
 
     /// The digest of all that selects a task's result beside its manifest.

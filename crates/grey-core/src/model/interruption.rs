@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::attempt::Outcome;
 use super::ids::{Epoch, TaskId, TenantId};
 
-/// The tag by which a worker announces that it can interrupt attempts. It stands among the tags of its task options.
-pub const INTERRUPTION_TAG: u16 = 0xf504;
-
 /// The reason why an attempt is interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InterruptionCause {

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::SERIES_SAMPLES;
 
-/// Announced beside the tags of task options by workers that sample their attempts.
-pub const SAMPLES_TAG: u16 = 0xf503;
-
 /// The use of resources at one moment of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sample {

@@ -23,10 +23,6 @@ pub enum StatementVersion {
     V2,
 }
 
-/// The tag by which a worker announces that it can sign statements of version 2. It stands among the tags of the
-/// worker's task options, and no task has an option with this tag.
-pub const SIGNS_V2_TAG: u16 = 0xf101;
-
 /// The signer of a report, which all its statements have in common.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {

@@ -14,13 +14,27 @@ pub(crate) fn decode_whole<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     }
 }
 
+pub(crate) const fn are_distinct(mut tags: &[u16]) -> bool {
+    while let [tag, later @ ..] = tags {
+        let mut others = later;
+        while let [other, rest @ ..] = others {
+            if *tag == *other {
+                return false;
+            }
+            others = rest;
+        }
+        tags = later;
+    }
+    true
+}
+
 /// Declares the tagged fields of a type, which keeps them in its last field, with `#[serde(with = "tail")]`. A tag never
 /// changes its meaning or its type. An entry has the highest feature level of the fields that are set.
 macro_rules! tagged_fields {
     (
         $(#[$doc:meta])*
         pub struct $name:ident ends $owner:ident.$tail:ident {
-            $($(#[$field_doc:meta])* $field:ident: $kind:ty = $tag:literal, since $level:expr;)+
+            $($(#[$field_doc:meta])* $field:ident: $kind:ty = $tag:expr, since $level:expr;)+
         }
     ) => {
         $(#[$doc])*
@@ -28,6 +42,8 @@ macro_rules! tagged_fields {
         pub struct $name {
             $($(#[$field_doc])* pub $field: Option<$kind>,)+
         }
+
+        const _: () = assert!($crate::model::are_distinct(&[$($tag),+]), "2 fields have the same tag");
 
         impl $name {
             /// The feature level that must be in force for the fields that are set.
@@ -53,12 +69,11 @@ macro_rules! tagged_fields {
                 true $(&& self.$field.is_none())+
             }
 
-            #[deny(unreachable_patterns, reason = "2 fields have the same tag")]
             fn of_items(items: Vec<(u16, Vec<u8>)>) -> Option<$name> {
                 let mut fields = $name::default();
                 for (tag, value) in &items {
-                    match tag {
-                        $($tag => fields.$field = Some($crate::model::decode_whole(value)?),)+
+                    match *tag {
+                        $(tag if tag == $tag => fields.$field = Some($crate::model::decode_whole(value)?),)+
                         _ => return None,
                     }
                 }
@@ -103,18 +118,6 @@ pub(crate) mod tail {
 
         /// `None` unless these are exactly the items that a value is encoded as.
         fn of_items(items: Vec<Self::Item>) -> Option<Self>;
-    }
-
-    impl Tail for Vec<u16> {
-        type Item = u16;
-
-        fn is_empty(&self) -> bool {
-            self.as_slice().is_empty()
-        }
-
-        fn of_items(items: Vec<u16>) -> Option<Vec<u16>> {
-            Some(items)
-        }
     }
 
     pub(crate) fn of_items<T: Tail, E: Error>(items: Vec<T::Item>) -> Result<T, E> {
@@ -166,6 +169,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use crate::Abilities;
 
     #[derive(Debug, PartialEq, Default, Serialize, Deserialize)]
     struct Row {
@@ -182,7 +186,7 @@ mod tests {
     }
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Tags(#[serde(with = "tail")] Vec<u16>);
+    struct Tags(#[serde(with = "tail")] Abilities);
 
     fn row(count: Option<u32>, name: Option<&str>) -> Row {
         Row { number: 7, added: RowFields { count, name: name.map(str::to_owned) } }
@@ -199,7 +203,7 @@ mod tests {
             assert_eq!(<Row>::tail_level(&row), level);
             assert_eq!(decode_whole(bytes), Some(row));
         }
-        assert_eq!(<Tags>::tail_level(&Tags(Vec::new())), 0);
+        assert_eq!(<Tags>::tail_level(&Tags(Abilities::default())), 0);
     }
 
     #[test]
@@ -222,7 +226,7 @@ mod tests {
     #[test]
     fn tail_of_any_length_reads_back() {
         for length in [0, 1, 127, 128, 129, 20_000] {
-            let tags = Tags((0..length).collect());
+            let tags = Tags(Abilities::of_numbers((0..length).collect()));
             assert_eq!(decode_whole(&postcard::to_allocvec(&tags).unwrap()), Some(tags));
         }
     }

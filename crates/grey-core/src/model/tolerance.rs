@@ -4,13 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::LEASE_MS;
 
-/// Announced beside the tags of task options by workers whose guards enforce a [`Tolerance`].
-pub const TOLERANCE_TAG: u16 = 0xf501;
-
-/// Announced by a worker that runs on the machine and in the directory of the last incarnation that has registered. It
-/// has found all attempts of that one, so an attempt that it does not hold is gone.
-pub const SUCCESSOR_TAG: u16 = 0xf502;
-
 /// A tolerance for lost contact, as the log has granted it. The worker relies on no more, and every leader waits for
 /// all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::jobs::Phase;
-use crate::model::{AttemptId, GPU, INTERRUPTION_TAG, Resources, TaskId, TaskSpec, TenantId, WorkerId};
+use crate::model::{Ability, AttemptId, GPU, Resources, TaskId, TaskSpec, TenantId, WorkerId};
 use crate::state::State;
 use crate::workers::SharedCards;
 
@@ -109,7 +109,7 @@ impl<'a> Space<'a> {
         state
             .workers
             .get(&worker)
-            .is_some_and(|row| row.announces(INTERRUPTION_TAG) && row.held < row.usable_slots())
+            .is_some_and(|row| row.abilities.has(Ability::Interruption) && row.held < row.usable_slots())
     }
 
     fn change_devices(&mut self, name: &str, more: i64) {

@@ -15,37 +15,6 @@ use super::tolerance::ExtendLease;
 use crate::jobs::SaveState;
 use crate::model::{Assignment, AttemptId, Tolerance, WorkerId};
 
-/// The reason why a worker offers no slots. It stands among the tags of the worker's task options.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Closure {
-    /// The worker's process ends soon.
-    Stopping,
-    DiskFull,
-}
-
-impl Closure {
-    /// The announced tag. It never changes.
-    pub fn tag(self) -> u16 {
-        match self {
-            Closure::Stopping => 0xf401,
-            Closure::DiskFull => 0xf402,
-        }
-    }
-
-    /// The reason among the tags that a worker has announced. Workers of earlier versions announce none.
-    pub fn among(tags: &[u16]) -> Option<Closure> {
-        [Closure::Stopping, Closure::DiskFull].into_iter().find(|closure| tags.contains(&closure.tag()))
-    }
-
-    /// The name in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Closure::Stopping => "stopping",
-            Closure::DiskFull => "disk_full",
-        }
-    }
-}
-
 /// A heartbeat. Its answer extends the worker's lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
@@ -116,18 +85,18 @@ pub enum WorkerMessage {
         leader: u64,
     },
     /// Sign statements of version 2 until the session ends. Only for workers that announced
-    /// [`crate::SIGNS_V2_TAG`].
+    /// [`crate::Ability::SignVersion2`].
     SignVersion2,
     /// The worker may ask for tolerances until the session ends. Only for workers that announced
-    /// [`crate::TOLERANCE_TAG`].
+    /// [`crate::Ability::Tolerance`].
     OfferTolerances,
     /// Attempts may outlive the lease.
     Tolerate(Vec<(AttemptId, Tolerance)>),
     /// The worker may send samples and series until the session ends. Only for workers that announced
-    /// [`crate::SAMPLES_TAG`].
+    /// [`crate::Ability::Samples`].
     OfferSamples,
     /// Stop an attempt whose task goes on, with this grace in milliseconds. Only for workers that announced
-    /// [`crate::INTERRUPTION_TAG`] or the option `gang`.
+    /// [`crate::Ability::Interruption`] or the option `gang`.
     Interrupt(AttemptId, u64),
     /// The answer to [`FromWorker::Save`] of the state with this digest.
     Saved(AttemptId, Digest),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
-    Answer, Assignment, AttemptId, Effect, Epoch, JobId, Placement, Stage, TaskId, TaskRange, TaskSpec,
-    TenantId, WorkerId, limits, multiplied,
+    Abilities, Answer, Assignment, AttemptId, Effect, Epoch, JobId, Placement, Stage, TaskId, TaskRange,
+    TaskSpec, TenantId, WorkerId, limits, multiplied,
 };
 use crate::state::{Stop, Transaction};
 
@@ -208,7 +208,8 @@ impl Transaction<'_> {
         (task, group): (TaskId, TaskId),
         worker: WorkerId,
     ) -> Arc<TaskSpec> {
-        let mut spec = spec.for_worker(self.announced_by(worker));
+        let none = Abilities::default();
+        let mut spec = spec.for_worker(self.rows.workers.get(&worker).map_or(&none, |row| &row.abilities));
         if spec.options.gang.is_some() || spec.options.resume.is_some() || spec.options.card_part.is_some() {
             let options = &mut Arc::make_mut(&mut spec).options;
             options.rendezvous = self.rows.gangs.get(&group).map(|generation| generation.rendezvous.clone());

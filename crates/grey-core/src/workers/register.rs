@@ -6,12 +6,11 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::quarantine::{HealthEvent, Quarantine};
-use super::restriction::DEREGISTER_TAG;
 use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
-    Answer, Assignment, AttemptId, Devices, ELASTIC_LEVEL, Effect, OLDEST_FEATURE_LEVEL, OPTIONS_LEVEL,
-    Rejection, Resources, SUCCESSOR_TAG, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
+    Abilities, Ability, Answer, Assignment, AttemptId, Devices, ELASTIC_LEVEL, Effect, OLDEST_FEATURE_LEVEL,
+    OPTIONS_LEVEL, Rejection, Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -41,15 +40,14 @@ pub struct RegisterWorker {
     /// Attempts that the worker holds or still has to report. Missing attempts are assigned again if this incarnation
     /// has not started them. Otherwise they are lost.
     pub holding: Vec<AttemptId>,
-    /// The tags of the task options that the worker understands. They are stored and sent separately, because the
-    /// encoding of the fields above never changes.
+    /// They are stored and sent separately, because the encoding of the fields above never changes.
     #[serde(skip)]
-    pub options: Vec<u16>,
+    pub abilities: Abilities,
 }
 
 impl RegisterWorker {
     pub(crate) fn feature_level(&self) -> u16 {
-        if self.options.is_empty() { OLDEST_FEATURE_LEVEL } else { OPTIONS_LEVEL }
+        if self.abilities.is_empty() { OLDEST_FEATURE_LEVEL } else { OPTIONS_LEVEL }
     }
 }
 
@@ -89,7 +87,7 @@ impl Transaction<'_> {
             None => self.first_registration(&body, (tier, cordoned))?,
         };
         self.restrict(worker, deadline_ms);
-        if body.options.contains(&DEREGISTER_TAG)
+        if body.abilities.has(Ability::Deregister)
             && node.is_some()
             && self.rows.base.feature_level() >= ELASTIC_LEVEL
         {
@@ -124,7 +122,7 @@ impl Transaction<'_> {
         let before = self.rows.base.workers.get(&worker);
         let former = before.map_or(body.incarnation, |row| row.incarnation);
         let same_life = former == body.incarnation;
-        let is_successor = body.options.contains(&SUCCESSOR_TAG);
+        let is_successor = body.abilities.has(Ability::Successor);
         let held: Vec<(TaskId, LiveTask)> = self
             .rows
             .base
@@ -262,7 +260,7 @@ fn worker_row(body: &RegisterWorker, (tier, cordoned): OfNode, kept: Kept) -> Wo
         labels: body.labels.clone(),
         devices: devices(&body.devices, kept.devices),
         certificate: body.certificate,
-        options: BTreeSet::from_iter(body.options.iter().copied()).into_iter().collect(),
+        abilities: body.abilities.clone().sorted(),
     }
 }
 
@@ -286,7 +284,7 @@ fn bounds(body: &RegisterWorker) -> Result<(), Rejection> {
     if body.holding.len() > limits::WORKER_SLOTS as usize {
         return refuse("holding", "is too long", u64::from(limits::WORKER_SLOTS));
     }
-    if body.options.len() > limits::WORKER_OPTIONS {
+    if body.abilities.numbers().len() > limits::WORKER_OPTIONS {
         return refuse("options", "are too many", limits::WORKER_OPTIONS as u64);
     }
     validate::worker(&body.labels, &body.devices)?;

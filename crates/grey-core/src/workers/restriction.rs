@@ -10,9 +10,6 @@ use crate::state::{State, Transaction};
 /// does not keep the label.
 pub const TIME_LEFT_LABEL: &str = "grey.time_left_ms";
 
-/// The tag with which a drained worker asks to be removed from the cluster.
-pub const DEREGISTER_TAG: u16 = 0xf505;
-
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restriction {
     /// The only tenants, ascending. Empty for all.

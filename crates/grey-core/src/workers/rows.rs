@@ -9,8 +9,8 @@ use super::cards::SharedCards;
 use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
 use crate::jobs::Sums;
 use crate::model::{
-    Constraints, Devices, GPU, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier, WorkerId, isolation_of,
-    multiplied, tail,
+    Abilities, Ability, Constraints, Devices, GPU, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier,
+    WorkerId, multiplied, tail,
 };
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
@@ -66,9 +66,9 @@ pub struct Worker {
     pub devices: Vec<WorkerDevices>,
     /// Digest of its certificate.
     pub certificate: Digest,
-    /// The tags of the task options that the worker understands, ascending.
+    /// Sorted.
     #[serde(with = "tail")]
-    pub options: Vec<u16>,
+    pub abilities: Abilities,
 }
 
 /// Devices of a kind that a worker has.
@@ -108,17 +108,12 @@ impl Worker {
 
     /// The isolation that the worker can enforce.
     pub fn isolation(&self) -> SandboxLevel {
-        isolation_of(self.sandbox, &self.options)
+        self.abilities.isolation(self.sandbox)
     }
 
-    /// Whether the worker has announced each of these options.
+    /// Whether the worker carries out each of these options.
     pub fn understands(&self, options: &TaskOptions) -> bool {
-        options.tags().all(|tag| self.announces(tag))
-    }
-
-    /// Whether the worker has announced a tag.
-    pub fn announces(&self, tag: u16) -> bool {
-        self.options.binary_search(&tag).is_ok()
+        options.required().iter().all(|(_, ability)| self.abilities.has(ability))
     }
 
     pub fn meets(&self, constraints: &Constraints) -> bool {
@@ -206,9 +201,9 @@ impl State {
 }
 
 impl Transaction<'_> {
-    /// The tags that a worker has announced, ascending.
-    pub(crate) fn announced_by(&self, worker: WorkerId) -> &[u16] {
-        self.rows.workers.get(&worker).map_or(&[], |row| &row.options)
+    /// Whether a worker exists, and has an ability.
+    pub(crate) fn has_ability(&self, worker: WorkerId, ability: Ability) -> bool {
+        self.rows.workers.get(&worker).is_some_and(|row| row.abilities.has(ability))
     }
 
     pub(crate) fn worker_mut(&mut self, worker: WorkerId) -> Result<&mut Worker, Stop> {

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    Answer, AttemptId, Effect, TOLERANCE_LEVEL, TOLERANCE_TAG, TaskId, Tolerance, WorkerId, limits,
+    Ability, Answer, AttemptId, Effect, TOLERANCE_LEVEL, TaskId, Tolerance, WorkerId, limits,
 };
 use crate::state::{State, Stop, Transaction, refuse};
 
@@ -59,7 +59,7 @@ impl Transaction<'_> {
         group: TaskId,
     ) -> Result<(), Stop> {
         let due = self.tolerance_due(group, 0)?;
-        let is_enforced = || self.rows.workers.get(&worker).is_some_and(|row| row.announces(TOLERANCE_TAG));
+        let is_enforced = || self.has_ability(worker, Ability::Tolerance);
         if due.shortest_ms > limits::LEASE_MS
             && self.rows.meta.feature_level >= TOLERANCE_LEVEL
             && is_enforced()

@@ -1,10 +1,10 @@
 //! Attempts that outlive the lease of their worker: their tolerances, and the wait for them.
 
 use grey_core::{
-    AttemptId, AttemptResult, Cancel, Command, CountWait, DeclareOff, DisconnectSetting, Effect, Epoch,
-    ExtendLease, HistoryRecord, LoseWorker, Outcome, Phase, RecordSeries, SUCCESSOR_TAG, Sample, Series,
-    SetDisconnect, State, TOLERANCE_TAG, Target, TaskId, TaskOptions, TaskRange, TaskSpec, TenantId,
-    Tolerance, WorkerId, WorkerSeries, limits, plan,
+    Ability, AttemptId, AttemptResult, Cancel, Command, CountWait, DeclareOff, DisconnectSetting, Effect,
+    Epoch, ExtendLease, HistoryRecord, LoseWorker, Outcome, Phase, RecordSeries, Sample, Series,
+    SetDisconnect, State, Target, TaskId, TaskRange, TaskSpec, TenantId, Tolerance, WorkerId, WorkerSeries,
+    limits, plan,
 };
 use grey_proof::Digest;
 
@@ -17,11 +17,16 @@ const ATTEMPT: AttemptId = AttemptId { task: TaskId(1), epoch: Epoch(1) };
 const RUNNING: Option<Phase> = Some(Phase::Running { worker: WORKER });
 const HOUR_MS: u64 = 3_600_000;
 
-fn register(state: &mut State, life: (u64, u64), holding: &[AttemptId], tags: &[u16]) -> Vec<Effect> {
+fn register(
+    state: &mut State,
+    life: (u64, u64),
+    holding: &[AttemptId],
+    abilities: &[Ability],
+) -> Vec<Effect> {
     let Command::RegisterWorker(mut body) = announce(1, life.0, life.1, 4, holding.to_vec()) else {
         panic!()
     };
-    body.options = tags.to_vec();
+    body.abilities = abilities.iter().copied().collect();
     let registered = applied(state, Command::RegisterWorker(body));
     registered.answer.unwrap();
     registered.effects
@@ -40,7 +45,7 @@ fn start(state: &mut State, spec: TaskSpec) -> Vec<Effect> {
 
 fn idle() -> State {
     let mut state = founded_at_newest().0;
-    register(&mut state, (1, 1), &[], &[TOLERANCE_TAG]);
+    register(&mut state, (1, 1), &[], &[Ability::Tolerance]);
     state
 }
 
@@ -153,11 +158,11 @@ fn returning_worker_keeps_its_attempt_and_learns_of_a_cancel() {
     let (mut state, _) = disconnected();
     let cancel = Cancel { tenant: TENANT, target: Target::Task(ATTEMPT.task), wall_ms: 9_000 };
     let mut cancelled = state.clone();
-    register(&mut state, (1, 2), &[ATTEMPT], &[TOLERANCE_TAG]);
+    register(&mut state, (1, 2), &[ATTEMPT], &[Ability::Tolerance]);
     assert_eq!((phase(&state, 1), state.disconnected(ATTEMPT.task)), (RUNNING, None));
 
     applied(&mut cancelled, Command::Cancel(cancel)).answer.unwrap();
-    let effects = register(&mut cancelled, (1, 2), &[ATTEMPT], &[TOLERANCE_TAG]);
+    let effects = register(&mut cancelled, (1, 2), &[ATTEMPT], &[Ability::Tolerance]);
     assert!(
         effects.iter().any(|effect| matches!(effect, Effect::Stop { attempt: ATTEMPT, .. })),
         "{effects:?}"
@@ -168,12 +173,12 @@ fn returning_worker_keeps_its_attempt_and_learns_of_a_cancel() {
 fn wait_ends_for_a_rebooted_worker_and_not_for_a_copy_of_its_disk() {
     let (mut rebooted, _) = disconnected();
     let mut copied = rebooted.clone();
-    register(&mut rebooted, (2, 1), &[], &[TOLERANCE_TAG, SUCCESSOR_TAG]);
+    register(&mut rebooted, (2, 1), &[], &[Ability::Tolerance, Ability::Successor]);
     assert_eq!(phase(&rebooted, 1), Some(Phase::Ready));
 
-    register(&mut copied, (2, 1), &[], &[TOLERANCE_TAG]);
+    register(&mut copied, (2, 1), &[], &[Ability::Tolerance]);
     // The copy knows nothing about the original, even after its own restart.
-    register(&mut copied, (3, 1), &[], &[TOLERANCE_TAG, SUCCESSOR_TAG]);
+    register(&mut copied, (3, 1), &[], &[Ability::Tolerance, Ability::Successor]);
     assert!(phase(&copied, 1) == RUNNING && copied.disconnected(ATTEMPT.task).is_some());
 }
 
@@ -203,9 +208,9 @@ fn attempts_that_end_while_the_servers_are_away_use_no_retry() {
 
 #[test]
 fn hint_excludes_no_worker_and_reaches_only_those_that_announce_it() {
-    for (tags, expected) in [(&[][..], None), (TaskOptions::KNOWN_TAGS, Some(()))] {
+    for (abilities, expected) in [(&[][..], None), (&[Ability::SizedPools], Some(()))] {
         let (mut state, mut sized) = (founded_at_newest().0, spec("a"));
-        register(&mut state, (1, 1), &[], tags);
+        register(&mut state, (1, 1), &[], abilities);
         sized.options.sized_pools = Some(());
         let sent = start(&mut state, sized).into_iter().find_map(|effect| match effect {
             Effect::Assign(assignment) => Some(assignment.spec.options.sized_pools),

@@ -1,7 +1,7 @@
 //! Workers that come and go: tokens for many, restrictions, expiry, and the demand for more.
 
 use grey_core::{
-    AdmitNode, Answer, Command, CreateWorkerToken, DEREGISTER_TAG, EnrolFounder, Entry, ExpireWorker,
+    Abilities, Ability, AdmitNode, Answer, Command, CreateWorkerToken, EnrolFounder, Entry, ExpireWorker,
     ForgetNode, JoinTokenRow, LoseWorker, NewNode, NodeRole, NodeStanding, QuotaResource, Rejection,
     RemoveWorkersOfToken, Resources, Restriction, SetNodeStanding, SetResourceQuota, Shape, State, Submit,
     TIME_LEFT_LABEL, TaskSpec, TenantId, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, apply, demand,
@@ -157,8 +157,8 @@ fn twenty_thousand_workers_that_came_and_went_leave_only_their_certificates() {
         step(&mut state, Command::AdmitNode(AdmitNode { token: TOKEN, nonce: key.0, node: new, wall_ms }));
         let Command::RegisterWorker(mut body) = announcement(2) else { panic!() };
         let deregisters = number % 2 == 0;
-        (body.node, body.certificate, body.options) =
-            (node, key, Vec::from_iter(deregisters.then_some(DEREGISTER_TAG)));
+        (body.node, body.certificate, body.abilities) =
+            (node, key, Abilities::from_iter(deregisters.then_some(Ability::Deregister)));
         step(&mut state, Command::RegisterWorker(body));
         if deregisters {
             step(&mut state, Command::ForgetNode(ForgetNode { node }));

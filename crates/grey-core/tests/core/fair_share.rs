@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grey_core::{
-    AttemptId, Command, CreateTenant, Devices, Effect, Entry, Epoch, ExecutorKind, LoadError, LoseWorker,
-    Meta, Outcome, RegisterWorker, Rejection, Resources, Revoked, SERVICE_LEVEL, SandboxLevel,
+    Abilities, AttemptId, Command, CreateTenant, Devices, Effect, Entry, Epoch, ExecutorKind, LoadError,
+    LoseWorker, Meta, Outcome, RegisterWorker, Rejection, Resources, Revoked, SERVICE_LEVEL, SandboxLevel,
     SetServiceHalfLife, State, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply_entry,
     expected_wait_us, limits, plan, steal,
 };
@@ -104,7 +104,7 @@ impl Cluster {
             devices: self.devices.clone(),
             certificate: Digest([node; 32]),
             holding: Vec::new(),
-            options: Default::default(),
+            abilities: Abilities::default(),
         }));
         let (id, waiting) = (WorkerId(node.into()), VecDeque::new());
         let (running, started) = (BTreeSet::new(), Vec::new());

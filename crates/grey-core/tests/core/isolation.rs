@@ -1,9 +1,9 @@
 //! Enforced limits of tasks, and the least isolation of a cluster and of a tenant.
 
 use grey_core::{
-    Command, Entry, Epoch, ExecutorKind, FULL_ISOLATION_LEVEL, FullObstacle, LimitsObstacle, Outcome,
-    RegisterWorker, Rejection, SandboxLevel, SetIsolation, State, TASK_LIMITS_LEVEL, TaskId, TaskLimits,
-    TaskOptions, TaskRange, TaskSpec, TenantId, WorkerId, apply, limits, plan,
+    Abilities, Ability, Command, Entry, Epoch, ExecutorKind, FULL_ISOLATION_LEVEL, FullObstacle,
+    LimitsObstacle, Outcome, RegisterWorker, Rejection, SandboxLevel, SetIsolation, State, TASK_LIMITS_LEVEL,
+    TaskId, TaskLimits, TaskOptions, TaskRange, TaskSpec, TenantId, WorkerId, apply, limits, plan,
 };
 
 use crate::support::{TENANT, applied, finished, founded, founded_at_newest, register, report, spec, submit};
@@ -92,17 +92,21 @@ fn caps_below_the_least_of_a_program_are_refused() {
 #[test]
 fn limited_task_waits_for_a_worker_that_enforces_limits() {
     let (mut state, _) = founded_at_newest();
-    let announce = |state: &mut State, node: u8, options: Vec<u16>| {
+    let announce = |state: &mut State, node: u8, abilities: Abilities| {
         let Command::RegisterWorker(body) = register(node, 1, 10, Vec::new()) else { panic!() };
-        applied(state, Command::RegisterWorker(RegisterWorker { options, ..body })).answer.unwrap();
+        applied(state, Command::RegisterWorker(RegisterWorker { abilities, ..body })).answer.unwrap();
     };
-    announce(&mut state, 1, vec![1, LimitsObstacle::NotDelegated.tag()]);
+    announce(
+        &mut state,
+        1,
+        Abilities::from_iter([Ability::StopGrace, Ability::NoLimits(LimitsObstacle::NotDelegated)]),
+    );
     let worker = &state.workers()[&WorkerId(1)];
     assert_eq!(worker.isolation(), SandboxLevel::PidNamespace);
-    assert_eq!(LimitsObstacle::among(&worker.options), Some(LimitsObstacle::NotDelegated));
+    assert_eq!(worker.abilities.limits_obstacle(), Some(LimitsObstacle::NotDelegated));
     applied(&mut state, Command::Submit(submit(vec![(capped(CAPS), 1)]))).answer.unwrap();
     assert!(plan(&state, 10).placements.is_empty());
-    announce(&mut state, 2, vec![1, TaskOptions::LIMITS_TAG]);
+    announce(&mut state, 2, Abilities::from_iter([Ability::StopGrace, Ability::Limits]));
     assert_eq!(state.workers()[&WorkerId(2)].isolation(), SandboxLevel::Limits);
     let placements = plan(&state, 10).placements;
     assert_eq!(placements.iter().map(|placement| placement.worker).collect::<Vec<_>>(), [WorkerId(2)]);
@@ -111,22 +115,27 @@ fn limited_task_waits_for_a_worker_that_enforces_limits() {
 #[test]
 fn fully_isolated_task_waits_for_a_worker_that_enforces_the_level() {
     let (mut state, _) = founded_at_newest();
-    let announce = |state: &mut State, node: u8, options: Vec<u16>| {
+    let announce = |state: &mut State, node: u8, abilities: Abilities| {
         let Command::RegisterWorker(body) = register(node, 1, 10, Vec::new()) else { panic!() };
-        applied(state, Command::RegisterWorker(RegisterWorker { options, ..body })).answer.unwrap();
+        applied(state, Command::RegisterWorker(RegisterWorker { abilities, ..body })).answer.unwrap();
     };
     applied(&mut state, set(Some(TENANT), Some(SandboxLevel::Full))).answer.unwrap();
-    announce(&mut state, 1, vec![1, TaskOptions::LIMITS_TAG, FullObstacle::NoPrivateRoot.tag()]);
+    announce(
+        &mut state,
+        1,
+        Abilities::from_iter([
+            Ability::StopGrace,
+            Ability::Limits,
+            Ability::NoFullIsolation(FullObstacle::NoPrivateRoot),
+        ]),
+    );
     applied(&mut state, Command::Submit(submit(vec![(spec("a"), 1)]))).answer.unwrap();
     // Then: the task has both levels' options, and the first worker gets only tasks without them.
     assert_eq!(state.spec(TaskId(1)).unwrap().least_isolation(), SandboxLevel::Full);
     assert_eq!(state.spec(TaskId(1)).unwrap().options.limits, Some(TaskLimits::default()));
-    assert_eq!(
-        FullObstacle::among(&state.workers()[&WorkerId(1)].options),
-        Some(FullObstacle::NoPrivateRoot)
-    );
+    assert_eq!(state.workers()[&WorkerId(1)].abilities.full_obstacle(), Some(FullObstacle::NoPrivateRoot));
     assert!(plan(&state, 10).placements.is_empty());
-    announce(&mut state, 2, TaskOptions::KNOWN_TAGS.to_vec());
+    announce(&mut state, 2, Abilities::for_all_options());
     assert_eq!(state.workers()[&WorkerId(2)].isolation(), SandboxLevel::Full);
     let placements = plan(&state, 10).placements;
     assert_eq!(placements.iter().map(|placement| placement.worker).collect::<Vec<_>>(), [WorkerId(2)]);
@@ -167,8 +176,8 @@ fn published_forms_of_limits_and_settings_stay() {
 fn report_of_a_limited_attempt_needs_its_feature_level() {
     let (mut state, _) = founded_at_newest();
     let Command::RegisterWorker(body) = register(1, 1, 10, Vec::new()) else { panic!() };
-    let options = TaskOptions::KNOWN_TAGS.to_vec();
-    applied(&mut state, Command::RegisterWorker(RegisterWorker { options, ..body })).answer.unwrap();
+    let abilities = Abilities::for_all_options();
+    applied(&mut state, Command::RegisterWorker(RegisterWorker { abilities, ..body })).answer.unwrap();
     applied(&mut state, Command::Submit(submit(vec![(capped(CAPS), 1)]))).answer.unwrap();
     let planned = plan(&state, 10);
     applied(&mut state, Command::Plan(planned)).answer.unwrap();

@@ -1,7 +1,7 @@
 //! Directories of workers that tasks name.
 
 use grey_core::{
-    BlobReference, Command, DeclaredMount, Entry, MOUNTS_LEVEL, RegisterWorker, Rejection, State,
+    Abilities, BlobReference, Command, DeclaredMount, Entry, MOUNTS_LEVEL, RegisterWorker, Rejection, State,
     TREES_LEVEL, TaskId, TaskOptions, TaskSpec, TaskTree, WorkerId, plan,
 };
 use grey_proof::Digest;
@@ -12,8 +12,8 @@ use crate::support::{applied, founded_at_newest, mounting, register, spec, submi
 fn worker(state: &mut State, node: u8, declared: &[DeclaredMount]) {
     let Command::RegisterWorker(body) = register(node, 1, 10, Vec::new()) else { panic!("no registration") };
     let labels = declared.iter().flat_map(DeclaredMount::labels).collect();
-    let options = TaskOptions::KNOWN_TAGS.to_vec();
-    applied(state, Command::RegisterWorker(RegisterWorker { labels, options, ..body })).answer.unwrap();
+    let abilities = Abilities::for_all_options();
+    applied(state, Command::RegisterWorker(RegisterWorker { labels, abilities, ..body })).answer.unwrap();
 }
 
 fn declared(writable: bool, tenants: &[&str]) -> DeclaredMount {

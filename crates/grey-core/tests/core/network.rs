@@ -1,9 +1,9 @@
 //! Networks of tasks, and the widest one of a cluster and of a tenant.
 
 use grey_core::{
-    Command, Entry, ExecutorKind, NETWORK_LEVEL, NetworkObstacle, RegisterWorker, Rejection, SandboxLevel,
-    SetIsolation, SetNetwork, State, TaskLimits, TaskNetwork, TaskOptions, TaskSpec, TenantId, WorkerId,
-    apply, plan,
+    Abilities, Ability, Command, Entry, ExecutorKind, NETWORK_LEVEL, NetworkObstacle, RegisterWorker,
+    Rejection, SandboxLevel, SetIsolation, SetNetwork, State, TaskLimits, TaskNetwork, TaskOptions, TaskSpec,
+    TenantId, WorkerId, apply, plan,
 };
 
 use crate::support::{TENANT, applied, founded, founded_at_newest, register, spec, submit};
@@ -100,17 +100,23 @@ fn contradictory_networks_are_refused() {
 #[test]
 fn task_waits_for_a_worker_that_can_be_its_gateway() {
     let (mut state, _) = founded_at_newest();
-    let announce = |state: &mut State, node: u8, options: Vec<u16>| {
+    let announce = |state: &mut State, node: u8, abilities: Abilities| {
         let Command::RegisterWorker(body) = register(node, 1, 10, Vec::new()) else { panic!() };
-        applied(state, Command::RegisterWorker(RegisterWorker { options, ..body })).answer.unwrap();
+        applied(state, Command::RegisterWorker(RegisterWorker { abilities, ..body })).answer.unwrap();
     };
-    let without = [1, 2, 5, TaskOptions::HOST_NETWORK_TAG, NetworkObstacle::NoDevice.tag()];
-    announce(&mut state, 1, without.to_vec());
-    let announced = &state.workers()[&WorkerId(1)].options;
-    assert_eq!(NetworkObstacle::among(announced), Some(NetworkObstacle::NoDevice));
+    let without = [
+        Ability::StopGrace,
+        Ability::Limits,
+        Ability::FullIsolation,
+        Ability::HostNetwork,
+        Ability::NoInternet(NetworkObstacle::NoDevice),
+    ];
+    announce(&mut state, 1, Abilities::from_iter(without));
+    let announced = &state.workers()[&WorkerId(1)].abilities;
+    assert_eq!(announced.internet_obstacle(), Some(NetworkObstacle::NoDevice));
     applied(&mut state, Command::Submit(submit(vec![(full(TaskNetwork::Internet), 1)]))).answer.unwrap();
     assert!(plan(&state, 10).placements.is_empty());
-    announce(&mut state, 2, TaskOptions::KNOWN_TAGS.to_vec());
+    announce(&mut state, 2, Abilities::for_all_options());
     let placements = plan(&state, 10).placements;
     assert_eq!(placements.iter().map(|placement| placement.worker).collect::<Vec<_>>(), [WorkerId(2)]);
 }

@@ -1,9 +1,9 @@
 //! Options of tasks: in entries, rows and plans.
 
 use grey_core::{
-    Command, Effect, Entry, EntryError, ListedOptions, NEWEST_FEATURE_LEVEL, OPTIONS_LEVEL, RegisterWorker,
-    Rejection, SpecOptions, State, TaskId, TaskOptions, TaskSpec, VERIFICATION_LEVEL, WorkerId, apply,
-    limits, plan,
+    Abilities, Ability, Command, Effect, Entry, EntryError, ListedOptions, NEWEST_FEATURE_LEVEL,
+    OPTIONS_LEVEL, RegisterWorker, Rejection, SpecOptions, State, TaskId, TaskOptions, TaskSpec,
+    VERIFICATION_LEVEL, WorkerId, apply, limits, plan,
 };
 use grey_proof::Digest;
 
@@ -68,11 +68,12 @@ fn patient(name: &str) -> TaskSpec {
 }
 
 /// A registration of a worker that understands these options.
-fn understanding(node: u8, options: &[u16]) -> Command {
+fn understanding(node: u8, numbers: &[u16]) -> Command {
     match register(node, 1, 10, Vec::new()) {
-        Command::RegisterWorker(body) => {
-            Command::RegisterWorker(RegisterWorker { options: options.to_vec(), ..body })
-        }
+        Command::RegisterWorker(body) => Command::RegisterWorker(RegisterWorker {
+            abilities: Abilities::of_numbers(numbers.to_vec()),
+            ..body
+        }),
         other => other,
     }
 }
@@ -168,7 +169,7 @@ fn a_task_with_an_option_is_placed_only_on_a_worker_that_names_it() {
     let placed = place_all(&mut state);
     assert_eq!(placed.iter().map(|(_, task)| *task).collect::<Vec<_>>(), [TaskId(2)]);
     applied(&mut state, understanding(3, &[9, 1, 1])).answer.unwrap();
-    assert_eq!(state.workers()[&WorkerId(3)].options, [1, 9]);
+    assert_eq!(state.workers()[&WorkerId(3)].abilities.numbers(), [1, 9]);
     assert_eq!(place_all(&mut state), [(WorkerId(3), TaskId(1)), (WorkerId(3), TaskId(3))]);
 }
 
@@ -187,7 +188,7 @@ fn options_are_persisted_and_rows_without_them_stay_unchanged() {
     let read = load(&rows).unwrap();
     assert!(read == state);
     assert_eq!(*read.spec(TaskId(2)).unwrap().options, OPTIONS);
-    assert_eq!(read.workers()[&WorkerId(2)].options, [1, 300]);
+    assert_eq!(read.workers()[&WorkerId(2)].abilities.numbers(), [1, 300]);
     for table in [WORKER, SPEC] {
         let first = rows.iter().position(|(key, _)| key[0] == table).unwrap();
         assert!(before.contains(&rows[first]), "a row without options changed");
@@ -283,13 +284,13 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
 #[test]
 fn published_options_keep_their_form() {
     assert_eq!(
-        TaskOptions::KNOWN_TAGS,
+        Abilities::for_all_options().numbers(),
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
             50, 256, 257
         ]
     );
-    assert_eq!(OPTIONS.named().collect::<Vec<_>>(), [("stop_grace_ms", 1)]);
+    assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
     assert!(OPTIONS.feature_level() == OPTIONS_LEVEL && OPTIONS_LEVEL <= NEWEST_FEATURE_LEVEL);
     assert_eq!(TaskOptions::default().feature_level(), 3);
@@ -300,5 +301,5 @@ fn published_options_keep_their_form() {
     };
     let nodes = [&[2, 3, 33, 1][..], &[7; 32]].concat();
     assert_eq!(postcard::to_allocvec(&own).unwrap(), [&nodes[..], &[4, 1, 2]].concat());
-    assert_eq!((own.feature_level(), own.tags().count()), (VERIFICATION_LEVEL, 0));
+    assert_eq!((own.feature_level(), own.required().iter().count()), (VERIFICATION_LEVEL, 0));
 }

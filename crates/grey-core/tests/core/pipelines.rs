@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    AttemptId, Cancel, Command, DeleteContent, Effect, Epoch, ExecutorKind, ExpandStage, HistoryRecord, Hit,
-    InputRole, Items, JobId, NoItems, Origin, Outcome, Rejection, ResolveTasks, ReusedReport, RunContext,
-    SetTenantQuota, SignedRoot, Source, StageInput, StageLinks, StageSubmission, State, StatementVersion,
-    Target, TaskId, TaskRange, TaskSpec, Tier, Usage, WorkerId, limits, plan,
+    Abilities, AttemptId, Cancel, Command, DeleteContent, Effect, Epoch, ExecutorKind, ExpandStage,
+    HistoryRecord, Hit, InputRole, Items, JobId, NoItems, Origin, Outcome, Rejection, ResolveTasks,
+    ReusedReport, RunContext, SetTenantQuota, SignedRoot, Source, StageInput, StageLinks, StageSubmission,
+    State, StatementVersion, Target, TaskId, TaskRange, TaskSpec, Tier, Usage, WorkerId, limits, plan,
 };
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
@@ -32,7 +32,7 @@ fn cluster() -> State {
     let (mut state, _) = founded_at_newest();
     pass(&mut state, 100);
     let Command::RegisterWorker(mut worker) = register(1, 1, 3, vec![]) else { unreachable!() };
-    worker.options = grey_core::TaskOptions::KNOWN_TAGS.to_vec();
+    worker.abilities = Abilities::for_all_options();
     applied(&mut state, Command::RegisterWorker(worker)).answer.unwrap();
     applied(&mut state, Command::Submit(submit(vec![(spec("earlier"), 1)]))).answer.unwrap();
     assert_eq!(place(&mut state), [TaskId(1)]);

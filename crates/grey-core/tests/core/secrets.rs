@@ -1,7 +1,7 @@
 //! Secrets of tenants: their rows, the tasks that name them, and the formats.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, Command, Entry, FinishSecretsKey, LockSecrets, ReencryptSecrets,
+    AUTOMATION_LEVEL, Abilities, Answer, Command, Entry, FinishSecretsKey, LockSecrets, ReencryptSecrets,
     ReencryptedSecret, Rejection, RemoveSecret, ReplaceSecretsKey, SECRETS_LEVEL, SealedSecret, SetSecret,
     State, TaskId, TaskOptions, TaskSecrets, TaskSpec, TenantId, apply, limits, plan,
 };
@@ -48,7 +48,7 @@ fn announce(state: &mut State) {
     let Command::RegisterWorker(mut body) = crate::support::register(1, 1, 10, Vec::new()) else {
         unreachable!()
     };
-    body.options = TaskOptions::KNOWN_TAGS.to_vec();
+    body.abilities = Abilities::for_all_options();
     applied(state, Command::RegisterWorker(body)).answer.unwrap();
 }
 

@@ -7,8 +7,8 @@ mod requeues;
 mod saved_states;
 
 use grey_core::{
-    Answer, Assignment, AttemptId, Command, CreateTenant, Devices, Effect, INTERRUPTION_TAG, Outcome, Phase,
-    PreemptionSetting, QuotaResource, Rejection, Resources, Retries, Revoked, SetPreemption,
+    Abilities, Ability, Answer, Assignment, AttemptId, Command, CreateTenant, Devices, Effect, Outcome,
+    Phase, PreemptionSetting, QuotaResource, Rejection, Resources, Retries, Revoked, SetPreemption,
     SetResourceQuota, State, Submit, TaskId, TaskOptions, TaskRange, TaskSpec, TenantId, WorkerId, plan,
     preempt,
 };
@@ -55,7 +55,7 @@ impl Cluster {
         for (node, (cores, cards)) in (1..).zip(workers) {
             let Command::RegisterWorker(mut body) = register(node, 1, 64, Vec::new()) else { panic!() };
             (body.capacity.cpu_millicores, body.devices) = (1_000 * cores, gpus(*cards));
-            body.options = [TaskOptions::KNOWN_TAGS, &[INTERRUPTION_TAG]].concat();
+            body.abilities = Abilities::for_all_options().with([Ability::Interruption]);
             cluster.apply(Command::RegisterWorker(body)).unwrap();
         }
         cluster

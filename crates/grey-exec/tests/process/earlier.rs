@@ -7,8 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use grey_agent::{Executor, ExecutorEvent};
-use grey_core::{AttemptId, LimitsObstacle, Outcome, SandboxLevel, TaskId, TaskOptions};
-use grey_exec::EXEC_MARK;
+use grey_core::{Abilities, Ability, Architecture, AttemptId, Outcome, SandboxLevel, TaskId};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -100,20 +99,12 @@ fn idle_shim_of_earlier_version_is_replaced() {
     let next = left.next();
     // A worker without control groups also announces that obstacle.
     let supported = || {
-        let mut tags = next.executor().capabilities().task_options;
-        let obstacle = LimitsObstacle::among(&tags).map(LimitsObstacle::tag);
-        tags.retain(|tag| Some(*tag) != obstacle);
-        tags
+        let abilities = next.executor().capabilities().abilities;
+        abilities.iter().filter(|ability| !matches!(ability, Ability::NoLimits(_))).collect::<Vec<_>>()
     };
+    let architecture = Ability::Architecture(Architecture::named(std::env::consts::ARCH));
     // Then: it adopts the attempt, and lists no option that this shim does not support.
-    assert_eq!(
-        supported(),
-        [
-            TaskOptions::ARRAY_PART_TAG,
-            grey_core::SAMPLES_TAG,
-            grey_core::architecture_tag(std::env::consts::ARCH)
-        ]
-    );
+    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, architecture]);
     next.adopt(&text);
     next.expect_started();
     // When: another attempt starts, ends and is released meanwhile.
@@ -121,14 +112,7 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().start(execution(second, script("true")));
     assert_eq!((next.expect_finished().attempt, earlier.try_wait().unwrap()), (second, None));
     next.executor().release(second);
-    assert_eq!(
-        supported(),
-        [
-            TaskOptions::ARRAY_PART_TAG,
-            grey_core::SAMPLES_TAG,
-            grey_core::architecture_tag(std::env::consts::ARCH)
-        ]
-    );
+    assert_eq!(supported(), [Ability::ArrayPart, Ability::Samples, architecture]);
     // When: the first attempt has ended, too, and is released.
     std::fs::write(go, "").unwrap();
     let executed = next.expect_finished();
@@ -137,10 +121,10 @@ fn idle_shim_of_earlier_version_is_replaced() {
     next.executor().release(ATTEMPT);
     // Then: a new shim replaces that one, and the worker reports the options.
     earlier.wait().unwrap();
-    let ExecutorEvent::TaskOptions(reported) = next.event() else { panic!("no options were reported") };
-    assert_eq!(next.executor().capabilities().task_options, reported);
-    assert!(reported.contains(&TaskOptions::SECRETS_TAG) && reported.contains(&EXEC_MARK), "{reported:?}");
-    if !reported.starts_with(TaskOptions::KNOWN_TAGS) {
+    let ExecutorEvent::Abilities(reported) = next.event() else { panic!("no options were reported") };
+    assert_eq!(next.executor().capabilities().abilities, reported);
+    assert!(reported.has(Ability::Secrets) && reported.has(Ability::Exec), "{reported:?}");
+    if !reported.numbers().starts_with(Abilities::for_all_options().numbers()) {
         grey_testkit::missing("full-isolation", &format!("the worker supports only {reported:?}"));
     }
     let third = AttemptId { task: TaskId(3), ..ATTEMPT };

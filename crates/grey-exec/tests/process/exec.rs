@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Executor, StopReason};
-use grey_core::{AttemptId, Outcome, TaskLimits, TaskOptions, TaskSpec};
+use grey_core::{Ability, AttemptId, Outcome, TaskLimits, TaskSpec};
 use grey_exec::{ExecNews, ExecOrder, ExecReports, ExecStreams, TerminalSize};
 
 use crate::Test;
@@ -30,8 +30,8 @@ fn order(command: &[&str]) -> ExecOrder {
 fn begun(rig: &Rig) -> AttemptId {
     let mut spec: TaskSpec =
         script("echo mine >file; export OWN=1; until test -e go; do sleep 0.02; done; cat go");
-    let tags = rig.executor.capabilities().task_options;
-    if tags.contains(&TaskOptions::FULL_ISOLATION_TAG) {
+    let tags = rig.executor.capabilities().abilities;
+    if tags.has(Ability::FullIsolation) {
         spec.options.limits = Some(TaskLimits::default());
         spec.options.full_isolation = Some(());
     }

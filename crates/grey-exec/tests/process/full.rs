@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
-use grey_core::{AttemptId, Epoch, Outcome, SandboxLevel, TaskId, TaskLimits, TaskOptions, TaskSpec};
+use grey_core::{Ability, AttemptId, Epoch, Outcome, SandboxLevel, TaskId, TaskLimits, TaskSpec};
 
 use crate::Test;
 use crate::outlive::{First, LONG_MS};
@@ -22,7 +22,7 @@ pub(crate) const TESTS: &[Test] = &[
 pub(crate) fn rig() -> Option<Rig> {
     let rig = Rig::new();
     let capabilities = rig.executor.capabilities();
-    if capabilities.task_options.contains(&TaskOptions::FULL_ISOLATION_TAG) {
+    if capabilities.abilities.has(Ability::FullIsolation) {
         return Some(rig);
     }
     grey_testkit::missing("full-isolation", capabilities.notes.last().map_or("", String::as_str));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Executed, Executor, ExecutorEvent, StopReason};
-use grey_core::{Outcome, SandboxLevel, TaskLimits, TaskOptions, TaskSpec, UsageSource};
+use grey_core::{Ability, Outcome, SandboxLevel, TaskLimits, TaskSpec, UsageSource};
 
 use crate::Test;
 use crate::outlive::{First, LONG_MS, Left};
@@ -57,7 +57,7 @@ const MEMORY_BOMB: &str =
 fn rig() -> Option<Rig> {
     let rig = Rig::new();
     let capabilities = rig.executor.capabilities();
-    if capabilities.task_options.contains(&TaskOptions::LIMITS_TAG) {
+    if capabilities.abilities.has(Ability::Limits) {
         return Some(rig);
     }
     grey_testkit::missing("control-groups", capabilities.notes.last().map_or("", String::as_str));
@@ -146,7 +146,7 @@ fn processor_cap_slows_busy_task() {
 fn busy_neighbours_leave_a_task_its_processor() {
     const NEIGHBOURS: usize = 10;
     let Some(first) = rig() else { return };
-    let is_full = first.executor.capabilities().task_options.contains(&TaskOptions::FULL_ISOLATION_TAG);
+    let is_full = first.executor.capabilities().abilities.has(Ability::FullIsolation);
     drop(first);
     let rig = Rig::with(SandboxLevel::PidNamespace, NEIGHBOURS + 2);
     let reserving = |cpu_millicores: u64, text_of_script: &str, at_full: bool| {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_agent::Executor;
-use grey_core::{Outcome, TaskLimits, TaskOptions, TaskSpec};
+use grey_core::{Ability, Outcome, TaskLimits, TaskSpec};
 use grey_testkit::{missing, require};
 
 use crate::Test;
@@ -174,7 +174,7 @@ fn worker() {
     let _listener = TcpListener::bind((HERE, LISTENING)).unwrap();
     let rig = Rig::allowing(&["198.51.100.0/24"]);
     let capabilities = rig.executor.capabilities();
-    if !capabilities.task_options.contains(&TaskOptions::INTERNET_TAG) {
+    if !capabilities.abilities.has(Ability::Internet) {
         return missing("full-isolation", capabilities.notes.last().map_or("", String::as_str));
     }
     for network in ["internet", "host"] {

@@ -114,7 +114,7 @@ fn files_of_stopped_task_are_kept() {
 fn task_option_sets_stop_grace() {
     for level in LEVELS {
         let rig = Rig::with(level, 4);
-        assert!(rig.executor.capabilities().task_options.contains(&1), "{level:?}");
+        assert!(rig.executor.capabilities().abilities.has(grey_core::Ability::StopGrace), "{level:?}");
         // The first script exits after more than the default grace period. The second one does not exit, and is killed
         // before the default one ends.
         for (trap, grace_ms, printed, ends_ms) in [

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_blob::BlobStore;
-use grey_core::{
-    ADDRESS_LABEL, Devices, NodeRole, Signer, Tier, certified_tier, isolation_of, limits, validate,
-};
+use grey_core::{ADDRESS_LABEL, Devices, NodeRole, Signer, Tier, certified_tier, limits, validate};
 use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, machine_resources, raise_descriptors,
 };
@@ -192,7 +190,7 @@ async fn work(
         incarnation,
         capacity: capabilities.resources,
         sandbox: capabilities.sandbox,
-        task_options: capabilities.task_options.clone(),
+        abilities: capabilities.abilities.clone(),
         labels: mounts.labels(&labels),
         devices,
         parallel: MAX_ATTEMPTS,
@@ -292,7 +290,7 @@ async fn work(
             Some(metrics_listener::listen(address, source).await?)
         }
     };
-    let highest = isolation_of(capabilities.sandbox, &capabilities.task_options);
+    let highest = capabilities.highest();
     on_ready(&WorkerReady {
         cluster,
         node: signer.node,

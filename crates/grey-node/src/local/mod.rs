@@ -391,7 +391,7 @@ async fn start_worker(
         incarnation,
         capacity: capabilities.resources,
         sandbox: capabilities.sandbox,
-        task_options: capabilities.task_options.clone(),
+        abilities: capabilities.abilities.clone(),
         labels: mounts.labels(&labels),
         devices,
         parallel: MAX_ATTEMPTS,

@@ -3,7 +3,6 @@
 pub(crate) mod disconnect;
 mod estimate;
 mod explanation;
-pub(crate) mod isolation;
 mod jobs;
 pub(crate) mod quota_caps;
 mod quota_wait;

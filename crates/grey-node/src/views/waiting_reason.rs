@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    Exclusion, FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle, Presence,
-    Resources, SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskOptions, TaskSpec, Worker,
-    WorkerHealth, WorkerId, amount, has_mount,
+    Ability, Exclusion, FullObstacle, InputRole, Job, JobId, JobWait, LimitsObstacle, NetworkObstacle,
+    Presence, Resources, SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth,
+    WorkerId, amount, has_mount,
 };
 
-use super::isolation::full_obstacle;
 use super::quota_wait;
 use crate::node::Node;
 use crate::worker::is_waiting_for_room;
@@ -116,7 +115,7 @@ fn quota_reserved(state: &State, task: TaskId, spec: &TaskSpec) -> Option<String
 
 /// Why a worker offers no slots: words that follow a number of workers, and words that follow 1 worker.
 fn closure_words(worker: &Worker) -> (&'static str, &'static str) {
-    match grey_core::Closure::among(&worker.options) {
+    match worker.abilities.closure() {
         Some(grey_core::Closure::Stopping) => ("stopping", "is stopping"),
         Some(grey_core::Closure::DiskFull) => ("with a full disk", "has a full disk"),
         None => ("with a full disk or stopping", "has a full disk or is stopping"),
@@ -214,12 +213,12 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         return format!("no worker enforces {}", constraints.sandbox.name());
     }
     if spec.options.limits.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Limits) {
-        let obstacle = state.workers().values().find_map(|worker| LimitsObstacle::among(&worker.options));
+        let obstacle = state.workers().values().find_map(|worker| worker.abilities.limits_obstacle());
         let why = obstacle.map_or(UPGRADE, LimitsObstacle::explanation);
         return format!("no worker enforces limits: {why}");
     }
     if spec.options.full_isolation.is_some() && !any(&|worker| worker.isolation() >= SandboxLevel::Full) {
-        let obstacle = state.workers().values().find_map(|worker| full_obstacle(&worker.options));
+        let obstacle = state.workers().values().find_map(|worker| worker.abilities.full_obstacle());
         let why = obstacle.map_or(UPGRADE, FullObstacle::explanation);
         return format!("no worker enforces the sandbox level `full`: {why}");
     }
@@ -228,17 +227,17 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     {
         return reason;
     }
-    if spec.options.internet.is_some() && !any(&|worker| has_tag(worker, TaskOptions::INTERNET_TAG)) {
-        let obstacle = state.workers().values().find_map(|worker| NetworkObstacle::among(&worker.options));
+    if spec.options.internet.is_some() && !any(&|worker| worker.abilities.has(Ability::Internet)) {
+        let obstacle = state.workers().values().find_map(|worker| worker.abilities.internet_obstacle());
         let why = obstacle.map_or(UPGRADE, NetworkObstacle::explanation);
         return format!("no worker can give it the network `internet`: {why}");
     }
-    if spec.options.trees.is_some() && !any(&|worker| has_tag(worker, TaskOptions::TREES_TAG)) {
+    if spec.options.trees.is_some() && !any(&|worker| worker.abilities.has(Ability::Trees)) {
         let why = "upgrade the workers, or load the module `overlay` of their kernel";
         return format!("no worker can show archives and images to tasks: {why}");
     }
-    for (name, tag) in spec.options.named() {
-        if !any(&|worker| has_tag(worker, tag)) {
+    for (name, ability) in spec.options.required().iter() {
+        if !any(&|worker| worker.abilities.has(ability)) {
             return format!("no worker understands the option `{name}`; {UPGRADE}");
         }
     }
@@ -311,10 +310,6 @@ fn no_mount(state: &State, wanted: &TaskMounts) -> Option<String> {
     } else {
         format!("no worker shows the directory `{name}` to the tenant `{tenant}`")
     })
-}
-
-fn has_tag(worker: &Worker, tag: u16) -> bool {
-    worker.options.binary_search(&tag).is_ok()
 }
 
 /// Why a re-execution cannot start although workers could run its task.

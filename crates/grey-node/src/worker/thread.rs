@@ -279,7 +279,7 @@ impl Worker {
                 self.agent.started(attempt);
             }
             WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.finished(*executed),
-            WorkerMessage::Event(ExecutorEvent::TaskOptions(tags)) => self.agent.understands(tags),
+            WorkerMessage::Event(ExecutorEvent::Abilities(abilities)) => self.agent.set_abilities(abilities),
             WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => self.agent.sampled(&samples),
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
             WorkerMessage::Prepared(execution, outcome) => self.prepared(*execution, outcome),

@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use grey_agent::{Agent, AgentOptions, Output as AgentOutput, WorkerLeaseOptions};
 use grey_core::{
-    AttemptId, AttemptResult, Bootstrap, Cancel, Command, FromWorker, GroupSubmission, LoseWorker,
-    NodeVersion, OPTIONS_LEVEL, Outcome, Presence, RaiseFeatureLevel, RegisterWorker, Report, Resources,
-    Revoked, SIGNS_V2_TAG, STATEMENT_V2_LEVEL, SandboxLevel, Signer, StatementVersion, Submit, Target,
-    TaskDefaults, TaskOptions, TaskSpec, TenantId, TenantRecord, ToWorker, Usage, UsageSource, WorkerHealth,
-    WorkerId, WorkerMessage,
+    Abilities, Ability, AttemptId, AttemptResult, Bootstrap, Cancel, Command, FromWorker, GroupSubmission,
+    LoseWorker, NodeVersion, OPTIONS_LEVEL, Outcome, Presence, RaiseFeatureLevel, RegisterWorker, Report,
+    Resources, Revoked, STATEMENT_V2_LEVEL, SandboxLevel, Signer, StatementVersion, Submit, Target,
+    TaskDefaults, TaskSpec, TenantId, TenantRecord, ToWorker, Usage, UsageSource, WorkerHealth, WorkerId,
+    WorkerMessage,
 };
 use grey_health::{AdmissionPolicyOptions, Amount, CapacityOptions, Level, RefusalCode};
 use grey_proof::{Digest, SigningKey};
@@ -91,7 +91,7 @@ impl TestCluster {
             is_successor: true,
             capacity: Resources { cpu_millicores: 2_000, memory_bytes: 1 << 30, disk_bytes: 0 },
             sandbox: SandboxLevel::PidNamespace,
-            task_options: TaskOptions::KNOWN_TAGS.to_vec(),
+            abilities: Abilities::for_all_options(),
             labels: Vec::new(),
             devices: Vec::new(),
             parallel: 4,
@@ -374,7 +374,7 @@ fn with_returns_that_were_lost() -> (TestCluster, usize) {
         devices: Vec::new(),
         certificate: Digest::of(b"certificate"),
         holding: Vec::new(),
-        options: Default::default(),
+        abilities: Abilities::default(),
     }));
     cluster.elapse(200);
     let given_back = 6 - cluster.agent.held();
@@ -693,8 +693,8 @@ fn worker_reports_task_options_once_feature_level_allows() {
     let mut cluster = TestCluster::new();
     cluster.submit(2);
     cluster.elapse(200);
-    let options = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].options.clone();
-    assert_eq!((options(&cluster), cluster.running.len()), (Vec::new(), 2));
+    let options = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].abilities.clone();
+    assert_eq!((options(&cluster), cluster.running.len()), (Abilities::default(), 2));
     let session = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].session;
     let before = session(&cluster);
     for level in cluster.server.state().feature_level() + 1..=OPTIONS_LEVEL {
@@ -703,7 +703,7 @@ fn worker_reports_task_options_once_feature_level_allows() {
     cluster.elapse(500);
     assert_eq!(
         options(&cluster),
-        [TaskOptions::KNOWN_TAGS, &[SIGNS_V2_TAG, grey_core::SUCCESSOR_TAG]].concat()
+        Abilities::for_all_options().with([Ability::SignVersion2, Ability::Successor])
     );
     // The attempts keep running, and the worker registers exactly once more.
     cluster.elapse(1_000);

@@ -1,5 +1,6 @@
 //! The specification of a task, and its options.
 
+mod abilities;
 mod array_part;
 mod constraint;
 mod directories;
@@ -18,6 +19,7 @@ mod spec;
 mod trees;
 mod warning;
 
+pub use abilities::*;
 pub use array_part::*;
 pub use constraint::*;
 pub use directories::*;

@@ -28,8 +28,7 @@ impl TaskNetwork {
     }
 }
 
-/// Why a worker cannot give tasks the network `internet`. A worker announces it beside the tags of its task options, and
-/// no task has an option with such a tag.
+/// Why a worker cannot give tasks the network `internet`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetworkObstacle {
     /// The system has no network devices for programs, or Grey may not use them.
@@ -39,21 +38,6 @@ pub enum NetworkObstacle {
 }
 
 impl NetworkObstacle {
-    const ALL: [NetworkObstacle; 2] = [NetworkObstacle::NoDevice, NetworkObstacle::Refused];
-
-    /// The announced tag. It never changes.
-    pub fn tag(self) -> u16 {
-        match self {
-            NetworkObstacle::NoDevice => 0xf201,
-            NetworkObstacle::Refused => 0xf202,
-        }
-    }
-
-    /// The obstacle among the tags that a worker has announced.
-    pub fn among(tags: &[u16]) -> Option<NetworkObstacle> {
-        NetworkObstacle::ALL.into_iter().find(|obstacle| tags.contains(&obstacle.tag()))
-    }
-
     /// The obstacle and its remedy, for people.
     pub fn explanation(self) -> &'static str {
         match self {

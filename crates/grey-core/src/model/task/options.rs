@@ -1,6 +1,6 @@
 //! Options of a task: the part of its specification that later versions can extend.
 //!
-//! Options are tagged fields. A task with an option is placed only on workers that announce its tag.
+//! Options are tagged fields. A task with an option is placed only on workers that have its [`Ability`].
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use grey_proof::Digest;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::abilities::{Abilities, Ability};
 use super::array_part::ArrayPart;
 use super::directories::{DirectoryReference, InputDirectory};
 use super::gang::{GangEnd, Rendezvous};
@@ -31,14 +32,14 @@ use crate::model::level::{
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
 
-/// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, ascending by
-/// tag. Hints have tags from 256; they exclude no worker, and reach those that announce them. The last list is for the
-/// cluster alone, and is not sent to workers.
+/// Declares the options. A tag never changes its meaning or its type. Workers carry out the first list, whose tags are the
+/// numbers of their abilities, ascending. Hints exclude no worker, and reach those that have their ability. The last list
+/// is for the cluster alone, and is not sent to workers.
 macro_rules! task_options {
     (
-        workers: { $($(#[$doc:meta])* $name:ident: $kind:ty = $tag:literal, since $level:expr;)+ }
+        workers: { $($(#[$doc:meta])* $name:ident: $kind:ty = $ability:ident, since $level:expr;)+ }
         hints: {
-            $($(#[$hint_doc:meta])* $hint:ident: $hint_kind:ty = $hint_tag:literal, since $hint_level:expr;)+
+            $($(#[$hint_doc:meta])* $hint:ident: $hint_kind:ty = $hint_ability:ident, since $hint_level:expr;)+
         }
         cluster: {
             $($(#[$own_doc:meta])* $own_name:ident: $own_kind:ty = $own_tag:literal, since $own_level:expr;)+
@@ -46,30 +47,44 @@ macro_rules! task_options {
     ) => {
         tagged_fields! {
             pub struct TaskOptions ends TaskSpec.options {
-                $($(#[$doc])* $name: $kind = $tag, since $level;)+
-                $($(#[$hint_doc])* $hint: $hint_kind = $hint_tag, since $hint_level;)+
+                $($(#[$doc])* $name: $kind = const { Ability::$ability.number() }, since $level;)+
+                $($(#[$hint_doc])* $hint: $hint_kind = const { Ability::$hint_ability.number() }, since $hint_level;)+
                 $($(#[$own_doc])* $own_name: $own_kind = $own_tag, since $own_level;)+
             }
         }
 
         static NO_OPTIONS: TaskOptions = TaskOptions { $($name: None,)+ $($hint: None,)+ $($own_name: None,)+ };
 
-        impl TaskOptions {
-            /// The tags of the options that workers of this version carry out, ascending.
-            pub const KNOWN_TAGS: &[u16] = &[$($tag,)+ $($hint_tag),+];
+        /// The options that workers have to carry out, each with its ability.
+        const FOR_WORKERS: &[(&str, Ability)] = &[$((stringify!($name), Ability::$ability)),+];
 
-            /// The name and the tag of each option that a worker has to carry out, ascending by tag.
-            pub fn named(&self) -> impl Iterator<Item = (&'static str, u16)> {
-                [$(self.$name.is_some().then_some((stringify!($name), $tag))),+].into_iter().flatten()
+        impl Abilities {
+            /// The abilities of a worker that carries out all task options of this version.
+            pub fn for_all_options() -> Abilities {
+                [$(Ability::$ability,)+ $(Ability::$hint_ability),+].into_iter().collect()
+            }
+        }
+
+        impl TaskOptions {
+            /// The options that are set, and that a worker has to carry out.
+            pub fn required(&self) -> RequiredOptions {
+                let (mut bits, mut next) = (0, 1);
+                $(
+                    bits |= if self.$name.is_some() { next } else { 0 };
+                    next <<= 1;
+                )+
+                debug_assert_eq!(next, 1 << FOR_WORKERS.len());
+                RequiredOptions(bits)
             }
 
-            /// The options for a worker that has announced these tags, ascending; `None` if it gets all.
-            fn for_worker(&self, announced: &[u16]) -> Option<TaskOptions> {
-                let lacks = |tag: u16| announced.binary_search(&tag).is_err();
-                let has_more = false $(|| self.$own_name.is_some())+ $(|| (self.$hint.is_some() && lacks($hint_tag)))+;
+            /// The options for a worker with these abilities; `None` if it gets all.
+            fn for_worker(&self, abilities: &Abilities) -> Option<TaskOptions> {
+                let has_more = false
+                    $(|| self.$own_name.is_some())+
+                    $(|| (self.$hint.is_some() && !abilities.has(Ability::$hint_ability)))+;
                 has_more.then(|| TaskOptions {
                     $($own_name: None,)+
-                    $($hint: self.$hint.clone().filter(|_| !lacks($hint_tag)),)+
+                    $($hint: self.$hint.clone().filter(|_| abilities.has(Ability::$hint_ability)),)+
                     ..self.clone()
                 })
             }
@@ -80,66 +95,66 @@ macro_rules! task_options {
 task_options! {
     workers: {
         /// The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds.
-        stop_grace_ms: u64 = 1, since OPTIONS_LEVEL;
+        stop_grace_ms: u64 = StopGrace, since OPTIONS_LEVEL;
         /// Runs the task at the isolation level `limits`, with these caps.
-        limits: TaskLimits = 2, since TASK_LIMITS_LEVEL;
+        limits: TaskLimits = Limits, since TASK_LIMITS_LEVEL;
         /// Runs the task at the isolation level `full`. Such a task also has the option `limits`.
-        full_isolation: () = 5, since FULL_ISOLATION_LEVEL;
+        full_isolation: () = FullIsolation, since FULL_ISOLATION_LEVEL;
         /// Gives the task secrets of its tenant.
-        secrets: TaskSecrets = 6, since SECRETS_LEVEL;
+        secrets: TaskSecrets = Secrets, since SECRETS_LEVEL;
         /// Shows the task these directories of its worker. Such a task also has the option `full_isolation`.
-        mounts: TaskMounts = 8, since MOUNTS_LEVEL;
+        mounts: TaskMounts = Mounts, since MOUNTS_LEVEL;
         /// Shows the task the content of these archives, sorted by place. Such a task also has the option
         /// `full_isolation`.
-        trees: Vec<TaskTree> = 9, since TREES_LEVEL;
+        trees: Vec<TaskTree> = Trees, since TREES_LEVEL;
         /// Gives a task at the isolation level `full` a gateway to public addresses.
-        internet: () = 13, since NETWORK_LEVEL;
+        internet: () = Internet, since NETWORK_LEVEL;
         /// Gives a task at the isolation level `full` the network of its worker. Below that level it has it anyway.
-        host_network: () = 14, since NETWORK_LEVEL;
+        host_network: () = HostNetwork, since NETWORK_LEVEL;
         /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
-        array_part: ArrayPart = 20, since ARRAY_PART_LEVEL;
+        array_part: ArrayPart = ArrayPart, since ARRAY_PART_LEVEL;
         /// Directories for the working directory.
-        directories: Vec<InputDirectory> = 22, since DIRECTORY_LEVEL;
+        directories: Vec<InputDirectory> = Directories, since DIRECTORY_LEVEL;
         /// Patterns of output files that need no match.
-        optional_outputs: Vec<String> = 23, since DIRECTORY_LEVEL;
+        optional_outputs: Vec<String> = OptionalOutputs, since DIRECTORY_LEVEL;
         /// The layers that the archive of its image names and does not contain.
-        image_layers: Vec<BlobReference> = 24, since INPUTS_LEVEL;
+        image_layers: Vec<BlobReference> = ImageLayers, since INPUTS_LEVEL;
         /// Further dependencies of its stage.
-        links: StageLinks = 27, since PIPELINE_LEVEL;
+        links: StageLinks = Links, since PIPELINE_LEVEL;
         /// Gives the task its item in variables and in words of its command.
-        placeholders: Placeholders = 28, since PIPELINE_LEVEL;
+        placeholders: Placeholders = Placeholders, since PIPELINE_LEVEL;
         /// Makes the group a gang of this many members.
-        gang: u32 = 31, since SHARING_LEVEL;
+        gang: u32 = Gang, since SHARING_LEVEL;
         /// Gives the task a directory whose last complete state its next attempt finds.
-        resume: () = 32, since SHARING_LEVEL;
+        resume: () = Resume, since SHARING_LEVEL;
         /// The task needs only a part of its 1 card.
-        card_part: CardPart = 33, since SHARING_LEVEL;
+        card_part: CardPart = CardPart, since SHARING_LEVEL;
         /// The addresses of the gang's members. Only assignments have it.
-        rendezvous: Rendezvous = 34, since SHARING_LEVEL;
+        rendezvous: Rendezvous = Rendezvous, since SHARING_LEVEL;
         /// The state with which the attempt begins. Only assignments have it.
-        saved_state: DirectoryReference = 35, since SHARING_LEVEL;
+        saved_state: DirectoryReference = SavedState, since SHARING_LEVEL;
         /// The card of which the attempt has a part, named by the first attempt on it. Only assignments have it.
-        shared_card: AttemptId = 36, since SHARING_LEVEL;
+        shared_card: AttemptId = SharedCard, since SHARING_LEVEL;
         /// The directory in which the program starts: one of the worker, or one below the attempt's own.
-        workdir: String = 42, since BATCH_LEVEL;
+        workdir: String = Workdir, since BATCH_LEVEL;
         /// Sends the program a signal before its timeout.
-        warning: TimeoutWarning = 43, since BATCH_LEVEL;
+        warning: TimeoutWarning = Warning, since BATCH_LEVEL;
         /// Lets an attempt return its task to the queue.
-        requeue: () = 44, since BATCH_LEVEL;
+        requeue: () = Requeue, since BATCH_LEVEL;
         /// The number of earlier attempts that have run, for a task with `requeue`. Only assignments have it.
-        restarts: u32 = 45, since BATCH_LEVEL;
+        restarts: u32 = Restarts, since BATCH_LEVEL;
         /// Gives the task the secret variables with this id.
-        secret_env: Digest = 46, since BATCH_LEVEL;
+        secret_env: Digest = SecretEnv, since BATCH_LEVEL;
         /// The program is the worker's own binary.
-        own_binary: () = 47, since BATCH_LEVEL;
+        own_binary: () = OwnBinary, since BATCH_LEVEL;
         /// The exact paths of the outputs in the working directory, ascending, instead of patterns. `.` is all of it.
-        output_paths: Vec<String> = 50, since BUILD_LEVEL;
+        output_paths: Vec<String> = OutputPaths, since BUILD_LEVEL;
     }
     hints: {
         /// The task names its processors, so the thread pools of its programs get that size.
-        sized_pools: () = 256, since USAGE_LEVEL;
+        sized_pools: () = SizedPools, since USAGE_LEVEL;
         /// The cluster takes a directory in place of more output files than a result lists.
-        large_outputs: () = 257, since DIRECTORY_LEVEL;
+        large_outputs: () = LargeOutputs, since DIRECTORY_LEVEL;
     }
     cluster: {
         /// Nodes on which the task must not run, ascending. The tasks of a job that have this option also avoid one
@@ -184,6 +199,24 @@ task_options! {
         refresh: () = 51, since BUILD_LEVEL;
         /// The task holds a client's own result as its standard input, and has this key in the cache.
         unproved_key: Digest = 52, since BUILD_LEVEL;
+    }
+}
+
+/// A set of the options that workers carry out, with a bit for each. The planner compares these sets often.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequiredOptions(u64);
+
+const _: () = assert!(FOR_WORKERS.len() < u64::BITS as usize);
+
+impl RequiredOptions {
+    /// The name and the ability of each option, ascending by tag.
+    pub fn iter(self) -> impl Iterator<Item = (&'static str, Ability)> {
+        let mut bits = self.0;
+        core::iter::from_fn(move || {
+            let lowest = FOR_WORKERS.get(bits.trailing_zeros() as usize)?;
+            bits &= bits - 1;
+            Some(*lowest)
+        })
     }
 }
 
@@ -244,36 +277,6 @@ impl<'de> Deserialize<'de> for SpecOptions {
 }
 
 impl TaskOptions {
-    /// The tag of [`TaskOptions::limits`]. A worker announces it only if it can enforce limits.
-    pub const LIMITS_TAG: u16 = 2;
-
-    /// The tag of [`TaskOptions::full_isolation`]. A worker announces it only if it can enforce the level `full`.
-    pub const FULL_ISOLATION_TAG: u16 = 5;
-
-    /// The tag of [`TaskOptions::secrets`].
-    pub const SECRETS_TAG: u16 = 6;
-
-    /// The tag of [`TaskOptions::mounts`].
-    pub const MOUNTS_TAG: u16 = 8;
-
-    /// The tag of [`TaskOptions::internet`]. A worker announces it only if it can be a gateway.
-    pub const INTERNET_TAG: u16 = 13;
-
-    /// The tag of [`TaskOptions::host_network`].
-    pub const HOST_NETWORK_TAG: u16 = 14;
-
-    /// The tag of [`TaskOptions::trees`].
-    pub const TREES_TAG: u16 = 9;
-
-    /// The tag of [`TaskOptions::array_part`].
-    pub const ARRAY_PART_TAG: u16 = 20;
-
-    /// The tag of [`TaskOptions::workdir`].
-    pub const WORKDIR_TAG: u16 = 42;
-
-    /// The tag of [`TaskOptions::warning`].
-    pub const WARNING_TAG: u16 = 43;
-
     /// Whether an attempt needs the key of the secrets.
     pub fn has_secrets(&self) -> bool {
         self.secrets.is_some() || self.secret_env.is_some()
@@ -302,14 +305,9 @@ impl TaskOptions {
         Tail::is_empty(self)
     }
 
-    /// The tags of the options that a worker has to carry out, ascending.
-    pub fn tags(&self) -> impl Iterator<Item = u16> {
-        self.named().map(|(_, tag)| tag)
-    }
-
     /// Whether both options leave a task the same workers.
     pub(crate) fn suit_same_workers(&self, other: &TaskOptions) -> bool {
-        self.tags().eq(other.tags())
+        self.required() == other.required()
             && self.avoided_nodes == other.avoided_nodes
             && self.mounts == other.mounts
             && self.cards() == other.cards()
@@ -358,9 +356,9 @@ impl TaskOptions {
 }
 
 impl TaskSpec {
-    /// The specification as a worker gets it that has announced these tags.
-    pub(crate) fn for_worker(self: Arc<TaskSpec>, announced: &[u16]) -> Arc<TaskSpec> {
-        match self.options.for_worker(announced) {
+    /// The specification as a worker with these abilities gets it.
+    pub(crate) fn for_worker(self: Arc<TaskSpec>, abilities: &Abilities) -> Arc<TaskSpec> {
+        match self.options.for_worker(abilities) {
             Some(options) => Arc::new(TaskSpec { options: options.into(), ..self.as_ref().clone() }),
             None => self,
         }

@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::options::TaskOptions;
 use super::spec::{ExecutorKind, TaskSpec};
 use crate::model::limits;
 use crate::model::rejection::Rejection;
@@ -95,8 +94,7 @@ impl TaskLimits {
     }
 }
 
-/// Why a worker cannot enforce limits. A worker announces it beside the tags of its task options, and no task has an
-/// option with such a tag.
+/// Why a worker cannot enforce limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitsObstacle {
     /// The system has no control groups, or does not show them.
@@ -112,30 +110,6 @@ pub enum LimitsObstacle {
 }
 
 impl LimitsObstacle {
-    const ALL: [LimitsObstacle; 5] = [
-        LimitsObstacle::NoControlGroups,
-        LimitsObstacle::MissingController,
-        LimitsObstacle::NotDelegated,
-        LimitsObstacle::SharedGroup,
-        LimitsObstacle::NoNamespace,
-    ];
-
-    /// The announced tag. It never changes.
-    pub fn tag(self) -> u16 {
-        match self {
-            LimitsObstacle::NoControlGroups => 0xf001,
-            LimitsObstacle::MissingController => 0xf002,
-            LimitsObstacle::NotDelegated => 0xf003,
-            LimitsObstacle::SharedGroup => 0xf004,
-            LimitsObstacle::NoNamespace => 0xf005,
-        }
-    }
-
-    /// The obstacle among the tags that a worker has announced.
-    pub fn among(tags: &[u16]) -> Option<LimitsObstacle> {
-        LimitsObstacle::ALL.into_iter().find(|obstacle| tags.contains(&obstacle.tag()))
-    }
-
     /// The obstacle and its remedy, for people.
     pub fn explanation(self) -> &'static str {
         match self {
@@ -156,7 +130,7 @@ impl LimitsObstacle {
     }
 }
 
-/// Why a worker cannot enforce the level `full`. A worker announces it as it announces a [`LimitsObstacle`].
+/// Why a worker cannot enforce the level `full`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FullObstacle {
     /// The level `limits`, which `full` includes, cannot be enforced.
@@ -176,34 +150,6 @@ pub enum FullObstacle {
 }
 
 impl FullObstacle {
-    const ALL: [FullObstacle; 7] = [
-        FullObstacle::NoLimits,
-        FullObstacle::NoNamespaces,
-        FullObstacle::NoPrivateRoot,
-        FullObstacle::NoOwnUser,
-        FullObstacle::NoFilter,
-        FullObstacle::UnknownProcessor,
-        FullObstacle::DataIsVisible,
-    ];
-
-    /// The announced tag. It never changes.
-    pub fn tag(self) -> u16 {
-        match self {
-            FullObstacle::NoLimits => 0xf101,
-            FullObstacle::NoNamespaces => 0xf102,
-            FullObstacle::NoPrivateRoot => 0xf103,
-            FullObstacle::NoOwnUser => 0xf104,
-            FullObstacle::NoFilter => 0xf105,
-            FullObstacle::UnknownProcessor => 0xf106,
-            FullObstacle::DataIsVisible => 0xf107,
-        }
-    }
-
-    /// The obstacle among the tags that a worker has announced.
-    pub fn among(tags: &[u16]) -> Option<FullObstacle> {
-        FullObstacle::ALL.into_iter().find(|obstacle| tags.contains(&obstacle.tag()))
-    }
-
     /// The obstacle and its remedy, for people.
     pub fn explanation(self) -> &'static str {
         match self {
@@ -223,16 +169,6 @@ impl FullObstacle {
                 "Grey's data directory lies among the programs that every task sees; move it, for example below /var/lib"
             }
         }
-    }
-}
-
-/// The isolation that a worker can enforce, from its announced level and tags.
-pub fn isolation_of(sandbox: SandboxLevel, tags: &[u16]) -> SandboxLevel {
-    let has = |tag: u16| tags.contains(&tag);
-    match has(TaskOptions::LIMITS_TAG) && sandbox >= SandboxLevel::PidNamespace {
-        true if has(TaskOptions::FULL_ISOLATION_TAG) => SandboxLevel::Full,
-        true => sandbox.max(SandboxLevel::Limits),
-        false => sandbox,
     }
 }
 

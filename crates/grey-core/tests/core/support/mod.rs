@@ -8,8 +8,8 @@ pub mod secrets_key;
 pub mod upgrading;
 
 use grey_core::{
-    AttemptId, AttemptResult, BlobReference, Bootstrap, Command, ComparedResult, Content, Entry, Epoch,
-    Finished, GroupSubmission, NEWEST_FEATURE_LEVEL, NewNode, NodeAppraisal, NodeRole, Outcome, Phase,
+    Abilities, AttemptId, AttemptResult, BlobReference, Bootstrap, Command, ComparedResult, Content, Entry,
+    Epoch, Finished, GroupSubmission, NEWEST_FEATURE_LEVEL, NewNode, NodeAppraisal, NodeRole, Outcome, Phase,
     RaiseFeatureLevel, RegisterWorker, Report, Resources, Retries, SandboxLevel, SealedSecret, SignedRoot,
     State, StatementVersion, Submit, TaskDefaults, TaskId, TaskLimits, TaskMount, TaskMounts, TaskRange,
     TaskSpec, TenantId, TenantRecord, Tier, Usage, WorkerId, apply,
@@ -116,7 +116,7 @@ pub fn announce(node: u8, incarnation: u64, session: u64, slots: u32, holding: V
         devices: devices(u32::from(node % 3)),
         certificate: Digest([node; 32]),
         holding,
-        options: Default::default(),
+        abilities: Abilities::default(),
     })
 }
 

@@ -1,19 +1,19 @@
 //! Random commands that are often valid.
 
 use grey_core::{
-    APPRAISAL_LEVEL, AUTOMATION_LEVEL, AbandonVerification, AdmitNode, AppraiseNode, AttemptId,
-    BlobReference, Cancel, Command, Content, CordonNode, CreateJoinToken, CreateTenant, CreateToken,
-    DeleteContent, EnrolFounder, Entry, Epoch, FinishSecretsKey, Finished, FlowSubmission, ForgetNode,
-    GroupSubmission, INTERRUPTION_TAG, IdempotencyKey, JobId, JobWebhook, JoinTokenRow, LockSecrets,
-    LoseWorker, MOUNTS_LEVEL, NodeRole, NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, QuotaResource,
+    APPRAISAL_LEVEL, AUTOMATION_LEVEL, AbandonVerification, Abilities, Ability, AdmitNode, AppraiseNode,
+    AttemptId, BlobReference, Cancel, Command, Content, CordonNode, CreateJoinToken, CreateTenant,
+    CreateToken, DeleteContent, EnrolFounder, Entry, Epoch, FinishSecretsKey, Finished, FlowSubmission,
+    ForgetNode, GroupSubmission, IdempotencyKey, JobId, JobWebhook, JoinTokenRow, LockSecrets, LoseWorker,
+    MOUNTS_LEVEL, NodeRole, NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, QuotaResource,
     RESOURCE_QUOTA_LEVEL, RaiseFeatureLevel, RateLimit, Recover, RecoverySource, ReleaseStorage,
     RemoveSecret, RenewNode, ReplaceSecretsKey, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked,
-    SECRETS_LEVEL, SHARING_LEVEL, STORAGE_LEVEL, SUCCESSOR_TAG, SandboxLevel, SetIsolation,
-    SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota,
-    SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended,
-    SetTrustPolicy, StageSubmission, StartVerification, State, StoredBytes, Submit, SuspectWorker,
-    TOLERANCE_LEVEL, TOLERANCE_TAG, Target, TaskId, TaskNetwork, TaskOptions, TaskRange, TaskSecrets,
-    TaskTree, TenantId, Tier, TokenRole, TokenRow, VERIFICATION_LEVEL, VerifyTask, Worker, WorkerId, plan,
+    SECRETS_LEVEL, SHARING_LEVEL, STORAGE_LEVEL, SandboxLevel, SetIsolation, SetIssuingAuthority, SetNetwork,
+    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
+    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, StageSubmission,
+    StartVerification, State, StoredBytes, Submit, SuspectWorker, TOLERANCE_LEVEL, Target, TaskId,
+    TaskNetwork, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole, TokenRow, VERIFICATION_LEVEL,
+    VerifyTask, Worker, WorkerId, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
@@ -296,13 +296,12 @@ fn with_options(mut command: Command, level: u16) -> Command {
             }
         }
         Command::RegisterWorker(body) if body.node.0[0] % 2 == 1 => {
-            body.options = TaskOptions::KNOWN_TAGS.to_vec();
-            if level >= TOLERANCE_LEVEL {
-                body.options.push(TOLERANCE_TAG);
-                body.options.extend(body.slots.is_multiple_of(2).then_some(SUCCESSOR_TAG));
-            }
-            body.options.extend((level >= SHARING_LEVEL).then_some(INTERRUPTION_TAG));
-            body.options.sort_unstable();
+            let tolerates = level >= TOLERANCE_LEVEL;
+            body.abilities = Abilities::for_all_options()
+                .with(tolerates.then_some(Ability::Tolerance))
+                .with((tolerates && body.slots.is_multiple_of(2)).then_some(Ability::Successor))
+                .with((level >= SHARING_LEVEL).then_some(Ability::Interruption))
+                .sorted();
             body.labels.insert(0, ("grey.mount/data".to_owned(), "ro one *".to_owned()));
         }
         _ => {}

@@ -90,7 +90,7 @@ pub(crate) async fn show(
             held: worker.held,
             running: Some(state.running_on(*id)),
             slots: worker.slots,
-            closure: grey_core::Closure::among(&worker.options).map(|closure| closure.name().to_owned()),
+            closure: worker.abilities.closure().map(|closure| closure.name().to_owned()),
             cpu_millicores: worker.capacity.cpu_millicores,
             memory_bytes: worker.capacity.memory_bytes,
             asked_cpu_millicores: worker.charged.cpu_millicores,

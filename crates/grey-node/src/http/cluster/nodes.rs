@@ -20,7 +20,6 @@ use crate::http::reply::{Refusal, json};
 use crate::http::tokens::one_of;
 use crate::node::Node;
 use crate::server::refusal_recorder::record_last_refusals;
-use crate::views::isolation::full_obstacle;
 use crate::views::shapes::shape_of_worker;
 
 /// A node's worker, as the state has it.
@@ -84,18 +83,18 @@ pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Proble
             let breakers = state.breakers(*id).into_iter().flat_map(|row| &row.executors);
             let shut = breakers.filter(|breaker| breaker.is_shut());
             let shut_executors = shut.map(|breaker| breaker.executor.name().to_owned()).collect();
-            let obstacle = LimitsObstacle::among(&worker.options);
+            let obstacle = worker.abilities.limits_obstacle();
             let announced = Announced {
                 worker: *id,
                 presence,
                 health,
-                closure: Closure::among(&worker.options),
+                closure: worker.abilities.closure(),
                 held: worker.held,
                 slots: worker.slots,
                 shut_executors,
                 sandbox: worker.isolation().name(),
                 limits_missing: obstacle.map(LimitsObstacle::explanation),
-                full_missing: full_obstacle(&worker.options).map(FullObstacle::explanation),
+                full_missing: worker.abilities.full_obstacle().map(FullObstacle::explanation),
             };
             (worker.node, announced)
         });

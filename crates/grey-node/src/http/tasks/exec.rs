@@ -9,8 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::{ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, Problem};
-use grey_core::{AttemptId, Command, ExecEvent, RecordExec, TaskId, limits};
-use grey_exec::{EXEC_MARK, PORT_MARK};
+use grey_core::{Ability, AttemptId, Command, ExecEvent, RecordExec, TaskId, limits};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -62,14 +61,14 @@ struct Link {
     output: Receiver<Bytes>,
 }
 
-/// The tenant of a running task, its attempt, and the streams of a program inside of it. Its worker must have announced
-/// `mark`.
-async fn open(node: &Arc<Node>, task: TaskId, mark: u16) -> Result<(RecordExec, Link), Problem> {
+/// The tenant of a running task, its attempt, and the streams of a program inside of it. Its worker must have
+/// `ability`.
+async fn open(node: &Arc<Node>, task: TaskId, ability: Ability) -> Result<(RecordExec, Link), Problem> {
     let found = node.control.read_with_history(move |state| {
         let live = state.live().get(&task)?;
         let worker = state.workers().get(&live.phase.worker()?)?;
         let tenant = state.jobs().get(&state.group_of(task)?.1.job)?.info.tenant;
-        Some((tenant, live.epoch, worker.node, worker.announces(mark)))
+        Some((tenant, live.epoch, worker.node, worker.abilities.has(ability)))
     });
     let not_running = || {
         let problem = Problem::new(ErrorCode::Conflict, format!("task {task} does not run"));
@@ -128,15 +127,15 @@ pub(crate) async fn exec(
     };
     let late = |_| invalid(format!("no program was named within {} s", REQUEST_TIMEOUT.as_secs()));
     let asked = tokio::time::timeout(REQUEST_TIMEOUT, asked).await.map_err(late)??;
-    let (program, mark) = match &asked {
+    let (program, ability) = match &asked {
         ExecFrame::Request(request) => {
             check(request)?;
-            (request.command.first().cloned().unwrap_or_default(), EXEC_MARK)
+            (request.command.first().cloned().unwrap_or_default(), Ability::Exec)
         }
-        ExecFrame::Connect(port @ 1..) => (format!("(connection to port {port})"), PORT_MARK),
+        ExecFrame::Connect(port @ 1..) => (format!("(connection to port {port})"), Ability::Port),
         _ => return Err(invalid("the port is 0; write 1 to 65535")),
     };
-    let (record, link) = open(&node, id, mark).await?;
+    let (record, link) = open(&node, id, ability).await?;
     let record = RecordExec { program, ..record };
     // Nothing runs without its record.
     node.control.propose(Command::RecordExec(record.clone())).await?;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use grey_core::{
-    Answer, Bootstrap, Command, GroupSubmission, NodeVersion, RegisterWorker, Resources, SandboxLevel,
-    Submit, TaskDefaults, TaskSpec, TenantRecord,
+    Abilities, Answer, Bootstrap, Command, GroupSubmission, NodeVersion, RegisterWorker, Resources,
+    SandboxLevel, Submit, TaskDefaults, TaskSpec, TenantRecord,
 };
 use grey_proof::Digest;
 use grey_replica::{
@@ -376,7 +376,7 @@ pub fn register() -> Command {
         devices: Vec::new(),
         certificate: Digest::ZERO,
         holding: Vec::new(),
-        options: Default::default(),
+        abilities: Abilities::default(),
     })
 }
 
