@@ -64,6 +64,8 @@ fn key_covers_all_that_a_task_sees_or_that_selects_its_result() {
         "--cpu 500m",
         "--memory 200MiB",
         "--tenant ada",
+        "--warn-before 1m --timeout 5m",
+        "--warn-before 1m --timeout 5h",
     ];
     let first = variants.map(run);
     assert_eq!(first.iter().collect::<std::collections::BTreeSet<_>>().len(), variants.len());
@@ -77,6 +79,25 @@ fn key_covers_all_that_a_task_sees_or_that_selects_its_result() {
     assert_eq!(always(), with_secret);
     home.runs("echo 2 | grey secret set KEY");
     assert_ne!(always(), with_secret);
+}
+
+#[test]
+fn result_of_one_gpu_is_no_hit_for_another() {
+    let cluster = TestCluster::founded(1);
+    for model in ["T4", "A100"] {
+        let (name, token) = (model.to_lowercase(), cluster.token("worker"));
+        let mut worker = cluster.worker_command(&name, Some(&token));
+        worker.args(["--device", "gpu=1", "--label", &format!("gpu.model={model}")]);
+        worker.args(["--label", "gpu.memory_mib=81920"]);
+        cluster.spawn(&name, worker);
+    }
+    wait_until("the workers are there", || cluster.workers() == 2);
+    let run = |options: &str| cluster.runs(&format!("grey run --cache {options} -- {RANDOM}"));
+    let variants = ["--gpu-model t4", "--gpu-model a100", "--gpu-memory 80GB", "--gpu 0.25", "--gpu 1"];
+    let first = variants.map(run);
+    assert_eq!(first.iter().collect::<std::collections::BTreeSet<_>>().len(), variants.len());
+    assert_eq!(variants.map(run), first);
+    assert_has(&cluster.runs("grey task explain t2"), &["it asks for another GPU model"]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ impl Default for Contexts {
 impl Contexts {
     /// The context that an attempt with this specification can share.
     pub(crate) fn shared(&self, group: TaskId, spec: &TaskSpec) -> Option<Arc<GroupContext>> {
-        self.get(group).filter(|_| !spec.options.is_of_one_attempt())
+        self.get(group).filter(|_| !spec.is_of_one_attempt())
     }
 
     fn get(&self, group: TaskId) -> Option<Arc<GroupContext>> {
@@ -54,7 +54,7 @@ impl Contexts {
     }
 
     pub(crate) fn insert(&mut self, context: &Arc<GroupContext>) {
-        if context.spec.options.is_of_one_attempt() {
+        if context.spec.is_of_one_attempt() {
             return;
         }
         self.looked_at += 1;

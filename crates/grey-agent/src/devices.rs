@@ -22,7 +22,7 @@ pub(crate) struct FreeDevices {
 
 /// The name of the card that a task shares, if this kind of device is that card.
 fn shared_name(spec: &TaskSpec, kind: &str) -> Option<AttemptId> {
-    spec.options.shared_card.filter(|_| kind == GPU)
+    spec.attempt_facts().shared_card.filter(|_| kind == GPU)
 }
 
 impl FreeDevices {

@@ -146,7 +146,7 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
             let words: usize = spec.command.iter().map(String::len).sum();
             let environment: usize =
                 spec.environment.iter().map(|(name, value)| name.len() + value.len()).sum();
-            let hosts = spec.options.rendezvous.as_ref().map_or(0, |rendezvous| rendezvous.hosts.len());
+            let hosts = spec.attempt_facts().rendezvous.map_or(0, |rendezvous| rendezvous.hosts.len());
             SMALL * (3 + spec.inputs.len() as u64) + lists(hosts) + (words + environment) as u64
         }
         WorkerMessage::Registered { unknown, .. } => lists(unknown.len()),

@@ -11,20 +11,21 @@ mod rejection;
 mod stages;
 mod submission;
 mod surroundings;
+mod task;
 pub mod text;
 pub mod units;
 
 pub use calendar::Calendar;
 pub use devices::devices;
 pub use grey_core::{
-    Definition, InputRole, Items, NEWEST_FEATURE_LEVEL, Source, StageSubmission, Submit, TaskSpec, amount,
-    is_place, limits,
+    Change, Definition, InputDifference, InputRole, Items, NEWEST_FEATURE_LEVEL, ProgramDifference, Source,
+    StageSubmission, Submit, TaskSpec, amount, input_differences, input_role, is_place, limits,
+    program_differences,
 };
 pub use items::{ListedItem, parse_item};
 pub use parse::{named, ranges, refuse, value};
 pub use placeholders::{PlaceholderError, fill_in, has_placeholder, variable_of_column};
 pub use rejection::{placed, rejected};
 pub use stages::earlier_job;
-pub use submission::{
-    JobFields, TaskGroup, TenantSettings, check_job, checked, listed, push, submission, uncovered_input,
-};
+pub use submission::{JobFields, TaskGroup, check_job, checked, listed, push, submission};
+pub use task::{TenantSettings, uncovered_input};

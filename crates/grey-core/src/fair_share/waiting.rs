@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use super::pool::{Pool, PoolUse, pools_of};
 use crate::model::{
-    CardPart, Constraints, Devices, ExecutorKind, JobId, Resources, TaskId, TaskMounts, TaskSpec, TenantId,
+    CardPart, Constraints, Devices, ExecutorKind, GpuNeeds, JobId, RequiredOptions, Resources, TaskId,
+    TaskMounts, TaskSpec, TenantId, WorkerChoice,
 };
 use crate::state::State;
 
@@ -35,38 +36,43 @@ pub(crate) struct TaskKind {
     limited_by: Option<JobId>,
 }
 
-fn tags(spec: &TaskSpec) -> impl Iterator<Item = u16> {
-    spec.options.required().iter().map(|(_, ability)| ability.number())
+fn tags(options: RequiredOptions) -> impl Iterator<Item = u16> {
+    options.iter().map(|(_, ability)| ability.number())
 }
 
 impl TaskKind {
-    /// The kind of a task. `limited_by` is its job, if that has a limit.
+    /// The kind of a task. `limited_by` is its job, if that has a limit or its tasks avoid nodes.
     pub(crate) fn of(spec: &TaskSpec, limited_by: Option<JobId>) -> TaskKind {
-        let (part, model, memory_bytes) = spec.options.cards();
+        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes: _ } =
+            spec.worker_choice();
+        let GpuNeeds { part, model, memory_bytes } = gpu;
         TaskKind {
             cards: (part, model.map(str::to_owned), memory_bytes),
             preemption: (spec.options.non_preemptible, spec.options.preempts),
             executor: spec.executor,
             resources: spec.resources,
             output_limit_bytes: spec.output_limit_bytes,
-            devices: spec.devices.clone(),
-            constraints: spec.constraints.clone(),
-            options: tags(spec).collect(),
-            mounts: spec.options.mounts.clone(),
+            devices: devices.to_vec(),
+            constraints: constraints.clone(),
+            options: tags(options).collect(),
+            mounts: mounts.cloned(),
             limited_by,
         }
     }
 
     /// Whether this is the kind of a task, as [`TaskKind::of`] returns it.
     fn is_of(&self, spec: &TaskSpec, limited_by: Option<JobId>) -> bool {
+        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes: _ } =
+            spec.worker_choice();
         self.resources == spec.resources
             && self.output_limit_bytes == spec.output_limit_bytes
             && self.executor == spec.executor
-            && self.devices == spec.devices
-            && self.constraints == spec.constraints
-            && self.options.iter().copied().eq(tags(spec))
-            && self.mounts == spec.options.mounts
-            && (self.cards.0, self.cards.1.as_deref(), self.cards.2) == spec.options.cards()
+            && self.devices == devices
+            && self.constraints == *constraints
+            && self.options.iter().copied().eq(tags(options))
+            && self.mounts.as_ref() == mounts
+            && gpu
+                == GpuNeeds { part: self.cards.0, model: self.cards.1.as_deref(), memory_bytes: self.cards.2 }
             && self.preemption == (spec.options.non_preemptible, spec.options.preempts)
             && self.limited_by == limited_by
     }
@@ -83,7 +89,7 @@ const LISTED_KINDS: usize = 4;
 #[derive(Debug, Clone)]
 struct KindQueue {
     /// Requirements of all tasks of the kind. Unset for the tasks of a job with a limit, whose workers change.
-    needs: Option<Needs>,
+    needs: Option<KindFacts>,
     pools: Vec<PoolUse>,
     first: ReadyKey,
     /// The tasks after it, ascending.
@@ -95,7 +101,7 @@ struct KindQueue {
 /// Everything that a plan needs to know of the tasks of a kind. Reading the specification of each task instead costs
 /// several cache misses, because the state has too many of them for the cache.
 #[derive(Debug, Clone)]
-pub(crate) struct Needs {
+pub(crate) struct KindFacts {
     /// The specification of one task. Others of the kind may have another name, command or timeout, and other values of
     /// their options.
     pub(crate) spec: Arc<TaskSpec>,
@@ -192,7 +198,7 @@ impl Waiting {
             Entry::Vacant(entry) => {
                 let known = shared.as_ref().filter(|known| entry.key().is_of(known, limited_by));
                 let spec_of_kind = known.unwrap_or(spec).clone();
-                let needs = Needs { spec: spec_of_kind.clone(), timeout_ms: spec.timeout_ms };
+                let needs = KindFacts { spec: spec_of_kind.clone(), timeout_ms: spec.timeout_ms };
                 let needs = limited_by.is_none().then_some(needs);
                 if needs.is_some() {
                     *shared = Some(spec_of_kind);
@@ -340,7 +346,7 @@ impl<'a> InOrder<'a> {
     }
 
     /// The next task like [`InOrder::peek`], and the needs of its kind.
-    pub(crate) fn peek_with_needs(&mut self) -> Option<(&'a ReadyKey, Option<&'a Needs>)> {
+    pub(crate) fn peek_with_needs(&mut self) -> Option<(&'a ReadyKey, Option<&'a KindFacts>)> {
         self.advance();
         self.heads.peek().map(|head| (head.0.key, head.0.queue.needs.as_ref()))
     }

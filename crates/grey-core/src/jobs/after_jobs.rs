@@ -95,7 +95,7 @@ impl State {
     /// Whether a live job runs only if `earlier` does not succeed.
     pub fn awaits_failure(&self, job: JobId, earlier: JobId) -> bool {
         let first = self.jobs.get(&job).and_then(|job| self.spec(job.info.tasks.first));
-        first.is_some_and(|spec| spec.options.awaits_failure_of(earlier))
+        first.is_some_and(|spec| spec.job_settings().awaits_failure_of(earlier))
     }
 
     /// Whether the tasks of a group wait for other tasks of their job, or for other jobs.
@@ -133,7 +133,7 @@ impl Transaction<'_> {
         for after in body.after_jobs() {
             let job = after.job;
             let awaits_failure =
-                body.groups.first().is_some_and(|group| group.spec.options.awaits_failure_of(job));
+                body.groups.first().is_some_and(|group| group.spec.job_settings().awaits_failure_of(job));
             match (self.rows.jobs.get(&job), after.ended) {
                 (Some(row), _) if row.info.tenant == body.tenant => {
                     awaited.push(AfterJob { ended: None, ..*after });

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
-use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Ability, Answer, AttemptPointer, AttemptResult, CacheKeys, Effect, Epoch, Event, EventKind, Finished,
-    HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields, ReportRecord, ReportedRun,
-    Reused, RunContext, SignedRoot, StatementVersion, TaskId, TaskRange, TaskSpec, TenantId, Tier, Usage,
-    Verdict, certified_tier, limits,
+    Ability, Answer, AttemptPointer, AttemptResult, CacheKeys, Circumstances, Effect, Epoch, Event,
+    EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields,
+    ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion, TaskId,
+    TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -102,7 +102,7 @@ impl Hit {
 
 impl State {
     /// The numbers of the architectures of the workers that could run a task.
-    pub fn architectures_for(&self, spec: &TaskSpec) -> BTreeSet<u16> {
+    fn architectures_for(&self, spec: &TaskSpec) -> BTreeSet<u16> {
         // A worker that is blocked or leaves must not change the keys of the results of others.
         let has_labels =
             |labels: &[(String, String)]| spec.constraints.labels.iter().all(|label| labels.contains(label));
@@ -113,20 +113,12 @@ impl State {
 
     /// The digest of all that selects a task's result beside its manifest.
     pub fn selection_digest(&self, tenant: TenantId, spec: &TaskSpec) -> Digest {
-        let options = &*spec.options;
-        let names = options.secrets.iter().flat_map(|secrets| secrets.variables.iter().chain(&secrets.files));
+        let names = spec.work().secrets.into_iter().flat_map(TaskSecrets::names);
         // A secret that is deleted and set again begins with version 1.
-        let secrets = names
-            .map(|name| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms)));
-        let selection = (
-            (tenant, spec.resources, &spec.devices, &spec.constraints),
-            (options.limits, options.full_isolation, options.sized_pools, options.reexecutions),
-            (self.architectures_for(spec), secrets.collect::<Vec<_>>()),
-        );
-        let mut hash = DigestBuilder::domain("grey/selection/v1");
-        hash.field(&postcard::to_allocvec(&selection).unwrap_or_default());
-        options.secret_env.iter().for_each(|id| hash.field(&id.0));
-        hash.finish()
+        let version =
+            |name: &String| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms));
+        let (architectures, secrets) = (self.architectures_for(spec), names.map(version).collect());
+        Selection::of(spec).digest(&Circumstances { tenant, architectures, secrets })
     }
 
     /// The tasks whose result a re-execution has contradicted.

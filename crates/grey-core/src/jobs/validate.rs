@@ -3,9 +3,9 @@
 use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
-    DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, JobWebhook, Rejection, SandboxLevel, TaskMounts,
-    TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_devices, check_labels, check_places, check_trees,
-    limits, refuse,
+    DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, GpuNeeds, JobWebhook, Rejection, SandboxLevel,
+    TaskMounts, TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_devices, check_labels, check_places,
+    check_trees, limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
@@ -59,10 +59,10 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
     if avoids && body.groups.len() > limits::REEXECUTIONS {
         return refuse("tasks", "that avoid nodes are too many", limits::REEXECUTIONS as u64);
     }
-    if body.groups.iter().skip(1).any(|group| group.spec.options.webhook.is_some()) {
+    if body.groups.iter().skip(1).any(|group| group.spec.job_settings().webhook.is_some()) {
         return refuse("notify", "belongs to another group of tasks than the first one", 0);
     }
-    let webhook = body.groups.first().and_then(|group| group.spec.options.webhook.as_ref());
+    let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);
     webhook.map_or(Ok(()), JobWebhook::check)?;
     check_flow(&body.flow, &body.groups)?;
     check_after_jobs(&body.groups)?;
@@ -111,7 +111,7 @@ fn check_gangs(body: &Submit) -> Result<(), Rejection> {
 
 /// Checks the requirements of a task for its graphics cards.
 fn cards(spec: &TaskSpec) -> Result<(), Rejection> {
-    let (part, model, memory_bytes) = spec.options.cards();
+    let GpuNeeds { part, model, memory_bytes } = spec.needs().gpu;
     let count = spec.devices.iter().find(|kind| kind.name == GPU).map_or(0, |kind| kind.count);
     at_most("gpu_model", model.map_or(0, str::len), limits::NAME_BYTES)?;
     if model.is_some_and(|model| !model.contains(char::is_alphanumeric)) {
@@ -234,7 +234,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.cached_tasks.is_some() {
         return refuse("cache", "has a result, which only the cluster notes", 0);
     }
-    if spec.options.is_of_one_attempt() || spec.options.gang_end.is_some() {
+    if spec.is_of_one_attempt() || spec.options.gang_end.is_some() {
         return refuse("options", "have a value that only the cluster sets", 0);
     }
     spec.check_secrets()?;

@@ -297,12 +297,12 @@ impl RunContext {
 impl JobRecord {
     /// The number of its tasks that were cache hits.
     pub fn cached_tasks(&self) -> u64 {
-        self.groups.first().and_then(|(_, spec)| spec.options.cached_tasks).unwrap_or(0)
+        self.groups.first().and_then(|(_, spec)| spec.job_facts().cached_tasks).unwrap_or(0)
     }
 
     /// The size of the job's logs, and that of its output files.
     pub fn output_bytes(&self) -> (u64, u64) {
-        self.groups.first().and_then(|(_, spec)| spec.options.output_bytes).unwrap_or_default()
+        self.groups.first().and_then(|(_, spec)| spec.job_facts().output_bytes).unwrap_or_default()
     }
 
     /// The specification of a task.

@@ -128,8 +128,8 @@ impl Shape {
         let is_described = |key| label_value(&self.labels, key).is_some();
         Machine::of(self).room_for(spec) > 0
             && spec.constraints.labels.iter().all(|label| self.labels.binary_search(label).is_ok())
-            && (!is_described(GPU_MODEL_LABEL) || spec.options.accepts_gpu_model(&self.labels))
-            && (!is_described(GPU_MEMORY_LABEL) || spec.options.accepts_gpu_memory(&self.labels))
+            && (!is_described(GPU_MODEL_LABEL) || spec.needs().gpu.accepts_model(&self.labels))
+            && (!is_described(GPU_MEMORY_LABEL) || spec.needs().gpu.accepts_memory(&self.labels))
             && self.restriction.excludes(applicant, 0).is_none()
     }
 }

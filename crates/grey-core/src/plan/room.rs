@@ -77,7 +77,7 @@ pub(crate) struct Room<'a> {
 pub(crate) struct Run<'a> {
     pub(crate) group: TaskId,
     pub(crate) job: JobId,
-    /// The requirements of the tasks. See [`Needs`](crate::fair_share::Needs) for its other fields.
+    /// The requirements of the tasks. See [`KindFacts`](crate::fair_share::KindFacts) for its other fields.
     pub(crate) spec: &'a TaskSpec,
     /// The next tasks.
     pub(crate) range: TaskRange,
@@ -279,12 +279,8 @@ impl<'a> Room<'a> {
         if spec.devices.is_empty() && spec.constraints == Constraints::default() && spec.options.is_empty() {
             return None;
         }
-        let alike = |other: &TaskSpec| {
-            other.devices == spec.devices
-                && other.constraints == spec.constraints
-                && other.options.suit_same_workers(&spec.options)
-        };
-        let position = match self.kinds.iter().position(|(other, _)| alike(other)) {
+        let choice = spec.worker_choice();
+        let position = match self.kinds.iter().position(|(other, _)| other.worker_choice() == choice) {
             Some(position) => position,
             None if self.kinds.len() >= CONSTRAINT_CACHE_SIZE => return None,
             None => {

@@ -39,7 +39,7 @@ pub enum WebhookOutcome {
 impl Transaction<'_> {
     /// Refuses a webhook whose secret the tenant does not have, unless it is the default one.
     pub(crate) fn check_webhook(&self, body: &Submit) -> Result<(), Stop> {
-        let webhook = body.groups.first().and_then(|group| group.spec.options.webhook.as_ref());
+        let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);
         let may_be_unsigned = self.rows.meta.feature_level >= UNSIGNED_WEBHOOK_LEVEL;
         let webhook =
             webhook.filter(|webhook| !may_be_unsigned || webhook.secret != JobWebhook::DEFAULT_SECRET);
@@ -55,7 +55,7 @@ impl Transaction<'_> {
     /// Makes the webhook of an ended job due. Without room, the delivery is dropped: a dead receiver must neither fill the
     /// state nor keep jobs from ending. An entry that ends several jobs can exceed the limit by their number.
     pub(crate) fn begin_webhook(&mut self, job: JobId, tenant: TenantId, groups: &[(TaskRange, TaskSpec)]) {
-        let webhook = groups.first().and_then(|(_, spec)| spec.options.webhook.clone());
+        let webhook = groups.first().and_then(|(_, spec)| spec.job_settings().webhook.cloned());
         let Some(webhook) = webhook else { return };
         let host = webhook.host();
         if !self.rows.base.webhooks.has_room(tenant, &host) {

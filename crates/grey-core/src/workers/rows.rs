@@ -9,7 +9,7 @@ use super::cards::SharedCards;
 use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
 use crate::jobs::Sums;
 use crate::model::{
-    Abilities, Ability, Constraints, Devices, GPU, Resources, SandboxLevel, TaskOptions, TaskSpec, Tier,
+    Abilities, Ability, Constraints, Devices, GPU, Resources, SandboxLevel, TaskSpec, Tier, WorkerChoice,
     WorkerId, multiplied, tail,
 };
 use crate::state::{State, Stop, Transaction};
@@ -97,23 +97,19 @@ impl Worker {
 
     /// Whether the worker meets a task's requirements, apart from its resources.
     pub(crate) fn is_of_kind(&self, spec: &TaskSpec) -> bool {
-        self.meets(&spec.constraints)
-            && self.has(&spec.devices)
-            && self.understands(&spec.options)
-            && spec.options.mounts.as_ref().is_none_or(|mounts| mounts.are_granted_by(&self.labels))
-            && !spec.options.avoids(&self.node)
-            && spec.options.accepts_gpu_model(&self.labels)
-            && spec.options.accepts_gpu_memory(&self.labels)
+        let WorkerChoice { options, devices, gpu, constraints, mounts, avoided_nodes } = spec.worker_choice();
+        self.meets(constraints)
+            && self.has(devices)
+            && options.iter().all(|(_, ability)| self.abilities.has(ability))
+            && mounts.is_none_or(|mounts| mounts.are_granted_by(&self.labels))
+            && avoided_nodes.is_none_or(|nodes| nodes.binary_search(&self.node).is_err())
+            && gpu.accepts_model(&self.labels)
+            && gpu.accepts_memory(&self.labels)
     }
 
     /// The isolation that the worker can enforce.
     pub fn isolation(&self) -> SandboxLevel {
         self.abilities.isolation(self.sandbox)
-    }
-
-    /// Whether the worker carries out each of these options.
-    pub fn understands(&self, options: &TaskOptions) -> bool {
-        options.required().iter().all(|(_, ability)| self.abilities.has(ability))
     }
 
     pub fn meets(&self, constraints: &Constraints) -> bool {

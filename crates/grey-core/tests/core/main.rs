@@ -39,5 +39,6 @@ mod simulation;
 mod spare;
 mod storage;
 mod support;
+mod task_model;
 mod verification;
 mod webhooks;

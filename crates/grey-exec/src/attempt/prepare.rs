@@ -102,7 +102,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     variables.extend(
         size(&execution.spec).into_iter().map(|(name, amount)| (name, amount.to_string().into_bytes())),
     );
-    if let Some(rendezvous) = &execution.spec.options.rendezvous {
+    if let Some(rendezvous) = execution.spec.attempt_facts().rendezvous {
         variables.extend(place_in_gang(rendezvous, execution.index));
     }
     for (name, value) in &execution.spec.environment {
@@ -117,7 +117,7 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     variables.extend(execution.spec.options.resume.map(|()| ("GREY_STATE", below(STATE))));
     variables.extend(execution.spec.options.workdir.as_ref().map(|_| ("GREY_INPUTS", below(WORK))));
     if execution.spec.options.requeue.is_some() {
-        let restarts = execution.spec.options.restarts.unwrap_or(0).to_string();
+        let restarts = execution.spec.attempt_facts().restarts.unwrap_or(0).to_string();
         variables.extend([("GREY_REQUEUE", below(REQUEUE)), ("GREY_RESTARTS", restarts.into_bytes())]);
     }
     variables.extend([

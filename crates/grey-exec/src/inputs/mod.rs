@@ -143,7 +143,7 @@ impl Inputs {
                 rustix::fs::chownat(attempt.descriptor(), STATE, user, group, AtFlags::SYMLINK_NOFOLLOW)
             })
             .map_err(io::Error::from)?;
-        let Some(content) = execution.spec.options.saved_state else { return Ok(()) };
+        let Some(&content) = execution.spec.attempt_facts().saved_state else { return Ok(()) };
         let directory = InputDirectory { path: String::new(), content };
         let mut placer = Placer::new((attempt, STATE), placement, None, &[])?;
         self.place_directory(execution, &directory, &index_of(execution, &directory)?, &mut placer)

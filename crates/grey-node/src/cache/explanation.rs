@@ -1,12 +1,14 @@
 //! Says where the result of a cached task comes from, or in which ways the task differs from its last run.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_api::Problem;
-use grey_core::{JobId, TaskId, TaskRange, TaskSpec, Unusable};
+use grey_core::{
+    Change, InputDifference, JobId, ProgramDifference, Selection, TaskId, TaskRange, TaskSpec, Unusable,
+    input_differences, input_role, program_differences,
+};
 use grey_proof::Digest;
-use grey_proof::provenance::{Input, InputKind, Program};
+use grey_proof::provenance::{GivenInputs, Input, ListedEntry, Program};
 use tokio::runtime::Handle;
 
 use super::lookup::Lookup;
@@ -60,8 +62,10 @@ fn explain(node: &Node, facts: &TaskFacts) -> Result<Vec<String>, Problem> {
     let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
     let mut found = of_program(&now.definition.program, &then.definition.program);
     let inputs = now.of(node, facts.task, &mut results).ok().zip(then.of(node, task, &mut results).ok());
-    found.extend(of_inputs(node, (now, then), inputs.as_ref()));
-    found.extend(of_selection(&now.spec, &then.spec));
+    found.extend(of_inputs(node, now, then, inputs.as_ref()));
+    found.extend(
+        Selection::of(&now.spec).differences(&Selection::of(&then.spec)).into_iter().map(str::to_owned),
+    );
     if found.is_empty() {
         found.push(without_difference(node, facts, task, &mut results)?.to_owned());
     }
@@ -109,17 +113,12 @@ fn shown(text: &str) -> String {
     format!("`{cut}{}`", if cut.len() < text.len() { "…" } else { "" })
 }
 
-/// The keys whose values differ, each with the way in which they do.
-fn changes<'a, K: Ord, V: PartialEq>(
-    now: &'a BTreeMap<K, V>,
-    then: &'a BTreeMap<K, V>,
-) -> Vec<(&'a K, &'static str)> {
-    let change = |key| match (now.get(key), then.get(key)) {
-        (Some(_), None) => Some((key, "is new")),
-        (None, Some(_)) => Some((key, "is gone")),
-        (now, then) => (now != then).then_some((key, "has changed")),
-    };
-    now.keys().chain(then.keys()).collect::<BTreeSet<&K>>().into_iter().filter_map(change).collect()
+fn how(change: Change) -> &'static str {
+    match change {
+        Change::New => "is new",
+        Change::Gone => "is gone",
+        Change::Changed => "has changed",
+    }
 }
 
 /// Variables are named without their values, which readers of a task do not see.
@@ -127,104 +126,63 @@ fn of_program(now: &Program, then: &Program) -> Vec<String> {
     let word = |program: &Program, at: usize| {
         program.command.get(at).map_or_else(|| "missing".to_owned(), |word| shown(word))
     };
-    let first = (0..now.command.len().max(then.command.len()))
-        .find(|at| now.command.get(*at) != then.command.get(*at));
-    let words = first
-        .map(|at| format!("word {} of the command is {}, and was {}", at + 1, word(now, at), word(then, at)));
-    let [variables, earlier] =
-        [now, then].map(|program| program.environment.iter().cloned().collect::<BTreeMap<_, _>>());
-    let variables = changes(&variables, &earlier)
-        .into_iter()
-        .map(|(name, how)| format!("the variable {} {how}", shown(name)));
-    let others = [
-        ((&now.secrets, &now.secret_files) != (&then.secrets, &then.secret_files), "it has other secrets"),
-        (
-            (&now.outputs, &now.optional_outputs) != (&then.outputs, &then.optional_outputs),
-            "it has other output patterns",
-        ),
-        ((&now.columns, now.placeholders) != (&then.columns, then.placeholders), "it has other placeholders"),
-    ];
-    words.into_iter().chain(variables).chain(named(others)).collect()
-}
-
-fn named<const N: usize>(differences: [(bool, &str); N]) -> impl Iterator<Item = String> {
-    differences.into_iter().filter(|(differs, _)| *differs).map(|(_, text)| text.to_owned())
-}
-
-/// The inputs of a task by their names for people. A directory stands for its files, while they are stored.
-fn by_name(
-    node: &Node,
-    group: &GroupInputs,
-    own: Option<&TaskInputs>,
-    same: &[Input],
-) -> BTreeMap<String, String> {
-    let of_task = own.into_iter().flat_map(|own| {
-        own.item.iter().filter_map(|item| item.file.as_ref()).chain(own.gathered.files.iter())
-    });
-    let mut found = BTreeMap::new();
-    for input in group.definition.given.files.iter().chain(of_task).filter(|input| !same.contains(input)) {
-        let directory =
-            group.spec.options.directories.iter().flatten().find(|directory| directory.as_input() == *input);
-        let listing = directory.map(|directory| {
-            Handle::current().block_on(directories::listing(&node.blobs, &directory.content))
-        });
-        if let Some(Ok(entries)) = listing {
-            let below = |path: &str| {
-                format!("the input {}", shown(format!("{}/{path}", input.path).trim_start_matches('/')))
-            };
-            found.extend(entries.into_iter().map(|entry| (below(&entry.path), format!("{:?}", entry.kind))));
-            continue;
+    let said = |difference| match difference {
+        ProgramDifference::Command(at) => {
+            format!("word {} of the command is {}, and was {}", at + 1, word(now, at), word(then, at))
         }
-        let name = match (input.kind, input.path.as_str()) {
-            (InputKind::Stdin, _) => "standard input".to_owned(),
-            (InputKind::Archive, "/") => "the image".to_owned(),
-            (_, "") => "the project".to_owned(),
-            (_, path) => format!("the input {}", shown(path)),
-        };
-        found.insert(name, format!("{} {}", input.kind.name(), input.digest));
-    }
+        ProgramDifference::Variable(name, change) => format!("the variable {} {}", shown(&name), how(change)),
+        ProgramDifference::Secrets => "it has other secrets".to_owned(),
+        ProgramDifference::Outputs | ProgramDifference::OptionalOutputs => {
+            "it has other output patterns".to_owned()
+        }
+        ProgramDifference::Placeholders => "it has other placeholders".to_owned(),
+    };
+    let mut found: Vec<String> = program_differences(now, then).into_iter().map(said).collect();
+    found.dedup();
     found
+}
+
+/// The inputs of a group, with those that only one of its tasks has.
+fn all_inputs(group: &GroupInputs, own: Option<&TaskInputs>) -> GivenInputs {
+    let mut all = group.definition.given.clone();
+    if let Some(own) = own {
+        all.files.extend(own.item.iter().filter_map(|item| item.file.clone()));
+        all.files.extend(own.gathered.files.iter().cloned());
+    }
+    all
+}
+
+/// The entries of a directory of a group, while they are stored.
+fn listing(node: &Node, group: &GroupInputs, input: &Input) -> Option<Vec<ListedEntry>> {
+    let directory = group.spec.work().directories.iter().find(|directory| directory.as_input() == *input)?;
+    Handle::current().block_on(directories::listing(&node.blobs, &directory.content)).ok()
 }
 
 fn of_inputs(
     node: &Node,
-    (now, then): (&GroupInputs, &GroupInputs),
+    now: &GroupInputs,
+    then: &GroupInputs,
     own: Option<&(TaskInputs, TaskInputs)>,
 ) -> Vec<String> {
-    let (given, earlier) = (&now.definition.given, &then.definition.given);
-    let same: Vec<Input> = given
-        .files
-        .iter()
-        .filter(|input| input.kind == InputKind::Directory && earlier.files.contains(input))
-        .cloned()
-        .collect();
-    let files = by_name(node, now, own.map(|own| &own.0), &same);
-    let earlier_files = by_name(node, then, own.map(|own| &own.1), &same);
     let text = |inputs: &TaskInputs| inputs.item.as_ref().map(|item| item.text.clone());
     let item = own.map(|(now, then)| [now, then].map(text)).filter(|[now, then]| now != then).map(|texts| {
         let [now, then] = texts.map(|text| text.map_or_else(|| "missing".to_owned(), |text| shown(&text)));
         format!("its item is {now}, and was {then}")
     });
-    let files = changes(&files, &earlier_files).into_iter().map(|(name, how)| format!("{name} {how}"));
-    let others = [
-        (given.mounts != earlier.mounts, "it has other mounts"),
-        (given.network != earlier.network, "it has another network"),
-    ];
-    item.into_iter().chain(files).chain(named(others)).collect()
-}
-
-fn of_selection(now: &TaskSpec, then: &TaskSpec) -> impl Iterator<Item = String> {
-    let isolation = |spec: &TaskSpec| (spec.options.limits, spec.options.full_isolation);
-    named([
-        (
-            (now.resources, now.options.sized_pools) != (then.resources, then.options.sized_pools),
-            "it asks for other resources",
-        ),
-        (now.devices != then.devices, "it asks for other devices"),
-        (now.constraints != then.constraints, "it has other constraints"),
-        (isolation(now) != isolation(then), "it has another isolation or other limits"),
-        (now.options.reexecutions != then.options.reexecutions, "it has another setting of `verify`"),
-    ])
+    let differences = input_differences(
+        &all_inputs(now, own.map(|own| &own.0)),
+        &all_inputs(then, own.map(|own| &own.1)),
+        &|own, earlier| Some([listing(node, now, own)?, listing(node, then, earlier)?]),
+    );
+    let said = |difference| match difference {
+        InputDifference::Input(kind, path, change) => match input_role(kind, &path) {
+            Some(role) => format!("{role} {}", how(change)),
+            None => format!("the input {} {}", shown(&path), how(change)),
+        },
+        InputDifference::Mounts => "it has other mounts".to_owned(),
+        InputDifference::Network => "it has another network".to_owned(),
+    };
+    item.into_iter().chain(differences.into_iter().map(said)).collect()
 }
 
 /// The reason for a miss although the task `last` looks equal.

@@ -9,11 +9,11 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, Epoch, Hit, JobId, Origin, ResolveTasks, ReusedReport, RunContext, Signer, Stage, State,
-    StoredResult, TaskId, TaskSpec, Tier, Unusable,
+    AttemptId, CacheUse, Epoch, Hit, JobId, Origin, ResolveTasks, ReusedReport, RunContext, Signer, Stage,
+    State, StoredResult, TaskId, TaskSpec, Tier, Unusable,
 };
+use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
-use grey_proof::{Digest, DigestBuilder};
 use tokio::runtime::Handle;
 
 use crate::clock::wall_ms;
@@ -48,23 +48,6 @@ struct Keyed {
     tier: Tier,
     /// Whether it takes no earlier result.
     must_run: bool,
-}
-
-/// The key of a task. It begins with a digest of its group and with its index, so the keys of an array are neighbours in
-/// the index.
-fn key(group: &GroupInputs, selection: &Digest, index: u32, manifest: &ManifestDigests) -> Digest {
-    let digest = |parts: &[Digest]| {
-        let mut hash = DigestBuilder::domain("grey/cache/v1");
-        parts.iter().chain([selection]).for_each(|part| hash.field(&part.0));
-        hash.finish()
-    };
-    let (of_group, mut key) =
-        (digest(&group.definition.digests()), digest(&[manifest.program, manifest.inputs]));
-    key.0
-        .iter_mut()
-        .zip(of_group.0.into_iter().take(8).chain(index.to_be_bytes()))
-        .for_each(|(byte, own)| *byte = own);
-    key
 }
 
 /// The index of this server, with all keys that its history has.
@@ -131,7 +114,7 @@ impl<'a> Lookup<'a> {
             (TaskId(0), spec.constraints.tier, Results::new(self.node.records.clone()));
         let mut group = GroupInputs::new(task, Arc::new(spec), None);
         let inputs = group.of(self.node, task, &mut results)?;
-        let key = key(&group, selection, inputs.index, &inputs.manifest);
+        let key = group.definition.cache_key(selection, inputs.index, &inputs.manifest);
         let Some(holder) = self.holders(&[key])?.pop().flatten() else { return Ok(None) };
         let success = results.success(holder).ok().flatten();
         let Some(attempt) = success.filter(|attempt| attempt.manifest() == Some(inputs.manifest)) else {
@@ -148,16 +131,17 @@ impl<'a> Lookup<'a> {
         let mut found = ResolveTasks { job, misses: Vec::new(), hits: Vec::new(), wall_ms: wall_ms() };
         let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.records.clone()));
         for DueGroup { first, spec, stage, selection, tasks } in groups {
-            if let Some(key) = spec.options.unproved_key {
+            let cache = spec.policy().cache;
+            if let CacheUse::Unproved(key) = cache {
                 found.misses.extend(tasks.into_iter().map(|task| (task, Some(key))));
                 continue;
             }
-            let must_run = spec.options.refresh.is_some();
+            let must_run = cache == CacheUse::Refresh;
             let (tier, mut group) = (spec.constraints.tier, GroupInputs::new(first, spec, stage));
             for task in tasks {
                 match group.of(self.node, task, &mut results) {
                     Ok(inputs) => {
-                        let key = key(&group, &selection, inputs.index, &inputs.manifest);
+                        let key = group.definition.cache_key(&selection, inputs.index, &inputs.manifest);
                         keyed.push(Keyed { task, key, manifest: inputs.manifest, tier, must_run });
                     }
                     // Its attempt names the problem.

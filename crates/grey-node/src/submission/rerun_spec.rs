@@ -1,31 +1,19 @@
 //! The spec of a task that runs again, in a rerun or for a verification.
 
 use grey_api::{ErrorCode, Problem};
-use grey_core::{Flow, Items, TaskSpec};
+use grey_core::{Flow, Items, JobSettings, TaskSpec};
 
 use crate::node::Node;
 use crate::retention::Class;
 use crate::views;
 
-/// The spec of a task that may run on any node, also if it was a re-execution.
-pub(crate) fn anywhere(mut spec: TaskSpec) -> TaskSpec {
-    spec.options.avoided_nodes = None;
-    // The new job starts at once.
-    (spec.options.after_jobs, spec.options.after_failure, spec.options.unmet_job) = (None, None, None);
-    (spec.options.listed_bytes, spec.options.listed_blobs, spec.options.output_bytes) = (None, None, None);
-    (spec.options.cached_tasks, spec.options.gang_end) = (None, None);
-    spec
-}
-
 /// The spec of a single task. It keeps the index and the item that the task had in its array.
-pub(crate) async fn alone(
+pub(crate) async fn for_single_rerun(
     node: &Node,
     facts: &views::TaskFacts,
     flow: Option<&Flow>,
 ) -> Result<TaskSpec, Problem> {
-    let mut spec = anywhere(facts.spec.as_ref().clone());
-    // The webhook belongs to the job.
-    spec.options.webhook = None;
+    let mut spec = facts.spec.for_rerun(&JobSettings::default());
     spec.options.array_part = None;
     let mut set = |name: &str, value: String| {
         // The item replaces a variable of its name, as on the worker.

@@ -10,7 +10,7 @@ use crate::webhooks::{SigningKey, form_of_secrets};
 
 /// Checks that the operator allows the webhook of a submission, and that its secret can sign.
 pub(crate) async fn check(node: &Node, submission: &Submit) -> Result<(), Problem> {
-    let webhook = submission.groups.first().and_then(|group| group.spec.options.webhook.as_ref());
+    let webhook = submission.groups.first().and_then(|group| group.spec.job_settings().webhook);
     let Some(webhook) = webhook else { return Ok(()) };
     node.webhooks.check(&webhook.url).map_err(|reason| {
         Problem::new(ErrorCode::InvalidRequest, reason)

@@ -84,7 +84,7 @@ fn end_of_member(node: &Node, facts: &TaskFacts, attempts: &[FoundAttempt]) -> R
     let lost =
         node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?.map(|lost| lost.epoch.0);
     let lost = lost.filter(|lost| attempts.last().is_none_or(|last| last.epoch < *lost));
-    Ok(match facts.spec.options.gang_end {
+    Ok(match facts.spec.job_facts().gang_end {
         Some(GangEnd::Completed) => End::Completed,
         Some(GangEnd::Failed(_)) => lost.map_or(End::Failed, |attempt| End::Lost { attempt }),
         None => End::Cancelled { lost: lost.unwrap_or(0) },
@@ -102,7 +102,7 @@ pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResu
     let earlier = result.filter(|result| result.outcome != "interrupted").zip(message.as_ref());
     let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));
     match end {
-        End::Completed | End::Failed => message.or_else(|| match facts.spec.options.gang_end? {
+        End::Completed | End::Failed => message.or_else(|| match facts.spec.job_facts().gang_end? {
             GangEnd::Failed(member) => Some(format!("member {member} of its gang did not succeed")),
             GangEnd::Completed => None,
         }),

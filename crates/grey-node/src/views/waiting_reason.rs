@@ -181,6 +181,13 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
     if any(&|worker| worker.suits(spec)) {
         return "every worker that could run it is full: the devices are in use".to_owned();
     }
+    unmet_need(state, spec)
+}
+
+/// Names the first requirement of a task that no worker meets.
+fn unmet_need(state: &State, spec: &TaskSpec) -> String {
+    let any = |suits: &dyn Fn(&Worker) -> bool| state.workers().values().any(suits);
+    let gpu = spec.needs().gpu;
     if !any(&|worker| spec.resources.fits(&worker.capacity)) {
         return beyond_every_worker(state, &spec.resources);
     }
@@ -190,14 +197,10 @@ fn no_room_reason(state: &State, spec: &TaskSpec) -> String {
         }
     }
     const FOUND: &str = "a worker knows its cards with `--device auto`";
-    if let Some(model) =
-        spec.options.gpu_model.as_ref().filter(|_| !any(&|one| spec.options.accepts_gpu_model(&one.labels)))
-    {
+    if let Some(model) = gpu.model.filter(|_| !any(&|one| gpu.accepts_model(&one.labels))) {
         return format!("no worker has only cards of the model `{model}`; {FOUND}");
     }
-    if let Some(size) =
-        spec.options.gpu_memory_bytes.filter(|_| !any(&|one| spec.options.accepts_gpu_memory(&one.labels)))
-    {
+    if let Some(size) = gpu.memory_bytes.filter(|_| !any(&|one| gpu.accepts_memory(&one.labels))) {
         return format!("no worker has only cards with at least {}; {FOUND}", amount::size(size));
     }
     let constraints = &spec.constraints;
@@ -379,8 +382,8 @@ pub(crate) fn earlier_jobs_reason(state: &State, job: JobId, wait: &JobWait) -> 
 
 /// Why the cluster cancelled a job that waited for others.
 pub(crate) fn unmet_job_reason(first: &TaskSpec) -> Option<String> {
-    let job = first.options.unmet_job?;
-    Some(if first.options.awaits_failure_of(job) {
+    let job = first.job_facts().unmet_job?;
+    Some(if first.job_settings().awaits_failure_of(job) {
         format!("it waited for the failure of job {job}, which succeeded")
     } else {
         format!("it waited for the success of job {job}, and not every task of {job} succeeded")

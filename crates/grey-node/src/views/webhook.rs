@@ -17,7 +17,7 @@ pub(crate) async fn of_job(
         return Ok(Some(shown(&row)));
     }
     let (_, groups) = jobs::groups(node, id).await?;
-    let webhook = groups.first().and_then(|(_, spec)| spec.options.webhook.as_ref());
+    let webhook = groups.first().and_then(|(_, spec)| spec.job_settings().webhook);
     Ok(webhook.map(|webhook| WebhookStatus {
         host: webhook.host(),
         state: if job.ended { "unknown" } else { "waiting" }.to_owned(),

@@ -89,7 +89,7 @@ impl Items {
     }
 
     /// The name and value that stand for the items in an execution key.
-    pub(crate) fn stated(&self) -> (String, String) {
+    pub(crate) fn key_part(&self) -> (String, String) {
         match self {
             Items::Numbers(first) => ("GREY_ITEM".to_owned(), format!("{first}..")),
             // No environment variable can have this name, so nothing else leads to the same key.

@@ -30,9 +30,4 @@ impl InputDirectory {
     pub fn is_project(&self) -> bool {
         self.path.is_empty()
     }
-
-    /// Name and value that stand for the directory in an execution key, as an environment variable does.
-    pub(crate) fn stated(&self) -> (String, String) {
-        (format!("GREY_DIRECTORY={}", self.path), self.content.digest.to_string())
-    }
 }

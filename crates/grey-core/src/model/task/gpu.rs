@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::constraint::Devices;
-use super::options::TaskOptions;
 use super::spec::TaskSpec;
 use crate::model::ids::TenantId;
 
@@ -40,18 +39,28 @@ pub fn label_value<'a>(labels: &'a [(String, String)], key: &str) -> Option<&'a 
     labels.get(place).map(|(_, value)| value.as_str())
 }
 
-impl TaskOptions {
+/// The requirements of a task for its GPUs, beside their number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct GpuNeeds<'a> {
+    pub part: Option<CardPart>,
+    /// Words that the model must have.
+    pub model: Option<&'a str>,
+    /// The least memory of each.
+    pub memory_bytes: Option<u64>,
+}
+
+impl GpuNeeds<'_> {
     /// Whether every card of a worker with these labels has the model that the task names.
-    pub fn accepts_gpu_model(&self, labels: &[(String, String)]) -> bool {
-        self.gpu_model.as_ref().is_none_or(|wanted| {
+    pub fn accepts_model(&self, labels: &[(String, String)]) -> bool {
+        self.model.is_none_or(|wanted| {
             label_value(labels, GPU_MODEL_LABEL)
                 .is_some_and(|models| models.split(';').all(|model| is_model(model, wanted)))
         })
     }
 
     /// Whether every card of a worker with these labels has the memory that the task needs.
-    pub fn accepts_gpu_memory(&self, labels: &[(String, String)]) -> bool {
-        self.gpu_memory_bytes.is_none_or(|needed_bytes| {
+    pub fn accepts_memory(&self, labels: &[(String, String)]) -> bool {
+        self.memory_bytes.is_none_or(|needed_bytes| {
             let mib = label_value(labels, GPU_MEMORY_LABEL).and_then(|mib| mib.parse::<u64>().ok());
             mib.is_some_and(|mib| mib.saturating_mul(1 << 20) >= needed_bytes)
         })
@@ -83,8 +92,8 @@ mod tests {
     #[test]
     fn model_matches_by_whole_words_on_every_card() {
         let accepts = |wanted: &str, models: &str| {
-            let options = TaskOptions { gpu_model: Some(wanted.to_owned()), ..TaskOptions::default() };
-            options.accepts_gpu_model(&[(GPU_MODEL_LABEL.to_owned(), models.to_owned())])
+            GpuNeeds { model: Some(wanted), ..GpuNeeds::default() }
+                .accepts_model(&[(GPU_MODEL_LABEL.to_owned(), models.to_owned())])
         };
         assert!(accepts("a100", "NVIDIA A100-SXM4-80GB") && accepts("RTX-4090", "NVIDIA GeForce RTX 4090"));
         assert!(!accepts("a10", "NVIDIA A100-SXM4-80GB") && !accepts("a100 40gb", "NVIDIA A100-SXM4-80GB"));

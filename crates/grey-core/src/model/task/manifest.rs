@@ -7,6 +7,9 @@ use grey_proof::provenance::{
 };
 
 use super::directories::InputDirectory;
+use super::exec_key::as_variables;
+use super::network::TaskNetwork;
+use super::parts::Work;
 use super::spec::{InputFile, TaskSpec};
 
 impl InputFile {
@@ -38,53 +41,66 @@ pub struct Definition {
 impl Definition {
     /// `has_items` says whether the group's stage has items.
     pub fn of(spec: &TaskSpec, has_items: bool) -> Definition {
+        let Work {
+            command,
+            environment,
+            workdir,
+            stdin,
+            files,
+            directories,
+            trees,
+            mounts,
+            network,
+            secrets,
+            secret_env,
+            outputs,
+            optional_outputs,
+            output_paths,
+            placeholders,
+            // Only processes have a manifest.
+            executor: _,
+            // These follow from the command, the image and the outputs.
+            own_binary: _,
+            image_layers: _,
+            large_outputs: _,
+            // The manifest of each attempt has the index and the files that these give it.
+            array_part: _,
+            links: _,
+        } = spec.work();
         let variable =
-            |name: &str| spec.environment.iter().find(|(other, _)| other == name).map(|(_, value)| value);
+            |name: &str| environment.iter().find(|(other, _)| other == name).map(|(_, value)| value);
         let index = variable("GREY_INDEX")
             .and_then(|text| text.parse().ok().filter(|index: &u32| index.to_string() == *text));
-        let mut files: Vec<Input> = spec.inputs.iter().map(InputFile::stated).collect();
+        let mut files: Vec<Input> = files.iter().map(InputFile::stated).collect();
         let item = variable("GREY_ITEM").filter(|_| !has_items);
         let item =
             item.map(|text| Item { text: text.clone(), file: files.pop_if(|file| file.path == *text) });
         let is_taken =
             |name: &str| (name == "GREY_INDEX" && index.is_some()) || (name == "GREY_ITEM" && item.is_some());
-        let options = &*spec.options;
-        let (secrets, placeholders) =
-            (options.secrets.clone().unwrap_or_default(), options.placeholders.clone().unwrap_or_default());
-        let own = spec.environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
-        let mut environment: Vec<(String, String)> = own.chain(options.as_variables()).collect();
+        let own = environment.iter().filter(|(name, _)| !is_taken(name)).cloned();
+        let mut environment: Vec<_> = own.chain(as_variables(secret_env, output_paths, workdir)).collect();
         environment.sort();
+        let (secrets, placeholders) =
+            (secrets.cloned().unwrap_or_default(), placeholders.cloned().unwrap_or_default());
         let program = Program {
-            command: spec.command.clone(),
+            command: command.to_vec(),
             environment,
             secrets: secrets.variables,
             secret_files: secrets.files,
-            outputs: spec.outputs.clone(),
-            optional_outputs: options.optional_outputs.clone().unwrap_or_default(),
+            outputs: outputs.to_vec(),
+            optional_outputs: optional_outputs.to_vec(),
             columns: placeholders.columns,
             placeholders: placeholders.paths,
         };
         let input = |kind, path: &str, digest| Input { path: path.to_owned(), kind, digest };
-        files.extend(spec.stdin.map(|blob| input(InputKind::Stdin, "", blob.digest)));
-        files.extend(options.directories.iter().flatten().map(InputDirectory::as_input));
-        files.extend(options.saved_state.map(|state| Input::of_state(state.digest)));
-        files.extend(
-            options
-                .trees
-                .iter()
-                .flatten()
-                .map(|tree| input(InputKind::Archive, &tree.place, tree.blob.digest)),
-        );
-        let mounts = options.mounts.iter().flat_map(|mounts| &mounts.mounts).map(|mount| {
-            let mode = if mount.writable { "rw" } else { "ro" };
-            format!("{} {mode} {}", mount.name, mount.place.as_deref().unwrap_or(""))
-        });
-        let network = match (options.full_isolation, options.host_network, options.internet) {
-            (None, ..) | (_, Some(()), _) => "host",
-            (.., Some(())) => "internet",
-            _ => "none",
-        };
-        let given = GivenInputs { files, mounts: mounts.collect(), network: network.to_owned() };
+        files.extend(stdin.map(|blob| input(InputKind::Stdin, "", blob.digest)));
+        files.extend(directories.iter().map(InputDirectory::as_input));
+        files.extend(spec.attempt_facts().saved_state.map(|state| Input::of_state(state.digest)));
+        files.extend(trees.iter().map(|tree| input(InputKind::Archive, &tree.place, tree.blob.digest)));
+        let mounts = mounts.iter().flat_map(|mounts| &mounts.mounts);
+        let mounts = mounts.map(|mount| format!("{} {}", mount.name, mount.mode_and_place())).collect();
+        let network = if spec.needs().isolation.is_full() { network } else { TaskNetwork::Host };
+        let given = GivenInputs { files, mounts, network: network.name().to_owned() };
         Definition {
             program_digest: program.digest(),
             given_digest: given.digest(),

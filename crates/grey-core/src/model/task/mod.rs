@@ -1,9 +1,12 @@
-//! The specification of a task, and its options.
+//! The model of a task (`parts`), its encoding (`spec`, `options`), and the keys and digests that derive from it.
 
 mod abilities;
 mod array_part;
+mod cache_key;
 mod constraint;
+mod difference;
 mod directories;
+mod exec_key;
 mod flow;
 mod gang;
 mod gpu;
@@ -13,15 +16,19 @@ mod manifest;
 mod mounts;
 mod network;
 mod options;
+mod parts;
 mod sandbox;
 mod secrets;
 mod spec;
 mod trees;
 mod warning;
+mod worker_choice;
 
 pub use abilities::*;
 pub use array_part::*;
+pub use cache_key::*;
 pub use constraint::*;
+pub use difference::*;
 pub use directories::*;
 pub use flow::*;
 pub use gang::*;
@@ -32,8 +39,10 @@ pub use manifest::*;
 pub use mounts::*;
 pub use network::*;
 pub use options::*;
+pub use parts::*;
 pub use sandbox::*;
 pub use secrets::*;
 pub use spec::*;
 pub use trees::*;
 pub use warning::*;
+pub(crate) use worker_choice::*;

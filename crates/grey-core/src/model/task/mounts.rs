@@ -34,6 +34,13 @@ pub struct TaskMount {
     pub writable: bool,
 }
 
+impl TaskMount {
+    /// Its settings as execution keys and manifests have them.
+    pub(crate) fn mode_and_place(&self) -> String {
+        format!("{} {}", if self.writable { "rw" } else { "ro" }, self.place.as_deref().unwrap_or(""))
+    }
+}
+
 /// The directories of a task.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TaskMounts {

@@ -1,6 +1,7 @@
 //! Options of a task: the part of its specification that later versions can extend.
 //!
-//! Options are tagged fields. A task with an option is placed only on workers that have its [`Ability`].
+//! Options are tagged fields. A task with an option is placed only on workers that have its [`Ability`]. Each option also
+//! has a place in the [model](super::parts).
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -282,76 +283,9 @@ impl TaskOptions {
         self.secrets.is_some() || self.secret_env.is_some()
     }
 
-    /// Whether the job, whose first group has these options, runs only if `job` does not succeed.
-    pub fn awaits_failure_of(&self, job: JobId) -> bool {
-        self.after_failure.as_ref().is_some_and(|jobs| jobs.contains(&job))
-    }
-
-    /// The options that execution keys and manifests state as variables, under names that no task can set. Secret
-    /// variables count only by their presence.
-    pub(crate) fn as_variables(&self) -> impl Iterator<Item = (String, String)> {
-        let secret = self.secret_env.map(|_| ("GREY_SECRET_ENV".to_owned(), String::new()));
-        // No path has an empty part.
-        let outputs =
-            self.output_paths.as_ref().map(|paths| ("GREY_OUTPUT_PATHS".to_owned(), paths.join("//")));
-        secret
-            .into_iter()
-            .chain(outputs)
-            .chain(self.workdir.clone().map(|path| ("GREY_WORKDIR".to_owned(), path)))
-    }
-
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {
         Tail::is_empty(self)
-    }
-
-    /// Whether both options leave a task the same workers.
-    pub(crate) fn suit_same_workers(&self, other: &TaskOptions) -> bool {
-        self.required() == other.required()
-            && self.avoided_nodes == other.avoided_nodes
-            && self.mounts == other.mounts
-            && self.cards() == other.cards()
-    }
-
-    /// The task's requirements for its cards, beside their number.
-    pub(crate) fn cards(&self) -> (Option<CardPart>, Option<&str>, Option<u64>) {
-        (self.card_part, self.gpu_model.as_deref(), self.gpu_memory_bytes)
-    }
-
-    /// Whether the assignment of an attempt has options that the others of its group do not share.
-    pub fn is_of_one_attempt(&self) -> bool {
-        self.rendezvous.is_some()
-            || self.saved_state.is_some()
-            || self.shared_card.is_some()
-            || self.restarts.is_some()
-    }
-
-    pub(crate) fn avoids(&self, node: &Digest) -> bool {
-        self.avoided_nodes.as_ref().is_some_and(|nodes| nodes.binary_search(node).is_ok())
-    }
-
-    /// Names and values that stand for the options in an execution key, as environment variables do.
-    pub(crate) fn stated(&self) -> Vec<(String, String)> {
-        let mounts = self.mounts.iter().flat_map(|mounts| &mounts.mounts);
-        let stated = mounts.map(|mount| {
-            let (place, mode) =
-                (mount.place.as_deref().unwrap_or(""), if mount.writable { "rw" } else { "ro" });
-            // No environment variable can have this name, so nothing else leads to the same key.
-            (format!("GREY_MOUNT={}", mount.name), format!("{mode} {place}"))
-        });
-        let optional = self.optional_outputs.iter().flatten();
-        let placeholders = self.placeholders.iter().flat_map(|placeholders| {
-            placeholders.columns.iter().map(String::as_str).chain(placeholders.paths.then_some(""))
-        });
-        let roles = self.links.iter().flat_map(|links| links.roles.iter().enumerate());
-        stated
-            .chain(self.as_variables())
-            .chain(self.trees.iter().flatten().map(TaskTree::stated))
-            .chain(self.directories.iter().flatten().map(InputDirectory::stated))
-            .chain(optional.map(|pattern| (format!("GREY_OPTIONAL_OUTPUT={pattern}"), String::new())))
-            .chain(placeholders.map(|name| (format!("GREY_PLACEHOLDER={name}"), String::new())))
-            .chain(roles.map(|(input, role)| (format!("GREY_SOURCE={input}"), role.name().to_owned())))
-            .collect()
     }
 }
 

@@ -94,6 +94,27 @@ impl TaskLimits {
     }
 }
 
+/// The isolation that a task needs above the level in its constraints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    Unlimited,
+    Limits(TaskLimits),
+    Full(TaskLimits),
+}
+
+impl Isolation {
+    pub fn limits(self) -> Option<TaskLimits> {
+        match self {
+            Isolation::Unlimited => None,
+            Isolation::Limits(limits) | Isolation::Full(limits) => Some(limits),
+        }
+    }
+
+    pub fn is_full(self) -> bool {
+        matches!(self, Isolation::Full(_))
+    }
+}
+
 /// Why a worker cannot enforce limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LimitsObstacle {
@@ -175,10 +196,10 @@ impl FullObstacle {
 impl TaskSpec {
     /// The least isolation that the task accepts.
     pub fn least_isolation(&self) -> SandboxLevel {
-        match (self.options.full_isolation, self.options.limits) {
-            (Some(()), _) => SandboxLevel::Full,
-            (None, Some(_)) => SandboxLevel::Limits,
-            (None, None) => self.constraints.sandbox,
+        match self.needs().isolation {
+            Isolation::Full(_) => SandboxLevel::Full,
+            Isolation::Limits(_) => SandboxLevel::Limits,
+            Isolation::Unlimited => self.constraints.sandbox,
         }
     }
 

@@ -1,11 +1,9 @@
-//! The specification of a task: the part of a submission that workers receive.
+//! The specification of a task, as submissions, rows and assignments encode it.
 
 pub use grey_proof::BlobReference;
-use grey_proof::{Digest, ExecInputs, exec_key};
 use serde::{Deserialize, Serialize};
 
 use super::constraint::{Constraints, Devices};
-use super::flow::Stage;
 use super::options::SpecOptions;
 use crate::model::ids::TaskId;
 use crate::model::level::AUTOMATION_LEVEL;
@@ -108,7 +106,7 @@ impl Default for Retries {
     }
 }
 
-/// One task, or the template of a run of equal tasks.
+/// The encoding of one task, or of the template of a run of equal tasks. [`TaskSpec::task`] is its model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
     /// The user's name for the task within the job; may be empty.
@@ -158,19 +156,6 @@ impl TaskSpec {
         self.resources != Resources::default() || !self.devices.is_empty()
     }
 
-    /// Whether both tasks require the same of a worker, apart from their resources.
-    pub(crate) fn is_of_same_kind(&self, other: &TaskSpec) -> bool {
-        self.executor == other.executor
-            && self.devices == other.devices
-            && self.constraints == other.constraints
-            && self.options.suit_same_workers(&other.options)
-    }
-
-    /// Whether this task suits every worker that `other` suits, because it is of the same kind and no larger.
-    pub(crate) fn suits_workers_of(&self, other: &TaskSpec) -> bool {
-        self.resources.fits(&other.resources) && self.is_of_same_kind(other)
-    }
-
     /// The blobs of its standard input, its input files, its trees and layers, and the indexes of its directories.
     pub fn blobs(&self) -> impl Iterator<Item = BlobReference> + '_ {
         let trees = self.options.trees.iter().flatten().map(|tree| tree.blob);
@@ -188,37 +173,6 @@ impl TaskSpec {
     pub fn index_of(&self, group: TaskId, task: TaskId) -> u32 {
         let distance = u32::try_from(task.0.saturating_sub(group.0)).unwrap_or(u32::MAX);
         self.options.array_part.as_ref().map_or(distance, |part| part.index_of(distance))
-    }
-
-    /// The digest of everything that a task executes. Apart from it, a task only sees its identity: `GREY_TASK`,
-    /// `GREY_JOB`, `GREY_ATTEMPT`, and its index among equal tasks in `GREY_INDEX`.
-    /// Output files of other tasks count by the ids of those tasks, whose proofs cover the files. A range of items
-    /// counts by its first number, a list of items by its digest. A secret counts by its name, as a variable that no
-    /// task can set.
-    pub fn exec_key(&self, stage: Option<&Stage>) -> Digest {
-        let mut inputs: Vec<(String, Digest, bool)> = self
-            .inputs
-            .iter()
-            .map(|input| (input.path.clone(), input.blob.digest, input.executable))
-            .collect();
-        let gathered = stage.into_iter().flat_map(|stage| &stage.inputs);
-        inputs.extend(gathered.map(|outputs| (outputs.path.clone(), outputs.digest(), false)));
-        let mut environment = self.environment.clone();
-        environment.extend(stage.and_then(|stage| stage.items).map(|items| items.stated()));
-        if let Some(secrets) = &self.options.secrets {
-            let stated = |name: &String, form: &str| (format!("GREY_SECRET={name}"), form.to_owned());
-            environment.extend(secrets.variables.iter().map(|name| stated(name, "variable")));
-            environment.extend(secrets.files.iter().map(|name| stated(name, "file")));
-        }
-        environment.extend(self.options.stated());
-        exec_key(&ExecInputs {
-            executor: self.executor.name(),
-            command: &self.command,
-            environment: &environment,
-            stdin: self.stdin.map(|blob| blob.digest),
-            inputs: &inputs,
-            outputs: &self.outputs,
-        })
     }
 }
 

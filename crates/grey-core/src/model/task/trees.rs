@@ -21,12 +21,6 @@ impl TaskTree {
     pub(crate) fn is_root(&self) -> bool {
         self.place == ROOT
     }
-
-    /// Name and value that stand for the tree in an execution key, as an environment variable does.
-    pub(crate) fn stated(&self) -> (String, String) {
-        // No environment variable can have this name, so nothing else leads to the same key.
-        (format!("GREY_TREE={}", self.place), self.blob.digest.to_string())
-    }
 }
 
 /// Checks the number and the order of a task's trees.

@@ -8,8 +8,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, Submit,
-    TaskId, TaskRange, TaskSpec, limits,
+    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings,
+    Submit, TaskId, TaskRange, TaskSpec, limits,
 };
 use grey_proof::Digest;
 
@@ -21,7 +21,7 @@ use crate::http::reply::{Refusal, value};
 use crate::node::Node;
 use crate::submission::flow::{self, Form};
 use crate::submission::propose;
-use crate::submission::rerun_spec::{alone, anywhere};
+use crate::submission::rerun_spec::for_single_rerun;
 use crate::views;
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
@@ -102,7 +102,7 @@ async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
         stage.is_some_and(|(_, stage)| matches!(stage.items, Some(Items::Outputs(_))))
     };
     let group = |(tasks, spec): (TaskRange, TaskSpec)| GroupSubmission {
-        spec: anywhere(spec),
+        spec: spec.for_rerun(&spec.job_settings().for_rerun()),
         count: if grows(tasks.first) { 1 } else { tasks.count },
     };
     let groups = groups.into_iter().map(group).collect();
@@ -150,7 +150,7 @@ impl Selected {
         }
         let head = views::facts(node, views::tasks_of_job(node, self.id).await?.0.first).await?;
         if let Some(first) = groups.submitted.first_mut() {
-            first.spec.options.webhook = head.spec.options.webhook.clone();
+            first.spec = first.spec.for_rerun(&head.spec.job_settings().for_rerun());
         }
         let flow = self
             .flow
@@ -170,7 +170,7 @@ impl Selected {
         let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
         for page in tasks.chunks(PAGE_TASKS as usize) {
             for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
-                let spec = alone(node, facts, self.flow.as_ref()).await?;
+                let spec = for_single_rerun(node, facts, self.flow.as_ref()).await?;
                 groups.add(facts.task, GroupSubmission { spec, count: 1 })?;
             }
         }
@@ -190,8 +190,7 @@ impl Selected {
                 while tasks.next_if(|task| part.push(count, spec.index_of(array.first, *task))).is_some() {
                     count += 1;
                 }
-                let mut spec = anywhere(spec.clone());
-                spec.options.webhook = None;
+                let mut spec = spec.for_rerun(&JobSettings::default());
                 if array.count > 1 {
                     spec.options.array_part = Some(part);
                 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::shell_line;
-use grey_proof::provenance::{Input, InputKind};
+use grey_proof::provenance::Input;
 use serde::Serialize;
 
 use super::chain::{Chain, ForLast, tasks_of};
@@ -31,13 +31,7 @@ pub(super) struct Step {
 
 /// The name of an input for people.
 pub(super) fn name_of(input: &Input) -> &str {
-    match (input.kind, input.path.as_str()) {
-        (InputKind::Stdin, _) => "standard input",
-        (InputKind::State, _) => "a saved state",
-        (InputKind::Archive, "/") => "the image",
-        (_, "") => "the project",
-        (_, path) => path,
-    }
+    grey_request::input_role(input.kind, &input.path).unwrap_or(&input.path)
 }
 
 pub(super) fn steps(chain: &Chain) -> Vec<Step> {

@@ -8,13 +8,14 @@ use grey_directory::{Index, entries_of};
 use grey_proof::Digest;
 use grey_proof::provenance::{DisclosedInputs, GivenInputs, Input, InputKind, Item, ListedEntry, Program};
 use grey_request::{
-    Definition, InputRole, Items, ListedItem, Source, StageSubmission, Submit, TaskSpec, checked, parse_item,
+    Change, Definition, InputDifference, InputRole, Items, ListedItem, ProgramDifference, Source,
+    StageSubmission, Submit, TaskSpec, checked, input_differences, input_role, parse_item,
+    program_differences,
 };
 use grey_taskfile::inputs::{Inputs, Upload};
 
 use super::chain::{Chain, ForLast, Task, tasks_of};
 use super::findings::Findings;
-use super::summary::name_of;
 use crate::cli::error::CliError;
 use crate::cli::files::object_storage::without_memory;
 
@@ -102,8 +103,7 @@ impl Own<'_> {
     }
 
     fn listing(&self, spec: &TaskSpec, input: &Input) -> Option<Vec<ListedEntry>> {
-        let directory =
-            spec.options.directories.iter().flatten().find(|directory| directory.as_input() == *input)?;
+        let directory = spec.work().directories.iter().find(|directory| directory.as_input() == *input)?;
         let mut entries = Vec::new();
         for pack in Index::decode(&self.blob(directory.content.index.digest)?).ok()?.packs {
             entries.extend(entries_of(&self.blob(pack.digest)?).flatten().map(|entry| entry.listed()));
@@ -125,83 +125,49 @@ impl Own<'_> {
         Some(items.into_iter().map(|item| item.for_task(step.spec).stated()).collect())
     }
 
-    /// The files that differ, each with the way in which it does.
-    fn changed_files(&self, spec: &TaskSpec, own: &[Input], signed: &[Input]) -> Vec<(String, &'static str)> {
-        let by_name = |inputs: &'_ [Input]| {
-            inputs.iter().map(|input| (name_of(input).to_owned(), input.clone())).collect()
-        };
-        let (own, signed): (BTreeMap<String, Input>, BTreeMap<String, Input>) =
-            (by_name(own), by_name(signed));
-        let mut found = Vec::new();
-        for (name, how) in changes(&own, &signed) {
-            let both =
-                own.get(&name).zip(signed.get(&name)).filter(|(own, _)| own.kind == InputKind::Directory);
-            let inside = both.and_then(|(own, signed)| {
-                let by_path = |entries: &[ListedEntry]| {
-                    let path = |entry: &ListedEntry| {
-                        format!("{}/{}", own.path, entry.path).trim_start_matches('/').to_owned()
-                    };
-                    entries.iter().map(|entry| (path(entry), entry.kind.clone())).collect()
-                };
-                Some(changes(
-                    &by_path(&self.listing(spec, own)?),
-                    &by_path(self.chain.listings.get(&signed.digest)?),
-                ))
-            });
-            found.extend(inside.filter(|inside| !inside.is_empty()).unwrap_or_else(|| vec![(name, how)]));
-        }
-        found
-    }
-
     fn given(&self, step: &Step<'_>, own: &GivenInputs, signed: &GivenInputs) -> Vec<String> {
         let name = step.name();
-        let files = self.changed_files(step.spec, &own.files, &signed.files);
-        let mut found: Vec<String> =
-            files.into_iter().map(|(file, how)| format!("`{file}` {how} {name} got")).collect();
-        found.extend((own.mounts != signed.mounts).then(|| format!("{name} had other mounts")));
+        let listings = |own: &Input, signed: &Input| {
+            Some([self.listing(step.spec, own)?, self.chain.listings.get(&signed.digest)?.to_vec()])
+        };
         // A tenant's isolation can take the network from a task that names none.
         let is_default =
             step.spec.options.full_isolation.is_none() && step.spec.options.host_network.is_none();
-        let is_same = own.network == signed.network || (is_default && signed.network == "none");
-        found.extend((!is_same).then(|| format!("{name} had the network `{}`", signed.network)));
-        found
+        let said = |difference| match difference {
+            InputDifference::Input(kind, path, change) => {
+                let how = match change {
+                    Change::New => "is not among the files that",
+                    Change::Gone => "is missing, which",
+                    Change::Changed => "differs from the file that",
+                };
+                Some(format!("`{}` {how} {name} got", input_role(kind, &path).unwrap_or(&path)))
+            }
+            InputDifference::Mounts => Some(format!("{name} had other mounts")),
+            InputDifference::Network if is_default && signed.network == "none" => None,
+            InputDifference::Network => Some(format!("{name} had the network `{}`", signed.network)),
+        };
+        input_differences(own, signed, &listings).into_iter().filter_map(said).collect()
     }
 }
 
-fn changes<V: PartialEq>(
-    own: &BTreeMap<String, V>,
-    signed: &BTreeMap<String, V>,
-) -> Vec<(String, &'static str)> {
-    let change = |name: &String| match (own.get(name), signed.get(name)) {
-        (Some(_), None) => Some((name.clone(), "is not among the files that")),
-        (None, Some(_)) => Some((name.clone(), "is missing, which")),
-        (own, signed) => (own != signed).then(|| (name.clone(), "differs from the file that")),
-    };
-    own.keys().chain(signed.keys()).collect::<BTreeSet<_>>().into_iter().filter_map(change).collect()
-}
-
 fn of_program(own: &Program, signed: &Program) -> Vec<String> {
-    let [variables, others] = [own, signed].map(|program| program.environment.iter().cloned().collect());
-    let variables = changes::<String>(&variables, &others)
-        .into_iter()
-        .map(|(name, _)| format!("another value of `{name}`"));
     // `--results` adds this pattern to a task with a project.
-    let has_same_outputs = own.outputs == signed.outputs
-        && (own.optional_outputs == signed.optional_outputs
-            || (own.optional_outputs.is_empty() && signed.optional_outputs == ["**"]));
-    let others = [
-        (own.command != signed.command, format!("the command `{}`", grey_api::shell_line(&signed.command))),
-        (
-            (&own.secrets, &own.secret_files) != (&signed.secrets, &signed.secret_files),
-            "other secrets".to_owned(),
-        ),
-        (!has_same_outputs, "other output patterns".to_owned()),
-        (
-            (&own.columns, own.placeholders) != (&signed.columns, signed.placeholders),
-            "other columns or placeholders".to_owned(),
-        ),
-    ];
-    others.into_iter().filter(|(differs, _)| *differs).map(|(_, what)| what).chain(variables).collect()
+    let has_added_pattern = own.optional_outputs.is_empty() && signed.optional_outputs == ["**"];
+    let said = |difference| match difference {
+        ProgramDifference::Command(_) => {
+            Some(format!("the command `{}`", grey_api::shell_line(&signed.command)))
+        }
+        ProgramDifference::Variable(name, _) => Some(format!("another value of `{name}`")),
+        ProgramDifference::Secrets => Some("other secrets".to_owned()),
+        ProgramDifference::OptionalOutputs if has_added_pattern => None,
+        ProgramDifference::Outputs | ProgramDifference::OptionalOutputs => {
+            Some("other output patterns".to_owned())
+        }
+        ProgramDifference::Placeholders => Some("other columns or placeholders".to_owned()),
+    };
+    let mut found: Vec<String> = program_differences(own, signed).into_iter().filter_map(said).collect();
+    found.dedup();
+    found
 }
 
 fn of_item(step: &Step<'_>, own: Option<&Item>, signed: Option<&Item>) -> Option<String> {
@@ -315,6 +281,72 @@ impl Links<'_> {
     }
 }
 
+/// The tasks that were compared.
+#[derive(Default)]
+struct Counts {
+    with_inputs: usize,
+    with_commands: usize,
+    unsuccessful: usize,
+}
+
+/// Compares each task of a group with its counterpart in the bundle.
+fn compare_step(
+    step: &Step<'_>,
+    own: &Own<'_>,
+    links: &Links<'_>,
+    counts: &mut Counts,
+    findings: &mut Findings,
+) {
+    let (name, definition, items) =
+        (step.name(), Definition::of(step.spec, step.items().is_some()), own.items(step));
+    let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
+    let is_grown = matches!(step.items(), Some(Items::Outputs(_)));
+    if is_grown && !links.has_items(step) {
+        findings.refuse("inputs", format!("{name} had other items than the files of the tasks before it"));
+    }
+    for (position, id) in step.tasks.iter().enumerate() {
+        let item = items.as_ref().and_then(|items| items.get(position));
+        let Some(task) = id.and_then(|id| own.chain.tasks.get(&id)) else {
+            let what =
+                item.map_or_else(|| format!("index {position}"), |item| format!("the item `{}`", item.text));
+            findings.refuse("inputs", format!("the bundle has no task of {name} with {what}"));
+            continue;
+        };
+        let Some(inputs) = &task.inputs else {
+            match task.success().is_some() && !step.spec.command.is_empty() {
+                true => findings.refuse("inputs", format!("the bundle does not have the inputs of {name}")),
+                false => counts.unsuccessful += 1,
+            }
+            continue;
+        };
+        counts.with_inputs += 1;
+        given.get(&inputs.given, || {
+            // A task that resumes has saved its state itself, so no file names it.
+            let mut signed = GivenInputs::clone(&inputs.given);
+            signed.files.retain(|file| file.kind != InputKind::State || step.spec.options.resume.is_none());
+            own.given(step, &definition.given, &signed)
+                .into_iter()
+                .for_each(|found| findings.refuse("inputs", found))
+        });
+        let (index, item) = definition.place(u32::try_from(position).unwrap_or(u32::MAX), item);
+        let mut found = of_item(step, item, inputs.item.as_ref()).filter(|_| !is_grown);
+        found = found.or((index != inputs.index)
+            .then(|| format!("{name} had the index {} in place of {index}", inputs.index)));
+        let has_sources = match step.spec.follows_by_item() {
+            true => links.has_sources(step, position, inputs),
+            false => *sources.get(&inputs.sources, || links.has_sources(step, position, inputs)),
+        };
+        let other_sources =
+            (!has_sources).then(|| format!("{name} got files of other tasks than the task file names"));
+        found.into_iter().chain(other_sources).for_each(|found| findings.refuse("inputs", found));
+        if let Some(program) = &task.program {
+            counts.with_commands += 1;
+            let refuse = |what| findings.refuse("commands", format!("{name} ran with {what}"));
+            programs.get(program, || of_program(&definition.program, program).into_iter().for_each(refuse));
+        }
+    }
+}
+
 pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Result<(), CliError> {
     let prepared = grey_taskfile::read(path, without_memory())?;
     let submission = checked(prepared.request)
@@ -328,63 +360,9 @@ pub(super) fn compare(chain: &Chain, path: &Path, findings: &mut Findings) -> Re
     for (step, (number, _)) in steps.iter().filter_map(|step| Some((step, step.stage?))) {
         links.stages.entry(number).or_default().extend(&step.tasks);
     }
-    let (mut with_inputs, mut with_commands, mut unsuccessful) = (0, 0, 0);
-    for step in &steps {
-        let (name, definition, items) =
-            (step.name(), Definition::of(step.spec, step.items().is_some()), own.items(step));
-        let (mut programs, mut given, mut sources) = (ForLast::new(), ForLast::new(), ForLast::new());
-        let is_grown = matches!(step.items(), Some(Items::Outputs(_)));
-        if is_grown && !links.has_items(step) {
-            findings
-                .refuse("inputs", format!("{name} had other items than the files of the tasks before it"));
-        }
-        for (position, id) in step.tasks.iter().enumerate() {
-            let item = items.as_ref().and_then(|items| items.get(position));
-            let Some(task) = id.and_then(|id| chain.tasks.get(&id)) else {
-                let what = item
-                    .map_or_else(|| format!("index {position}"), |item| format!("the item `{}`", item.text));
-                findings.refuse("inputs", format!("the bundle has no task of {name} with {what}"));
-                continue;
-            };
-            let Some(inputs) = &task.inputs else {
-                match task.success().is_some() && !step.spec.command.is_empty() {
-                    true => {
-                        findings.refuse("inputs", format!("the bundle does not have the inputs of {name}"))
-                    }
-                    false => unsuccessful += 1,
-                }
-                continue;
-            };
-            with_inputs += 1;
-            given.get(&inputs.given, || {
-                // A task that resumes has saved its state itself, so no file names it.
-                let mut signed = GivenInputs::clone(&inputs.given);
-                signed
-                    .files
-                    .retain(|file| file.kind != InputKind::State || step.spec.options.resume.is_none());
-                own.given(step, &definition.given, &signed)
-                    .into_iter()
-                    .for_each(|found| findings.refuse("inputs", found))
-            });
-            let (index, item) = definition.place(u32::try_from(position).unwrap_or(u32::MAX), item);
-            let mut found = of_item(step, item, inputs.item.as_ref()).filter(|_| !is_grown);
-            found = found.or((index != inputs.index)
-                .then(|| format!("{name} had the index {} in place of {index}", inputs.index)));
-            let has_sources = match step.spec.follows_by_item() {
-                true => links.has_sources(step, position, inputs),
-                false => *sources.get(&inputs.sources, || links.has_sources(step, position, inputs)),
-            };
-            let other_sources =
-                (!has_sources).then(|| format!("{name} got files of other tasks than the task file names"));
-            found.into_iter().chain(other_sources).for_each(|found| findings.refuse("inputs", found));
-            if let Some(program) = &task.program {
-                with_commands += 1;
-                let refuse = |what| findings.refuse("commands", format!("{name} ran with {what}"));
-                programs
-                    .get(program, || of_program(&definition.program, program).into_iter().for_each(refuse));
-            }
-        }
-    }
+    let mut counts = Counts::default();
+    steps.iter().for_each(|step| compare_step(step, &own, &links, &mut counts, findings));
+    let Counts { with_inputs, with_commands, unsuccessful } = counts;
     let (others, earlier): (Vec<_>, Vec<_>) = chain
         .tasks
         .iter()

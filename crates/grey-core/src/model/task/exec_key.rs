@@ -1,0 +1,99 @@
+//! The execution key: one digest of everything that a task executes. Statements sign it, so its bytes never change.
+
+use grey_proof::{Digest, ExecInputs, exec_key};
+
+use super::directories::InputDirectory;
+use super::flow::Stage;
+use super::parts::Work;
+use super::spec::TaskSpec;
+use super::trees::TaskTree;
+
+/// The options that execution keys and manifests both state as variables, under names that no task can set. Secret
+/// variables count only by their presence.
+pub(super) fn as_variables(
+    secret_env: Option<Digest>,
+    output_paths: Option<&[String]>,
+    workdir: Option<&str>,
+) -> impl Iterator<Item = (String, String)> {
+    let variables = [
+        secret_env.map(|_| ("GREY_SECRET_ENV", String::new())),
+        // No path has an empty part.
+        output_paths.map(|paths| ("GREY_OUTPUT_PATHS", paths.join("//"))),
+        workdir.map(|path| ("GREY_WORKDIR", path.to_owned())),
+    ];
+    variables.into_iter().flatten().map(|(name, value)| (name.to_owned(), value))
+}
+
+impl TaskSpec {
+    /// The digest of everything that a task executes. Apart from it, a task only sees its identity: `GREY_TASK`,
+    /// `GREY_JOB`, `GREY_ATTEMPT`, and its index among equal tasks in `GREY_INDEX`.
+    /// Output files of other tasks count by the ids of those tasks, whose proofs cover the files. A range of items
+    /// counts by its first number, a list of items by its digest.
+    pub fn exec_key(&self, stage: Option<&Stage>) -> Digest {
+        let Work {
+            executor,
+            command,
+            environment,
+            workdir,
+            stdin,
+            files,
+            directories,
+            trees,
+            mounts,
+            secrets,
+            secret_env,
+            outputs,
+            optional_outputs,
+            output_paths,
+            placeholders,
+            links,
+            // These follow from the command, the image and the outputs.
+            own_binary: _,
+            image_layers: _,
+            large_outputs: _,
+            // Only the manifest has the network and the index.
+            network: _,
+            array_part: _,
+        } = self.work();
+        let mut inputs: Vec<(String, Digest, bool)> =
+            files.iter().map(|file| (file.path.clone(), file.blob.digest, file.executable)).collect();
+        let gathered = stage.into_iter().flat_map(|stage| &stage.inputs);
+        inputs.extend(gathered.map(|outputs| (outputs.path.clone(), outputs.digest(), false)));
+
+        // Everything else counts as a variable. No real one has a `=` in its name, so nothing else leads to the same key.
+        let part = |kind: &str, name: &str, value: &str| (format!("GREY_{kind}={name}"), value.to_owned());
+        let mut parts = environment.to_vec();
+        parts.extend(stage.and_then(|stage| stage.items).map(|items| items.key_part()));
+        if let Some(secrets) = secrets {
+            parts.extend(secrets.variables.iter().map(|name| part("SECRET", name, "variable")));
+            parts.extend(secrets.files.iter().map(|name| part("SECRET", name, "file")));
+        }
+        for mount in mounts.iter().flat_map(|mounts| &mounts.mounts) {
+            parts.push(part("MOUNT", &mount.name, &mount.mode_and_place()));
+        }
+        parts.extend(as_variables(secret_env, output_paths, workdir));
+        parts.extend(
+            trees.iter().map(|TaskTree { place, blob }| part("TREE", place, &blob.digest.to_string())),
+        );
+        for InputDirectory { path, content } in directories {
+            parts.push(part("DIRECTORY", path, &content.digest.to_string()));
+        }
+        parts.extend(optional_outputs.iter().map(|pattern| part("OPTIONAL_OUTPUT", pattern, "")));
+        if let Some(placeholders) = placeholders {
+            let names =
+                placeholders.columns.iter().map(String::as_str).chain(placeholders.paths.then_some(""));
+            parts.extend(names.map(|name| part("PLACEHOLDER", name, "")));
+        }
+        for (input, role) in links.iter().flat_map(|links| links.roles.iter().enumerate()) {
+            parts.push(part("SOURCE", &input.to_string(), role.name()));
+        }
+        exec_key(&ExecInputs {
+            executor: executor.name(),
+            command,
+            environment: &parts,
+            stdin: stdin.map(|blob| blob.digest),
+            inputs: &inputs,
+            outputs,
+        })
+    }
+}
