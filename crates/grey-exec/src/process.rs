@@ -197,23 +197,7 @@ impl ProcessExecutor {
         let internet = OnceLock::new();
         probe_network(&internet, &shim_client, probed.fence, &work, &confiner);
         let mut notes = probed.notes;
-        notes.push(match &limits {
-            Ok(limits) => format!(
-                "The level `limits` caps memory, processor time, processes, disk and open files, with {}.",
-                limits.groups().description()
-            ),
-            Err(why) => format!("The level `limits` cannot be enforced: {why}."),
-        });
-        notes.push(match confiner.get() {
-            Some(Ok(confiner)) => confiner.description(),
-            Some(Err(why)) => format!("The level `full` cannot be enforced: {why}."),
-            None => "The level `full` can be enforced once the tasks of the previous version have ended."
-                .to_owned(),
-        });
-        notes.extend(internet.get().map(|internet| match internet {
-            Ok(()) => "Tasks at the level `full` can have the network `internet`.".to_owned(),
-            Err(why) => format!("Tasks cannot have the network `internet`: {why}."),
-        }));
+        notes.extend(isolation_notes(&limits, &confiner, &internet));
         let capabilities = Capabilities {
             sandbox: probed.fence.level(),
             resources: options.resources,
@@ -469,6 +453,34 @@ fn probe_network(
     {
         internet.get_or_init(|| probe_internet(shim_client, fence, work, confiner));
     }
+}
+
+/// The isolation that this machine enforces, and the reasons for any that it does not, for `grey doctor`.
+fn isolation_notes(
+    limits: &Result<Limits, Unenforceable>,
+    confiner: &OnceLock<Result<Confiner, Unconfinable>>,
+    internet: &OnceLock<Result<(), Unconnectable>>,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    notes.push(match limits {
+        Ok(limits) => format!(
+            "The level `limits` caps memory, processor time, processes, disk and open files, with {}.",
+            limits.groups().description()
+        ),
+        Err(why) => format!("The level `limits` cannot be enforced: {why}."),
+    });
+    notes.push(match confiner.get() {
+        Some(Ok(confiner)) => confiner.description(),
+        Some(Err(why)) => format!("The level `full` cannot be enforced: {why}."),
+        None => {
+            "The level `full` can be enforced once the tasks of the previous version have ended.".to_owned()
+        }
+    });
+    notes.extend(internet.get().map(|internet| match internet {
+        Ok(()) => "Tasks at the level `full` can have the network `internet`.".to_owned(),
+        Err(why) => format!("Tasks cannot have the network `internet`: {why}."),
+    }));
+    notes
 }
 
 /// The abilities of this machine. Each task option also needs support by the shim.

@@ -10,35 +10,7 @@ const MAX_RETRY_AFTER_MS: u64 = 60_000;
 pub fn rejected(rejection: &Rejection) -> Problem {
     let detail = rejection.to_string();
     match rejection {
-        Rejection::OutOfBounds { field, problem, limit: 0 } => {
-            Problem::new(ErrorCode::OutOfBounds, format!("`{field}` {problem}")).field(field.clone())
-        }
-        Rejection::OutOfBounds { field, problem, limit: 1 } if is_below_minimum(problem) => {
-            let detail = format!("`{field}` {problem}; the minimum is 1");
-            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(1)
-        }
-        Rejection::OutOfBounds { field, problem, limit } if problem == "is zero" => {
-            let detail = format!("`{field}` is zero; write a value from 1 to {limit}");
-            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit)
-        }
-        Rejection::OutOfBounds { field, problem, limit } if is_text_of_program(field, *limit) => {
-            let detail = format!(
-                "`{field}` {problem}; the limit is {} altogether; write large values to a file, and name it in `inputs`",
-                amount::size(*limit)
-            );
-            Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit)
-        }
-        Rejection::OutOfBounds { field, problem, limit } => {
-            let limit_text = amount::of_field(field, *limit);
-            let detail = format!("`{field}` {problem}; the limit is {limit_text}");
-            let refusal = Problem::new(ErrorCode::OutOfBounds, detail).field(field.clone()).limit(*limit);
-            if !problem.ends_with("retention time of history") {
-                return refusal;
-            }
-            refusal.hint(
-                "logs and results end with their job's history; set --history, --logs and --results together",
-            )
-        }
+        Rejection::OutOfBounds { field, problem, limit } => out_of_bounds(field, problem, *limit),
         Rejection::UnknownTenant(_) => Problem::new(ErrorCode::UnknownTenant, detail),
         Rejection::UnknownJob(_) | Rejection::UnknownTask(_) => Problem::new(ErrorCode::NotFound, detail),
         Rejection::IdempotencyConflict { .. } => {
@@ -95,36 +67,7 @@ pub fn rejected(rejection: &Rejection) -> Problem {
                 .limit(*limit)
                 .hint("ask for less, or split the task; an operator can raise the limit: `grey tenant quota`")
         }
-        Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms } => {
-            let hint = if *quota == QuotaResource::Storage.name() {
-                let room = retry_after_ms.map_or_else(String::new, |wait_ms| {
-                    format!("retention makes room in {}; ", rounded_up(wait_ms))
-                });
-                format!("{room}`grey job delete` removes the content of an ended job at once")
-            } else if needed > limit {
-                "all of its tasks never fit at once; set `parallel`, or submit it without `within_quota`, and its \
-                 tasks take turns"
-                    .to_owned()
-            } else {
-                "submit it again once tasks of the tenant have ended; without `within_quota` it waits"
-                    .to_owned()
-            };
-            let [needed_text, limit_text, used_text] = [*needed, *limit, *used].map(|value| of_quota(quota, value));
-            let users = if *quota == QuotaResource::Storage.name() {
-                "stored content and the output limits of running tasks"
-            } else {
-                "running and waiting tasks"
-            };
-            let detail = format!(
-                "the job needs {needed_text} of the tenant's quota `{quota}`, which is {limit_text}; {users} need {used_text}"
-            );
-            let problem = Problem::new(ErrorCode::QuotaInUse, detail).limit(*limit).usage(*used).hint(hint);
-            match retry_after_ms {
-                // Clients wait for this time before they retry.
-                Some(wait_ms) if *wait_ms <= MAX_RETRY_AFTER_MS => problem.retry_after_ms(*wait_ms),
-                _ => problem,
-            }
-        }
+        Rejection::QuotaInUse { quota, needed, used, limit, retry_after_ms } => quota_in_use(quota, *needed, *used, *limit, *retry_after_ms),
         Rejection::ContentInUse { job, by } if job == by => Problem::new(ErrorCode::NotEnded, detail)
             .hint(format!("`grey job cancel {job}` ends it, and `grey job wait {job}` waits until its cancelled tasks have stopped")),
         Rejection::ContentInUse { by, .. } => {
@@ -152,6 +95,54 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         }
         Rejection::NotFounded => Problem::new(ErrorCode::Unavailable, detail).retry_after_ms(200),
         _ => Problem::new(ErrorCode::Internal, detail),
+    }
+}
+
+fn out_of_bounds(field: &str, problem: &str, limit: u64) -> Problem {
+    let detail = match limit {
+        0 => return Problem::new(ErrorCode::OutOfBounds, format!("`{field}` {problem}")).field(field),
+        1 if is_below_minimum(problem) => format!("`{field}` {problem}; the minimum is 1"),
+        _ if problem == "is zero" => format!("`{field}` is zero; write a value from 1 to {limit}"),
+        _ if is_text_of_program(field, limit) => format!(
+            "`{field}` {problem}; the limit is {} altogether; write large values to a file, and name it in `inputs`",
+            amount::size(limit)
+        ),
+        _ => format!("`{field}` {problem}; the limit is {}", amount::of_field(field, limit)),
+    };
+    let refusal = Problem::new(ErrorCode::OutOfBounds, detail).field(field).limit(limit);
+    if !problem.ends_with("retention time of history") {
+        return refusal;
+    }
+    refusal
+        .hint("logs and results end with their job's history; set --history, --logs and --results together")
+}
+
+fn quota_in_use(quota: &str, needed: u64, used: u64, limit: u64, retry_after_ms: Option<u64>) -> Problem {
+    let hint = if quota == QuotaResource::Storage.name() {
+        let room = retry_after_ms
+            .map_or_else(String::new, |wait_ms| format!("retention makes room in {}; ", rounded_up(wait_ms)));
+        format!("{room}`grey job delete` removes the content of an ended job at once")
+    } else if needed > limit {
+        "all of its tasks never fit at once; set `parallel`, or submit it without `within_quota`, and its \
+                 tasks take turns"
+            .to_owned()
+    } else {
+        "submit it again once tasks of the tenant have ended; without `within_quota` it waits".to_owned()
+    };
+    let [needed_text, limit_text, used_text] = [needed, limit, used].map(|value| of_quota(quota, value));
+    let users = if quota == QuotaResource::Storage.name() {
+        "stored content and the output limits of running tasks"
+    } else {
+        "running and waiting tasks"
+    };
+    let detail = format!(
+        "the job needs {needed_text} of the tenant's quota `{quota}`, which is {limit_text}; {users} need {used_text}"
+    );
+    let problem = Problem::new(ErrorCode::QuotaInUse, detail).limit(limit).usage(used).hint(hint);
+    match retry_after_ms {
+        // Clients wait for this time before they retry.
+        Some(wait_ms) if wait_ms <= MAX_RETRY_AFTER_MS => problem.retry_after_ms(wait_ms),
+        _ => problem,
     }
 }
 

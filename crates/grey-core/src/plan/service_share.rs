@@ -10,7 +10,7 @@ use core::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use super::line::{Line, Lines, QueueId};
+use super::line::{Line, Lines, Queue, QueueId};
 use super::pool_order::PoolOrder;
 use super::prefetch::{CONTROL_LOOP_US, Candidate, Ending, Prefetches};
 use super::reservation::{End, Reservation, needs_devices_of_several, sufficient};
@@ -170,6 +170,21 @@ pub fn reserved_service(state: &State) -> BTreeMap<TenantId, u128> {
     sums
 }
 
+/// The first tasks that wait in a queue. They stay in it.
+fn next_run<'a>(state: &'a State, queue: &mut Queue<'a>) -> Result<(&'a ReadyKey, Run<'a>), NoOffer> {
+    let (key, needs) = queue.waiting.peek_with_needs().ok_or(NoOffer::Ended)?;
+    let spec: &'a TaskSpec = match needs {
+        Some(needs) => &needs.spec,
+        None => state.spec(key.group).ok_or(NoOffer::Ended)?,
+    };
+    queue.timeout_ms = needs.map_or(spec.timeout_ms, |needs| needs.timeout_ms);
+    let Some(run) = Run::next_of(state, key, spec).ok_or(NoOffer::Ended)? else {
+        queue.waiting.next();
+        return Err(NoOffer::Skipped);
+    };
+    Ok((key, run))
+}
+
 impl<'a> Planner<'a> {
     pub(super) fn new(state: &'a State) -> Planner<'a> {
         let totals = state.totals.divisors();
@@ -301,19 +316,7 @@ impl<'a> Planner<'a> {
         let is_next = queue.current.is_none();
         let (key, run) = match queue.current.take() {
             Some(current) => current,
-            None => {
-                let (key, needs) = queue.waiting.peek_with_needs().ok_or(NoOffer::Ended)?;
-                let spec: &'a TaskSpec = match needs {
-                    Some(needs) => &needs.spec,
-                    None => state.spec(key.group).ok_or(NoOffer::Ended)?,
-                };
-                queue.timeout_ms = needs.map_or(spec.timeout_ms, |needs| needs.timeout_ms);
-                let Some(run) = Run::next_of(state, key, spec).ok_or(NoOffer::Ended)? else {
-                    queue.waiting.next();
-                    return Err(NoOffer::Skipped);
-                };
-                (key, run)
-            }
+            None => next_run(state, queue)?,
         };
         let timeout_ms = queue.timeout_ms;
         let pass_over = |line: &mut Line<'a>| {

@@ -172,55 +172,59 @@ impl RowIndex<ClusterKey, ClusterRow> for ClusterIndex {
     }
 }
 
+fn belongs_under(key: &ClusterKey, row: &ClusterRow) -> bool {
+    let id = match row {
+        ClusterRow::Node(row) => ClusterKey::Node(row.node),
+        ClusterRow::JoinToken(row) => ClusterKey::JoinToken(row.id),
+        ClusterRow::WorkerToken(row) => ClusterKey::JoinToken(row.token.id),
+        ClusterRow::Token(row) => ClusterKey::Token(row.id),
+        // These rows do not repeat their key.
+        ClusterRow::Certificate(..)
+        | ClusterRow::Nonce(_)
+        | ClusterRow::Version(_)
+        | ClusterRow::Authority(_)
+        | ClusterRow::ServiceHalfLife(_)
+        | ClusterRow::Spare
+        | ClusterRow::Audit(_)
+        | ClusterRow::Isolation(_)
+        | ClusterRow::Retention(_)
+        | ClusterRow::TrustPolicy(_)
+        | ClusterRow::Appraisal(_)
+        | ClusterRow::QuotaCaps
+        | ClusterRow::StorageMeter(_)
+        | ClusterRow::Origin(_)
+        | ClusterRow::Network(_) => key.clone(),
+    };
+    let alike = matches!(
+        (key, row),
+        (ClusterKey::Node(_), ClusterRow::Node(_))
+            | (ClusterKey::Certificate(_), ClusterRow::Certificate(..))
+            | (ClusterKey::JoinToken(_), ClusterRow::JoinToken(_) | ClusterRow::WorkerToken(_))
+            | (ClusterKey::Origin(_), ClusterRow::Origin(_))
+            | (ClusterKey::Token(_), ClusterRow::Token(_))
+            | (ClusterKey::Nonce(_), ClusterRow::Nonce(_))
+            | (ClusterKey::Version(_), ClusterRow::Version(_))
+            | (ClusterKey::Authority, ClusterRow::Authority(_))
+            | (ClusterKey::ServiceHalfLife, ClusterRow::ServiceHalfLife(_))
+            | (ClusterKey::Spare(_), ClusterRow::Spare)
+            | (ClusterKey::Audit, ClusterRow::Audit(_))
+            | (ClusterKey::Isolation(_), ClusterRow::Isolation(_))
+            | (ClusterKey::Retention, ClusterRow::Retention(_))
+            | (ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(_))
+            | (ClusterKey::Appraisal(_), ClusterRow::Appraisal(_))
+            | (ClusterKey::Network(_), ClusterRow::Network(_))
+            | (ClusterKey::QuotaCaps, ClusterRow::QuotaCaps)
+            | (ClusterKey::StorageMeter, ClusterRow::StorageMeter(_))
+    );
+    *key == id && alike
+}
+
 impl State {
     /// Checks the invariants of these rows.
     pub(crate) fn check_cluster_rows(&self) -> Result<(), String> {
         let (mut nodes, mut servers, mut join_tokens, mut tokens) = (0, 0, 0, 0);
         for (key, row) in self.cluster.iter() {
-            let id = match row {
-                ClusterRow::Node(row) => ClusterKey::Node(row.node),
-                ClusterRow::JoinToken(row) => ClusterKey::JoinToken(row.id),
-                ClusterRow::WorkerToken(row) => ClusterKey::JoinToken(row.token.id),
-                ClusterRow::Token(row) => ClusterKey::Token(row.id),
-                // These rows do not repeat their key.
-                ClusterRow::Certificate(..)
-                | ClusterRow::Nonce(_)
-                | ClusterRow::Version(_)
-                | ClusterRow::Authority(_)
-                | ClusterRow::ServiceHalfLife(_)
-                | ClusterRow::Spare
-                | ClusterRow::Audit(_)
-                | ClusterRow::Isolation(_)
-                | ClusterRow::Retention(_)
-                | ClusterRow::TrustPolicy(_)
-                | ClusterRow::Appraisal(_)
-                | ClusterRow::QuotaCaps
-                | ClusterRow::StorageMeter(_)
-                | ClusterRow::Origin(_)
-                | ClusterRow::Network(_) => key.clone(),
-            };
-            let alike = matches!(
-                (key, row),
-                (ClusterKey::Node(_), ClusterRow::Node(_))
-                    | (ClusterKey::Certificate(_), ClusterRow::Certificate(..))
-                    | (ClusterKey::JoinToken(_), ClusterRow::JoinToken(_) | ClusterRow::WorkerToken(_))
-                    | (ClusterKey::Origin(_), ClusterRow::Origin(_))
-                    | (ClusterKey::Token(_), ClusterRow::Token(_))
-                    | (ClusterKey::Nonce(_), ClusterRow::Nonce(_))
-                    | (ClusterKey::Version(_), ClusterRow::Version(_))
-                    | (ClusterKey::Authority, ClusterRow::Authority(_))
-                    | (ClusterKey::ServiceHalfLife, ClusterRow::ServiceHalfLife(_))
-                    | (ClusterKey::Spare(_), ClusterRow::Spare)
-                    | (ClusterKey::Audit, ClusterRow::Audit(_))
-                    | (ClusterKey::Isolation(_), ClusterRow::Isolation(_))
-                    | (ClusterKey::Retention, ClusterRow::Retention(_))
-                    | (ClusterKey::TrustPolicy, ClusterRow::TrustPolicy(_))
-                    | (ClusterKey::Appraisal(_), ClusterRow::Appraisal(_))
-                    | (ClusterKey::Network(_), ClusterRow::Network(_))
-                    | (ClusterKey::QuotaCaps, ClusterRow::QuotaCaps)
-                    | (ClusterKey::StorageMeter, ClusterRow::StorageMeter(_))
-            );
-            if *key != id || !alike {
+            if !belongs_under(key, row) {
                 return Err(format!("a row of identities stands under another key: {key:?}"));
             }
             match row {

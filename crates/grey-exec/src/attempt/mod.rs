@@ -32,7 +32,7 @@ use crate::output::capture::{Brought, Capture, Taken};
 use crate::output::collect::{Collected, Refusal, collect};
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
-use crate::protocol::plan::Report;
+use crate::protocol::plan::{Plan, Report};
 use crate::protocol::record::{self, Kept};
 use crate::sandbox::network::spec::{Network, NetworkOptions};
 use crate::sandbox::prepare::{Confined, Confiner, Sees};
@@ -108,6 +108,71 @@ pub(crate) enum Ran {
     Lacked(io::Error),
 }
 
+/// The reason why an attempt does not start.
+enum NotStarted {
+    Ended(Outcome, String),
+    Lacked(io::Error),
+}
+
+impl NotStarted {
+    fn failed(what: &str, error: io::Error) -> NotStarted {
+        if is_shortage(&error) {
+            NotStarted::Lacked(error)
+        } else {
+            NotStarted::Ended(Outcome::Infrastructure, format!("{what}: {error}"))
+        }
+    }
+}
+
+/// Adds the caps of a task at the level `limits` to its plan.
+fn cap<'a>(
+    ground: &Ground<'a>,
+    execution: &Execution,
+    plan: &mut Plan,
+) -> Result<Option<Capped<'a>>, NotStarted> {
+    let Some(named) = &execution.spec.options.limits else { return Ok(None) };
+    let limits = ground.limits.map_err(|why| {
+        NotStarted::Ended(Outcome::Infrastructure, format!("this worker cannot limit tasks: {why}"))
+    })?;
+    let resource_caps = limits
+        .reserve(&execution.spec, named)
+        .map_err(|error| NotStarted::failed("the attempt's control group cannot be prepared", error))?;
+    plan.resource_caps = Some(resource_caps.clone());
+    Ok(Some(Capped::new(limits, resource_caps)))
+}
+
+/// Adds the surroundings of a task at the level `full` to its plan.
+fn confine<'a>(
+    ground: &Ground<'a>,
+    execution: &Execution,
+    capped: Option<&Capped<'_>>,
+    plan: &mut Plan,
+) -> Result<Option<Confined<'a>>, NotStarted> {
+    if execution.spec.options.full_isolation.is_none() {
+        return Ok(None);
+    }
+    let Some((confiner, capped)) = ground.confiner.zip(capped) else {
+        let message = "this worker cannot run tasks at the level `full`: see `grey doctor`";
+        return Err(NotStarted::Ended(Outcome::Infrastructure, message.to_owned()));
+    };
+    plan.network = Network::of(&execution.spec, ground.network);
+    let common = surroundings::common(&execution.surroundings, &plan.directory);
+    let sees = common.filter(|_| ground.shim_client.takes_prepared()).map_or(Sees::Own, Sees::Common);
+    let (mut confinement, confined) = confiner
+        .confine(&plan.work(), capped.memory_cap_bytes(), plan.network.as_ref(), sees)
+        .map_err(|error| NotStarted::failed("the attempt's user and network cannot be prepared", error))?;
+    let mut shown = execution.surroundings.clone();
+    if !ground.shim_client.takes_devices() {
+        shown.devices.clear();
+    }
+    if confinement.prepared().is_none() {
+        surroundings::add(&shown, &plan.directory, &mut confinement)
+            .map_err(|message| NotStarted::Ended(Outcome::InputRefused, message))?;
+    }
+    plan.confinement = Some(confinement);
+    Ok(Some(confined))
+}
+
 /// Runs an attempt to its end and returns when every process of it is gone. Calls `started` when the program runs.
 pub(crate) fn run(
     ground: &Ground<'_>,
@@ -116,67 +181,29 @@ pub(crate) fn run(
     brought: &[Arc<Brought>; 2],
     started: &dyn Fn(),
 ) -> Ran {
+    start_and_run(ground, execution, pending_control, brought, started).unwrap_or_else(|why| match why {
+        NotStarted::Lacked(error) => Ran::Lacked(error),
+        NotStarted::Ended(outcome, message) => {
+            Ran::Ended(Box::new(never_ran(execution.attempt, ground.fence.level(), outcome, &message)))
+        }
+    })
+}
+
+fn start_and_run(
+    ground: &Ground<'_>,
+    execution: &Execution,
+    pending_control: &PendingControl,
+    brought: &[Arc<Brought>; 2],
+    started: &dyn Fn(),
+) -> Result<Ran, NotStarted> {
     let (started_at_ms, started_ns) = (wall_clock_ms(), monotonic_ns());
-    let (attempt, level) = (execution.attempt, ground.fence.level());
-    let never = |outcome, message: &str| Ran::Ended(Box::new(never_ran(attempt, level, outcome, message)));
-    let failed = |what: &str, error: io::Error| {
-        if is_shortage(&error) {
-            Ran::Lacked(error)
-        } else {
-            never(Outcome::Infrastructure, &format!("{what}: {error}"))
-        }
-    };
-    let directory = match ground.work.create(attempt, &execution.tenant) {
-        Ok(directory) => directory,
-        Err(error) => return failed("the attempt's directory cannot be created", error),
-    };
-    let mut plan = match prepare::plan(ground.fence, execution, &directory) {
-        Ok(plan) => plan,
-        Err(message) => return never(Outcome::Infrastructure, &message),
-    };
-    let capped = match (&execution.spec.options.limits, ground.limits) {
-        (None, _) => None,
-        (Some(named), Ok(limits)) => match limits.reserve(&execution.spec, named) {
-            Ok(resource_caps) => {
-                plan.resource_caps = Some(resource_caps.clone());
-                Some(Capped::new(limits, resource_caps))
-            }
-            Err(error) => return failed("the attempt's control group cannot be prepared", error),
-        },
-        (Some(_), Err(why)) => {
-            return never(Outcome::Infrastructure, &format!("this worker cannot limit tasks: {why}"));
-        }
-    };
-    let confined = match (execution.spec.options.full_isolation, ground.confiner, &capped) {
-        (None, _, _) => None,
-        (Some(()), Some(confiner), Some(capped)) => {
-            plan.network = Network::of(&execution.spec, ground.network);
-            let common = surroundings::common(&execution.surroundings, &directory.path);
-            let common = common.filter(|_| ground.shim_client.takes_prepared());
-            let sees = common.map_or(Sees::Own, Sees::Common);
-            let memory_cap_bytes = capped.memory_cap_bytes();
-            match confiner.confine(&plan.work(), memory_cap_bytes, plan.network.as_ref(), sees) {
-                Ok((mut confinement, confined)) => {
-                    let mut shown = execution.surroundings.clone();
-                    if !ground.shim_client.takes_devices() {
-                        shown.devices.clear();
-                    }
-                    if confinement.prepared().is_none()
-                        && let Err(message) = surroundings::add(&shown, &directory.path, &mut confinement)
-                    {
-                        return never(Outcome::InputRefused, &message);
-                    }
-                    plan.confinement = Some(confinement);
-                    Some(confined)
-                }
-                Err(error) => return failed("the attempt's user and network cannot be prepared", error),
-            }
-        }
-        (Some(()), ..) => {
-            let message = "this worker cannot run tasks at the level `full`: see `grey doctor`";
-            return never(Outcome::Infrastructure, message);
-        }
-    };
+    let attempt = execution.attempt;
+    let directory = (ground.work.create(attempt, &execution.tenant))
+        .map_err(|error| NotStarted::failed("the attempt's directory cannot be created", error))?;
+    let mut plan = prepare::plan(ground.fence, execution, &directory)
+        .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
+    let capped = cap(ground, execution, &mut plan)?;
+    let confined = confine(ground, execution, capped.as_ref(), &mut plan)?;
     let placement = Placement {
         user: plan.confinement.as_ref().and_then(|confinement| confinement.user),
         may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
@@ -185,23 +212,24 @@ pub(crate) fn run(
     match ground.inputs.place(execution, &directory, &placement) {
         // A stopped attempt ends below, before the shim gets it.
         Ok(()) | Err(NotPlaced::Stopped) => {}
-        Err(NotPlaced::Refused(message)) => return never(Outcome::InputRefused, &message),
-        Err(NotPlaced::Failed(None, error)) => return failed("the inputs cannot be placed", error),
+        Err(NotPlaced::Refused(message)) => return Err(NotStarted::Ended(Outcome::InputRefused, message)),
+        Err(NotPlaced::Failed(None, error)) => {
+            return Err(NotStarted::failed("the inputs cannot be placed", error));
+        }
         Err(NotPlaced::Failed(Some(path), error)) => {
             let path = path.get(..path.floor_char_boundary(256)).unwrap_or_default();
-            return failed(&format!("the input `{path}` cannot be placed in the working directory"), error);
+            let what = format!("the input `{path}` cannot be placed in the working directory");
+            return Err(NotStarted::failed(&what, error));
         }
     }
-    let level = level_of(capped.as_ref(), confined.as_ref(), level);
+    let level = level_of(capped.as_ref(), confined.as_ref(), ground.fence.level());
     let made = record::write(&plan, &execution.record).and_then(|file| {
         let (stdout, stderr, mailbox) = (pipe()?, pipe()?, Arc::new(Mailbox::new()?));
         let pipes = [stdout[0].try_clone()?, stderr[0].try_clone()?];
         Ok((file, stdout, stderr, mailbox, pipes))
     });
-    let (file, [stdout, their_stdout], [stderr, their_stderr], mailbox, pipes) = match made {
-        Ok(made) => made,
-        Err(error) => return failed("the attempt cannot be watched", error),
-    };
+    let (file, [stdout, their_stdout], [stderr, their_stderr], mailbox, pipes) =
+        made.map_err(|error| NotStarted::failed("the attempt cannot be watched", error))?;
     let asked = pending_control.begin(|timeout_ms| {
         let clock = Clock { started_ns, started_at_ms, timeout_ms };
         let message = ToShim::Start(attempt, ground.fence, clock);
@@ -215,20 +243,19 @@ pub(crate) fn run(
         }
         Ok(())
     });
-    match asked {
-        Ok(()) => {}
-        Err(NotAsked::Stopped(reason)) => {
+    asked.map_err(|why| match why {
+        NotAsked::Stopped(reason) => {
             let (outcome, message) = stopped(reason);
-            return never(outcome, message);
+            NotStarted::Ended(outcome, message.to_owned())
         }
-        Err(NotAsked::Failed(error)) => return failed("the shim cannot be started", error),
-    }
+        NotAsked::Failed(error) => NotStarted::failed("the shim cannot be started", error),
+    })?;
     let [out, err] = brought.clone();
     let captures = [Capture::new(STDOUT, out), Capture::new(STDERR, err)];
     let ran = (started_ns, started_at_ms);
     let pipes = pipes.map(Some);
     let watched = Watched { level, mailbox, captures, pipes, capped, confined, may_begin_again: true };
-    Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
+    Ok(Running::new(ground, execution, pending_control, &directory, watched).run(ran, started))
 }
 
 /// Resumes an attempt that a shim holds, and ends as [`run`] does. Its inputs are not available, so an attempt whose

@@ -141,6 +141,23 @@ fn choose<'a>(places: &'a [Place<'_>]) -> Vec<Chosen<'a>> {
     chosen
 }
 
+/// Drops the files beyond a limit, and says so.
+fn keep_at_most(chosen: &mut Vec<Chosen<'_>>, max_files: usize) -> Option<String> {
+    if chosen.len() <= max_files {
+        return None;
+    }
+    // Files of earlier patterns go first, so a large directory costs no named file.
+    chosen.sort_by_key(|one| {
+        one.source.map_or((usize::MAX, None), |(at, one)| (at, one.patterns.iter().min()))
+    });
+    chosen.truncate(max_files);
+    chosen.sort_by(|left, right| walk_order(left.path, right.path));
+    Some(format!(
+        "more than {max_files} files match the output patterns, and only {max_files} are kept; a task can pack them \
+         into an archive"
+    ))
+}
+
 /// Takes the files that match a pattern, at most `left_bytes` together. `is_resumed` tells that an earlier worker may
 /// have stored them already.
 pub(crate) fn collect(
@@ -156,21 +173,12 @@ pub(crate) fn collect(
     let baseline = Baseline::read(directory);
     let places = search(directory, spec, &baseline, max_entries)?;
     let mut chosen = choose(&places);
-    let mut cut = places.iter().any(|place| !place.is_complete).then(|| {
-        format!("the output patterns cover more than {max_entries} entries, and only these are searched")
+    let is_unsearched = places.iter().any(|place| !place.is_complete);
+    let cut = keep_at_most(&mut chosen, max_files).or_else(|| {
+        is_unsearched.then(|| {
+            format!("the output patterns cover more than {max_entries} entries, and only these are searched")
+        })
     });
-    if chosen.len() > max_files {
-        // Files of earlier patterns go first, so a large directory costs no named file.
-        chosen.sort_by_key(|one| {
-            one.source.map_or((usize::MAX, None), |(at, one)| (at, one.patterns.iter().min()))
-        });
-        chosen.truncate(max_files);
-        chosen.sort_by(|left, right| walk_order(left.path, right.path));
-        cut = Some(format!(
-            "more than {max_files} files match the output patterns, and only {max_files} are kept; a task can pack \
-             them into an archive"
-        ));
-    }
     let layers = Layers::of(&directory.path);
     let is_exact = spec.options.output_paths.is_some();
     // A list of files cannot have links.
