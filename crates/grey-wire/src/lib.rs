@@ -8,6 +8,7 @@ mod error;
 #[allow(
     clippy::unwrap_used,
     clippy::expect_used,
+    clippy::too_many_lines,
     reason = "generated from the schema, which has the documentation"
 )]
 mod generated {
