@@ -32,6 +32,10 @@ struct Release {
     proved_task: String,
     /// Tasks of the founded cluster that wait for a worker with the label `zone=moon`, and their output on one.
     waiting_logs: BTreeMap<String, String>,
+    /// The jobs of each cluster that ran when it stopped, or waited for such a one. They go on as soon as it starts.
+    resumed_jobs: BTreeMap<String, Vec<String>>,
+    /// Whether each cluster has a bill, and a bundle of the task file in `project.tar.zst`.
+    has_bundles_and_bills: bool,
     /// Whether its OpenAPI description differed from what it sent and accepted.
     has_loose_description: bool,
 }
@@ -47,6 +51,21 @@ impl Release {
 
     fn json(&self, name: &str) -> Value {
         serde_json::from_str(&self.text(name)).unwrap()
+    }
+
+    fn resumed_jobs(&self, cluster: &str) -> &[String] {
+        self.resumed_jobs.get(cluster).map_or(&[], Vec::as_slice)
+    }
+
+    /// The job list of a cluster, without the progress of the jobs that go on.
+    fn jobs(&self, cluster: &str) -> Value {
+        let mut list = self.json(&format!("{cluster}.jobs.json"));
+        for job in list["jobs"].as_array_mut().unwrap().iter_mut().map(|job| job.as_object_mut().unwrap()) {
+            if self.resumed_jobs(cluster).iter().any(|id| job["id"] == *id) {
+                job.retain(|name, _| !["state", "ended", "counts", "awaited_jobs"].contains(&name.as_str()));
+            }
+        }
+        list
     }
 }
 

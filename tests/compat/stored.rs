@@ -121,6 +121,13 @@ impl Machine {
         assert!(verified.contains("The proof holds"), "{verified}");
     }
 
+    fn assert_jobs_complete(&self, jobs: &[String]) {
+        for job in jobs {
+            wait_until("the job has ended", || self.json(&["job", "status", job])["ended"] == true);
+            assert_eq!(self.json(&["job", "status", job])["state"], "completed", "{job}");
+        }
+    }
+
     /// Fetches the proof of a task, which says what the kept one says, under the kept root.
     fn prove(&self, release: &Release, task: &str, kept: &str, root: &str) {
         let fetched = self.home.path("fetched.json");
@@ -166,7 +173,7 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
     for release in releases() {
         let machine = Machine::with(&release, "local");
         // Then: every job, task and result is what it was.
-        assert_holds(&machine.json(&["job", "list"]), &release.json("local.jobs.json"), "jobs");
+        assert_holds(&machine.json(&["job", "list"]), &release.jobs("local"), "jobs");
         for (job, kept) in release.json("local.results.json").as_object().unwrap() {
             assert_holds(&machine.json(&["job", "result", job]), kept, job);
         }
@@ -185,18 +192,24 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
             let listed = Ran::of(listing.env("GREY_TOKEN", release.text(file).trim()).output().unwrap());
             assert_eq!(listed.status, 0, "{}", listed.errors);
         }
-        // Then: the cluster takes and runs new work.
+        // Then: the cluster finishes the work that ran, and takes and runs new work.
+        machine.assert_jobs_complete(release.resumed_jobs("local"));
         assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
         machine.text(&["down"]);
         let count = |list: Value| list["jobs"].as_array().unwrap().len();
-        assert_eq!(count(machine.json(&["job", "list"])), count(release.json("local.jobs.json")) + 1);
+        assert_eq!(count(machine.json(&["job", "list"])), count(release.jobs("local")) + 1);
     }
+}
+
+/// The level of 0.3.0 is still the open one.
+fn releases_below_the_open_level() -> impl Iterator<Item = Release> {
+    releases().filter(|release| release.version != "0.3.0")
 }
 
 #[test]
 fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() {
     let name = format!("before-level-{NEWEST_FEATURE_LEVEL}");
-    for release in releases() {
+    for release in releases_below_the_open_level() {
         let machine = Machine::with(&release, "local");
         let (data, moved) = (machine.home.data(), machine.home.path("later"));
         assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
@@ -207,7 +220,7 @@ fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() 
         std::fs::rename(data, &moved).unwrap();
         std::fs::rename(moved.join(&name), data).unwrap();
         // Then: it has the earlier work and no later one, at a released level, so it is copied again.
-        let (jobs, kept) = (machine.json(&["job", "list"]), release.json("local.jobs.json"));
+        let (jobs, kept) = (machine.json(&["job", "list"]), release.jobs("local"));
         assert_holds(&jobs, &kept, "jobs");
         assert_eq!(jobs["jobs"].as_array().unwrap().len(), kept["jobs"].as_array().unwrap().len());
         let results = machine.home.path("results");
@@ -223,7 +236,7 @@ fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() 
 
 #[test]
 fn kept_local_directory_stays_at_the_released_level_while_it_cannot_be_copied() {
-    for release in releases() {
+    for release in releases_below_the_open_level() {
         let machine = Machine::with(&release, "local");
         let obstacle = machine.home.data().join(format!("before-level-{NEWEST_FEATURE_LEVEL}.part"));
         std::fs::write(&obstacle, "no folder").unwrap();
@@ -246,7 +259,7 @@ fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
         machine.start("s1", &["server", "--name", "s1", "--listen", server, "--advertise", server]);
         machine.start("w1", &["worker", "--name", "w1", "--join", server]);
         machine.operate("s1", server);
-        assert_holds(&machine.json(&["job", "list"]), &release.json("cluster.jobs.json"), "jobs");
+        assert_holds(&machine.json(&["job", "list"]), &release.jobs("cluster"), "jobs");
         assert_holds(&machine.json(&["cluster", "root"]), &release.json("cluster.root.json"), "root");
         machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
         wait_until("the worker is back", || {
@@ -270,6 +283,7 @@ fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
             });
             assert_eq!(machine.text(&["task", "logs", task]), *logs);
         }
+        machine.assert_jobs_complete(release.resumed_jobs("cluster"));
     }
 }
 
@@ -286,7 +300,7 @@ fn a_kept_snapshot_restores_and_its_proofs_hold() {
         machine.text(&[&restore[..], &server[..]].concat());
         machine.start("restored", &[&["server"], &server[..]].concat());
         machine.operate("restored", &address);
-        assert_holds(&machine.json(&["job", "list"]), &release.json("cluster.jobs.json"), "jobs");
+        assert_holds(&machine.json(&["job", "list"]), &release.jobs("cluster"), "jobs");
         machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
     }
 }
@@ -301,6 +315,21 @@ fn kept_proofs_verify_offline_under_their_roots() {
             ("cluster.root.json", "cluster.proof.json"),
         ] {
             machine.verify(&release.path(root), &release.path(proof));
+        }
+    }
+}
+
+#[test]
+fn kept_bundles_and_bills_verify_offline_under_their_roots() {
+    for release in releases().filter(|release| release.has_bundles_and_bills) {
+        let machine = Machine::with(&release, "project");
+        for cluster in ["local", "cluster"] {
+            let path = |name: &str| release.path(&format!("{cluster}.{name}")).to_str().unwrap().to_owned();
+            let (root, bundle, bill) = (path("root.json"), path("cached.bundle"), path("bill.json"));
+            let verified = machine.text(&["verify", "--root", &root, &bundle, "--task-file", "cached.toml"]);
+            assert!(verified.contains("The compared parts hold"), "{verified}");
+            let verified = machine.text(&["verify", "--root", &root, &bill]);
+            assert!(verified.contains("All proofs hold"), "{verified}");
         }
     }
 }
