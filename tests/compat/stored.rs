@@ -201,15 +201,10 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
     }
 }
 
-/// The level of 0.3.0 is still the open one.
-fn releases_below_the_open_level() -> impl Iterator<Item = Release> {
-    releases().filter(|release| release.version != "0.3.0")
-}
-
 #[test]
 fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() {
     let name = format!("before-level-{NEWEST_FEATURE_LEVEL}");
-    for release in releases_below_the_open_level() {
+    for release in releases() {
         let machine = Machine::with(&release, "local");
         let (data, moved) = (machine.home.data(), machine.home.path("later"));
         assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
@@ -236,7 +231,7 @@ fn kept_local_directory_is_copied_once_before_it_rises_to_an_unreleased_level() 
 
 #[test]
 fn kept_local_directory_stays_at_the_released_level_while_it_cannot_be_copied() {
-    for release in releases_below_the_open_level() {
+    for release in releases() {
         let machine = Machine::with(&release, "local");
         let obstacle = machine.home.data().join(format!("before-level-{NEWEST_FEATURE_LEVEL}.part"));
         std::fs::write(&obstacle, "no folder").unwrap();

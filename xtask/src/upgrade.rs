@@ -125,6 +125,7 @@ mod tests {
     fn version_of_a_release_stands_for_its_commit() {
         assert_eq!(commit_of("0.1.0").unwrap(), "4d711f0");
         assert_eq!(commit_of("0.2.0").unwrap(), "dbe23590");
+        assert_eq!(commit_of("0.3.0").unwrap(), "d527b96a");
         assert_eq!(commit_of("main").unwrap(), "main");
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, BILLING_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, OPEN_LEVEL, Rejection, draft_of,
+    Answer, BILLING_LEVEL, DRAFT_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, draft_of,
     limits, tagged_fields, tail,
 };
 use crate::quotas::SetQuotaCaps;
@@ -47,7 +47,7 @@ pub struct RaiseFeatureLevel {
 tagged_fields! {
     pub struct RaiseFields ends RaiseFeatureLevel.added {
         /// The draft of the level, if it has one.
-        draft: u32 = 1, since OPEN_LEVEL;
+        draft: u32 = 1, since DRAFT_LEVEL;
     }
 }
 

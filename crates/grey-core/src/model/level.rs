@@ -13,10 +13,10 @@
 pub const OLDEST_FEATURE_LEVEL: u16 = 3;
 
 /// The newest level of the last release. The entries, rows and rules up to it never change.
-pub const RELEASED_LEVEL: u16 = 34;
+pub const RELEASED_LEVEL: u16 = 35;
 
 /// The level of everything that the next release brings. Its entries, rows and rules may still change.
-pub const OPEN_LEVEL: u16 = 35;
+pub const OPEN_LEVEL: u16 = 36;
 
 /// The newest level that this version understands.
 pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
@@ -27,6 +27,7 @@ pub const NEWEST_FEATURE_LEVEL: u16 = OPEN_LEVEL;
 pub const fn draft_of(level: u16) -> Option<u32> {
     match level {
         35 => Some(4),
+        36 => Some(1),
         _ => None,
     }
 }
@@ -111,38 +112,41 @@ pub(crate) const POOL_LEVEL: u16 = 31;
 /// Introduces parts of arrays, with which a rerun selects more tasks than a submission can list.
 pub const ARRAY_PART_LEVEL: u16 = 34;
 
+/// Introduces the draft of a level, in the entry that raises it and in the state.
+pub const DRAFT_LEVEL: u16 = 35;
+
 /// Introduces attempts that outlive the lease of their worker.
-pub const TOLERANCE_LEVEL: u16 = OPEN_LEVEL;
+pub const TOLERANCE_LEVEL: u16 = 35;
 
 /// Introduces series of the resources that attempts use, and thread pools of the size of their task.
-pub const USAGE_LEVEL: u16 = OPEN_LEVEL;
+pub const USAGE_LEVEL: u16 = 35;
 
 /// Introduces directories of any size, and optional outputs.
-pub const DIRECTORY_LEVEL: u16 = OPEN_LEVEL;
+pub const DIRECTORY_LEVEL: u16 = 35;
 
 /// Introduces the inputs of each tenant by digest, which count once for all its jobs, the layers of images, and parked
 /// attempts.
-pub const INPUTS_LEVEL: u16 = OPEN_LEVEL;
+pub const INPUTS_LEVEL: u16 = 35;
 
 /// Introduces price lists, the meter of stored content, the billing of cancelled attempts, and caps from quotas.
-pub const BILLING_LEVEL: u16 = OPEN_LEVEL;
+pub const BILLING_LEVEL: u16 = 35;
 
 /// Introduces webhooks without a signature, for tenants that do not have the default secret.
-pub const UNSIGNED_WEBHOOK_LEVEL: u16 = OPEN_LEVEL;
+pub const UNSIGNED_WEBHOOK_LEVEL: u16 = 35;
 
 /// Introduces placeholders, stages that follow others item by item, items from output files, the result cache, and
 /// statements of version 3.
-pub const PIPELINE_LEVEL: u16 = OPEN_LEVEL;
+pub const PIPELINE_LEVEL: u16 = 35;
 
 /// Introduces preemption, guarantees, gangs, saved states, and parts of cards.
-pub const SHARING_LEVEL: u16 = OPEN_LEVEL;
+pub const SHARING_LEVEL: u16 = 35;
 
 /// Introduces tokens for many workers, workers with a deadline or for some tenants, and workers that leave or expire.
-pub const ELASTIC_LEVEL: u16 = OPEN_LEVEL;
+pub const ELASTIC_LEVEL: u16 = 35;
 
 /// Introduces working directories, warnings before the timeout, requeues, secret variables of single jobs, and jobs that
 /// wait for a failure.
-pub const BATCH_LEVEL: u16 = OPEN_LEVEL;
+pub const BATCH_LEVEL: u16 = 35;
 
 /// Introduces outputs by their exact paths, tasks that replace a cached result, and results without a proof.
-pub const BUILD_LEVEL: u16 = OPEN_LEVEL;
+pub const BUILD_LEVEL: u16 = 35;

@@ -18,13 +18,13 @@ use crate::support::{
 
 /// A stage of a test. Each waits for earlier ones.
 #[derive(Debug, Clone, Default)]
-struct Step {
-    by_item: Vec<u32>,
-    whole: Vec<u32>,
-    takes_any: bool,
+pub struct Step {
+    pub by_item: Vec<u32>,
+    pub whole: Vec<u32>,
+    pub takes_any: bool,
     /// Whether the files of its first whole stage are its items.
-    grows: bool,
-    is_cached: bool,
+    pub grows: bool,
+    pub is_cached: bool,
 }
 
 /// A cluster with a worker, which has ended j1 with its task t1.
@@ -42,7 +42,7 @@ fn cluster() -> State {
 
 const JOB: JobId = JobId(2);
 
-fn job(steps: &[Step], count: u32) -> Command {
+pub fn job(steps: &[Step], count: u32) -> Command {
     let (mut groups, mut stages) = (Vec::<(TaskSpec, u32)>::new(), Vec::<StageSubmission>::new());
     for step in steps {
         let mut spec = TaskSpec { retries: grey_core::Retries::default(), ..spec("step") };
@@ -96,12 +96,12 @@ fn finish(state: &mut State, task: TaskId, succeeds: bool) {
     applied(state, Command::Report(report(state, WorkerId(1), vec![], vec![run]))).answer.unwrap();
 }
 
-fn expand(stage: u32, count: u32) -> Command {
+pub fn expand(stage: u32, count: u32) -> Command {
     let items = if count == 0 { Err(NoItems::Empty) } else { Ok((blob(1, 100), count)) };
     Command::ExpandStage(ExpandStage { job: JOB, stage, items, wall_ms: 3_000 })
 }
 
-fn miss(task: TaskId) -> Command {
+pub fn miss(task: TaskId) -> Command {
     Command::ResolveTasks(ResolveTasks {
         job: JOB,
         misses: vec![(task, Some(Digest::ZERO))],
@@ -111,7 +111,7 @@ fn miss(task: TaskId) -> Command {
 }
 
 /// A hit on the result of t1.
-fn hit(task: TaskId, change: impl FnOnce(&mut Hit)) -> Command {
+pub fn hit(task: TaskId, change: impl FnOnce(&mut Hit)) -> Command {
     let attempt = AttemptId { task: TaskId(1), epoch: Epoch(1) };
     let (job, executor, digest) = (JobId(1), ExecutorKind::Process, Digest([1; 32]));
     let mut hit = Hit {

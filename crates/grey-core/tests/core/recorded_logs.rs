@@ -1,7 +1,11 @@
 //! Logs that releases have applied. Every later version must replay them to the same hashes, rows and records, or its
 //! servers would differ from those of the release. `tests/recorded/README.md` describes the files.
 
+mod coverage;
+mod tour;
+
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use grey_core::{
     Applied, Effect, Entry, HistoryRecord, ListedOptions, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL,
@@ -10,6 +14,8 @@ use grey_core::{
 use grey_proof::DigestBuilder;
 use serde::{Deserialize, Serialize};
 
+use self::coverage::Names;
+use self::tour::log_of_tour;
 use crate::support::upgrading::log_across_levels;
 
 /// An entry with its results. Each hash covers all earlier entries, so its first bytes suffice.
@@ -41,22 +47,22 @@ fn encoded_record(record: &HistoryRecord) -> Vec<u8> {
     }
 }
 
-fn record(state: &mut State, entry: &[u8]) -> Recorded {
+fn record(state: &mut State, entry: &[u8]) -> (Recorded, Applied) {
     let index = state.applied_index() + 1;
-    let Applied { answer, effects } = apply(state, 1, index, entry).unwrap();
+    let applied = apply(state, 1, index, entry).unwrap();
     let mut written = DigestBuilder::domain("written");
-    written.number(answer.is_ok().into());
+    written.number(applied.answer.is_ok().into());
     let mut rows = state.take_dirty_rows();
     rows.sort();
     written.field(&encoded(&rows));
-    for effect in &effects {
+    for effect in &applied.effects {
         if let Effect::History(record) = effect {
             written.field(&encoded_record(record));
         }
     }
     let beginning = |hash: grey_proof::Digest| *hash.0.first_chunk().unwrap();
     let (state_hash, written_hash) = (beginning(state.hash()), beginning(written.finish()));
-    Recorded { entry: entry.to_vec(), state_hash, written_hash }
+    (Recorded { entry: entry.to_vec(), state_hash, written_hash }, applied)
 }
 
 fn recorded() -> PathBuf {
@@ -71,17 +77,19 @@ fn read(path: &Path) -> Vec<Recorded> {
     postcard::from_bytes(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Applies a recorded log. The error names the first entry that has other results.
-fn replay(path: &Path) -> Result<(), String> {
-    let mut state = State::new();
+/// Applies a recorded log, and returns what it uses. The error names the first entry that has other results.
+fn replay(path: &Path) -> Result<Names, String> {
+    let (mut state, mut used) = (State::new(), Names::new());
     for (index, expected) in (1..).zip(read(path)) {
         let place = format!("{}: entry {index}, at level {}", path.display(), state.feature_level());
         let entry = Entry::decode(&expected.entry).map_err(|error| format!("{place}: {error}"))?;
-        if record(&mut state, &expected.entry) != expected || entry.encode().unwrap() != expected.entry {
+        let (found, applied) = record(&mut state, &expected.entry);
+        if found != expected || entry.encode().unwrap() != expected.entry {
             return Err(format!("{place}, differs: {entry:?}"));
         }
+        used.extend(coverage::used_by(&entry.command, &applied));
     }
-    state.check()
+    state.check().map(|()| used)
 }
 
 /// The logs of all releases.
@@ -93,17 +101,45 @@ fn released_logs() -> Vec<PathBuf> {
 fn write_on_request(path: &Path, log: &[Vec<u8>]) {
     if std::env::var_os("GREY_RECORD_LOGS").is_some() && !path.exists() {
         let mut state = State::new();
-        let log: Vec<Recorded> = log.iter().map(|entry| record(&mut state, entry)).collect();
+        let log: Vec<Recorded> = log.iter().map(|entry| record(&mut state, entry).0).collect();
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, encoded(&log)).unwrap();
     }
 }
 
+/// The same for a log of this version, once that is a release.
+fn write_for_release(name: &str, log: &[Vec<u8>]) {
+    if RELEASED_LEVEL == NEWEST_FEATURE_LEVEL {
+        write_on_request(&recorded().join(format!("{}/{name}.log", env!("CARGO_PKG_VERSION"))), log);
+    }
+}
+
+/// The replay of each log of the releases, which 2 tests share.
+static REPLAYS: LazyLock<Vec<Result<Names, String>>> =
+    LazyLock::new(|| released_logs().iter().map(|path| replay(path)).collect());
+
 #[test]
 fn logs_of_releases_replay_to_the_same_hashes_rows_and_records() {
-    let logs = released_logs();
-    assert!(logs.len() > 30, "{logs:?}");
-    logs.iter().for_each(|path| replay(path).unwrap());
+    assert!(REPLAYS.len() > 30, "{:?}", released_logs());
+    let differences: Vec<&String> = REPLAYS.iter().filter_map(|replay| replay.as_ref().err()).collect();
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+#[test]
+fn logs_of_releases_use_every_command_and_option_and_the_tour_those_of_the_open_level() {
+    let (mut state, tour) = (State::new(), log_of_tour());
+    write_for_release("tour", &tour);
+    let mut used: Names = REPLAYS.iter().flatten().flatten().cloned().collect();
+    for bytes in &tour {
+        let (entry, (_, applied)) = (Entry::decode(bytes).unwrap(), record(&mut state, bytes));
+        if entry.command.feature_level() > RELEASED_LEVEL {
+            used.extend(coverage::used_by(&entry.command, &applied));
+        }
+    }
+    let declared = coverage::declared();
+    assert!(declared.contains("Submit") && declared.contains("stop_grace_ms"), "{declared:?}");
+    let missing: Vec<&String> = declared.difference(&used).collect();
+    assert!(missing.is_empty(), "use these in recorded_logs/tour.rs: {missing:?}");
 }
 
 #[test]
@@ -144,11 +180,6 @@ fn work_at_every_level_keeps_the_invariants_and_reads_back_from_rows() {
             apply(&mut state, 1, index, entry).unwrap();
         }
         assert_eq!((state.feature_level(), state.meta().internal_bugs), (NEWEST_FEATURE_LEVEL, 0));
-        if RELEASED_LEVEL == NEWEST_FEATURE_LEVEL {
-            write_on_request(
-                &recorded().join(format!("{}/random-{seed}.log", env!("CARGO_PKG_VERSION"))),
-                &log,
-            );
-        }
+        write_for_release(&format!("random-{seed}"), &log);
     }
 }

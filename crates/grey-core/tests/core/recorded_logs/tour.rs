@@ -1,0 +1,334 @@
+//! A cluster that uses on purpose the commands and options that random steps seldom or never get accepted.
+
+use grey_core::{
+    Abilities, Ability, AfterJob, AllowUnprovedResults, Answer, AttemptId, Cancel, CardPart, Command,
+    Content, CountWait, CreateJoinToken, CreateWorkerToken, DeclareOff, DeleteContent, Devices,
+    DirectoryReference, DisconnectSetting, EnrolFounder, Entry, ExpireWorker, ExtendLease, Finished,
+    GPU_MEMORY_LABEL, GPU_MODEL_LABEL, InputDirectory, JobId, JobWebhook, JoinTokenRow, LoseWorker,
+    MeterStorage, NodeRole, Outcome, OutputFile, ParkAttempt, Placeholders, PreemptionSetting, QuotaResource,
+    RecordSeries, RecordUpload, RemoveWorkersOfToken, Requester, Requeue, Sample, SandboxLevel, SaveState,
+    SealedVariables, Series, SetDisconnect, SetPreemption, SetPrices, SetQuotaCaps, SetResourceQuota,
+    SetSpare, State, StatementVersion, StoredBytes, TIME_LEFT_LABEL, Target, TaskId, TaskOptions, TaskRange,
+    TaskSpec, TaskTree, TenantId, TimeoutWarning, TokenRole, WorkerId, WorkerSeries, WorkerTerms,
+    WorkerTokenRow, apply, plan, preempt,
+};
+use grey_proof::provenance::ManifestDigests;
+use grey_proof::{Digest, PriceList};
+
+use crate::identity::{NOW, admit, token};
+use crate::pipelines;
+use crate::support::{
+    TENANT, announcement, blob, finished, founded_at_newest, held_by, new_node, report, spec, submit,
+};
+
+const WORKER: WorkerId = WorkerId(1);
+const WORKER_SEED: u8 = 2;
+const WORKER_TOKEN: Digest = Digest([7; 32]);
+
+struct Tour {
+    state: State,
+    log: Vec<Vec<u8>>,
+}
+
+/// The log of a cluster at the newest level. It accepts every entry.
+pub fn log_of_tour() -> Vec<Vec<u8>> {
+    let (state, log) = founded_at_newest();
+    let mut tour = Tour { state, log };
+    tour.join_worker();
+    tour.run_pipeline();
+    tour.change_settings();
+    tour.run_with_files();
+    tour.run_build_actions();
+    tour.run_on_gpus();
+    tour.fail_gang();
+    tour.interrupt_long_task();
+    tour.lose_worker();
+    tour.add_spare();
+    tour.log
+}
+
+fn task(set: impl FnOnce(&mut TaskOptions)) -> TaskSpec {
+    let mut spec = spec("tour");
+    set(&mut spec.options);
+    spec
+}
+
+fn directory(seed: u8) -> DirectoryReference {
+    DirectoryReference {
+        digest: Digest([!seed; 32]),
+        files: 5_000,
+        size_bytes: 20 << 20,
+        index: blob(seed, 900),
+    }
+}
+
+fn gpus(count: u32) -> Vec<Devices> {
+    vec![Devices { name: "gpu".to_owned(), count }]
+}
+
+fn join_token(id: Digest, role: NodeRole) -> JoinTokenRow {
+    JoinTokenRow { id, role, expires_wall_ms: NOW + 1_000, created_wall_ms: NOW }
+}
+
+impl Tour {
+    /// Appends a command 1 s after the previous one.
+    fn accept(&mut self, command: Command) -> Answer {
+        let time_ms = self.state.meta().time_ms + 1_000;
+        let entry = Entry { time_ms, command: command.requested_by(Requester::cluster(NOW)) };
+        let (bytes, index) = (entry.encode().unwrap(), self.state.applied_index() + 1);
+        let answer = apply(&mut self.state, 1, index, &bytes).unwrap().answer;
+        self.state.check().unwrap();
+        self.log.push(bytes);
+        answer.unwrap_or_else(|rejection| panic!("{rejection}: {entry:?}"))
+    }
+
+    fn submit(&mut self, spec: TaskSpec, count: u32) -> (JobId, TaskRange) {
+        match self.accept(Command::Submit(submit(vec![(spec, count)]))) {
+            Answer::Submitted { job, tasks, .. } => (job, tasks),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Places what fits and starts it. Returns all attempts that the worker holds.
+    fn start(&mut self) -> Vec<AttemptId> {
+        self.accept(Command::Plan(plan(&self.state, 100)));
+        let held = held_by(&self.state, WORKER);
+        self.accept(Command::Report(report(&self.state, WORKER, held.clone(), Vec::new())));
+        held
+    }
+
+    fn finish_with(&mut self, attempt: AttemptId, change: impl FnOnce(&mut Finished)) {
+        let mut run = finished(TaskRange::single(attempt.task), attempt.epoch, Outcome::Exited(0));
+        run.manifests = vec![ManifestDigests { program: Digest([8; 32]), inputs: Digest([9; 32]) }];
+        change(&mut run);
+        let mut body = report(&self.state, WORKER, Vec::new(), vec![run]);
+        body.signed.as_mut().unwrap().version = StatementVersion::V2;
+        self.accept(Command::Report(body));
+    }
+
+    fn finish(&mut self, attempt: AttemptId, outcome: Outcome) {
+        self.finish_with(attempt, |run| run.result.outcome = outcome);
+    }
+
+    /// Lets every task that can start succeed.
+    fn run(&mut self) {
+        while let held @ [_, ..] = &self.start()[..] {
+            held.iter().for_each(|attempt| self.finish(*attempt, Outcome::Exited(0)));
+        }
+    }
+
+    fn run_to_the_end(&mut self) {
+        self.run();
+        assert_eq!(self.state.jobs().keys().next(), None);
+    }
+
+    fn join_worker(&mut self) {
+        let (node, token) = (new_node(1, NodeRole::Server), token(1, TokenRole::Operator));
+        self.accept(Command::EnrolFounder(EnrolFounder { node, token, wall_ms: NOW }));
+        let token = join_token(WORKER_TOKEN, NodeRole::Worker);
+        let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+        let terms = WorkerTerms { labels: vec![pair(("pool", "spot"))], tenants: vec![TenantId(1), TENANT] };
+        let row = WorkerTokenRow { token, uses_left: Some(5), terms };
+        self.accept(Command::CreateWorkerToken(CreateWorkerToken { row }));
+        self.accept(admit(WORKER_TOKEN, WORKER_SEED, new_node(WORKER_SEED, NodeRole::Worker), NOW));
+        let Command::RegisterWorker(mut body) = announcement(WORKER_SEED) else { unreachable!() };
+        let labels = [(GPU_MEMORY_LABEL, "81920"), (GPU_MODEL_LABEL, "A100"), (TIME_LEFT_LABEL, "36000000")];
+        (body.labels, body.devices) = (labels.map(pair).to_vec(), gpus(2));
+        body.abilities = Abilities::for_all_options().with([Ability::Tolerance, Ability::Interruption]);
+        self.accept(Command::RegisterWorker(body));
+    }
+
+    /// The commands of [`pipelines`] expect that the pipeline is the second job.
+    fn run_pipeline(&mut self) {
+        self.submit(spec("earlier"), 1);
+        self.run_to_the_end();
+        let steps = [
+            pipelines::Step { is_cached: true, ..Default::default() },
+            pipelines::Step { by_item: vec![0], ..Default::default() },
+            pipelines::Step { whole: vec![0], grows: true, ..Default::default() },
+            pipelines::Step { whole: vec![1], takes_any: true, ..Default::default() },
+        ];
+        self.accept(pipelines::job(&steps, 2));
+        self.accept(pipelines::hit(TaskId(2), |_| {}));
+        self.accept(pipelines::miss(TaskId(3)));
+        for attempt in self.start() {
+            self.finish(attempt, Outcome::Exited((attempt.task == TaskId(4)).into()));
+        }
+        self.accept(pipelines::expand(2, 3));
+        self.run_to_the_end();
+    }
+
+    fn change_settings(&mut self) {
+        self.accept(Command::AllowUnprovedResults(AllowUnprovedResults { tenant: TENANT, is_allowed: true }));
+        let setting = DisconnectSetting { default_ms: None, longest_ms: Some(3_600_000) };
+        self.accept(Command::SetDisconnect(SetDisconnect { tenant: Some(TENANT), setting }));
+        let micros = [("cpu_hour".to_owned(), 40_000), ("storage_gib_month".to_owned(), 20_000)].into();
+        let list = PriceList { from_ms: NOW, currency: "EUR".to_owned(), micros };
+        self.accept(Command::SetPrices(SetPrices { list, wall_ms: NOW }));
+        self.accept(Command::SetQuotaCaps(SetQuotaCaps { is_on: true }));
+        let setting = PreemptionSetting { wait_ms: 0, min_run_ms: 0, ..PreemptionSetting::default() };
+        self.accept(Command::SetPreemption(SetPreemption { setting: Some(setting) }));
+        let limits = [
+            (QuotaResource::Memory, 1 << 30),
+            (QuotaResource::GuaranteedCpu, 200),
+            (QuotaResource::GuaranteedMemory, 1 << 28),
+            (QuotaResource::GuaranteedDevices("gpu".to_owned()), 1),
+            (QuotaResource::NonPreemptibleTasks, 2),
+        ];
+        let limits = limits.map(|(resource, amount)| (resource, Some(amount))).into();
+        self.accept(Command::SetResourceQuota(SetResourceQuota { tenant: Some(TENANT), limits }));
+    }
+
+    fn run_with_files(&mut self) {
+        let (image, layer, listed) = (blob(20, 10_000), blob(21, 30 << 20), blob(22, 1 << 20));
+        self.accept(Command::RecordUpload(RecordUpload { tenant: TENANT, blob: layer, wall_ms: NOW }));
+        let mut spec = task(|options| {
+            options.directories = Some(vec![InputDirectory { path: String::new(), content: directory(23) }]);
+            options.trees = Some(vec![TaskTree { place: "/".to_owned(), blob: image }]);
+            options.image_layers = Some(vec![layer]);
+            options.listed_blobs = Some([listed].into());
+            options.optional_outputs = Some(vec!["*.log".to_owned()]);
+            options.placeholders = Some(Placeholders { columns: vec!["seed".to_owned()], paths: true });
+            (options.large_outputs, options.sized_pools, options.internet) = (Some(()), Some(()), Some(()));
+            let (url, secret) = ("https://hooks.example".to_owned(), JobWebhook::DEFAULT_SECRET.to_owned());
+            options.webhook = Some(JobWebhook { url, secret });
+        });
+        spec.demand(SandboxLevel::Full);
+        let (job, tasks) = self.submit(spec, 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        self.finish_with(attempt, |run| {
+            let content = Content::Directory(directory(24).into());
+            run.result.files =
+                vec![OutputFile { path: OutputFile::WHOLE.into(), executable: false, content }];
+        });
+        for wall_ms in [NOW + 1_000, NOW + 3_600_000] {
+            self.accept(Command::MeterStorage(MeterStorage { wall_ms }));
+        }
+        let inputs = vec![image, layer, listed];
+        let stored = StoredBytes {
+            inputs: inputs.iter().map(|blob| blob.size_bytes).sum(),
+            results: directory(24).size_bytes,
+            logs: 0,
+        };
+        let mut deletion = DeleteContent {
+            tenant: TENANT,
+            job,
+            tasks,
+            ended_at_ms: 5_007,
+            stored,
+            added: Default::default(),
+        };
+        deletion.added.inputs = Some(inputs);
+        self.accept(Command::DeleteContent(deletion));
+    }
+
+    fn run_build_actions(&mut self) {
+        let action = task(|options| {
+            (options.cache, options.refresh, options.host_network) = (Some(()), Some(()), Some(()));
+            options.output_paths = Some(vec!["bin/app".to_owned(), "lib".to_owned()]);
+            options.workdir = Some("src".to_owned());
+        });
+        let (job, tasks) = self.submit(action, 1);
+        let Command::ResolveTasks(miss) = pipelines::miss(tasks.first) else { unreachable!() };
+        self.accept(Command::ResolveTasks(grey_core::ResolveTasks { job, ..miss }));
+        self.submit(task(|options| options.unproved_key = Some(Digest([25; 32]))), 1);
+        self.run_to_the_end();
+    }
+
+    fn run_on_gpus(&mut self) {
+        let whole = task(|options| {
+            (options.gpu_model, options.gpu_memory_bytes) = (Some("a100".to_owned()), Some(40 << 30));
+            options.non_preemptible = Some(());
+        });
+        let part = task(|options| options.card_part = Some(CardPart { tenant: TENANT, milli: 250 }));
+        self.submit(TaskSpec { devices: gpus(1), ..whole }, 1);
+        self.submit(TaskSpec { devices: gpus(1), ..part }, 2);
+        self.run_to_the_end();
+    }
+
+    /// One job runs because of the failure, and another one is cancelled by it.
+    fn fail_gang(&mut self) {
+        let gang = TaskSpec { retries: Default::default(), ..task(|options| options.gang = Some(2)) };
+        let (job, _) = self.submit(gang, 2);
+        for awaits_failure in [true, false] {
+            let later = task(|options| {
+                options.after_jobs = Some(vec![AfterJob { job, any_result: false, ended: None }]);
+                options.after_failure = awaits_failure.then(|| vec![job]);
+            });
+            self.submit(later, 1);
+        }
+        let [first, second] = self.start()[..] else { panic!() };
+        self.finish(first, Outcome::Exited(1));
+        self.finish(second, Outcome::Interrupted);
+        // The next entry gives the result to the jobs that wait for it.
+        self.accept(Command::Tick);
+        self.run_to_the_end();
+    }
+
+    /// The task fills the worker. It is preempted, requeued, and at last cancelled.
+    fn interrupt_long_task(&mut self) {
+        let mut long = task(|options| {
+            (options.resume, options.requeue, options.own_binary) = (Some(()), Some(()), Some(()));
+            options.warning = Some(TimeoutWarning::DEFAULT);
+            options.secret_env = Some(Digest([26; 32]));
+            let sealed = SealedVariables { key: Digest([27; 32]), nonce: [3; 12], sealed: vec![4; 40] };
+            options.sealed_env = Some(Box::new(sealed));
+        });
+        (long.resources.cpu_millicores, long.priority, long.output_limit_bytes) = (1_000, 1, 64 << 20);
+        self.submit(long, 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        let content = directory(28);
+        self.accept(Command::SaveState(SaveState { worker: WORKER, attempt, content, age_ms: 500 }));
+
+        let urgent = TaskSpec { priority: 200, ..task(|options| options.preempts = Some(())) };
+        self.submit(urgent, 1);
+        self.accept(Command::Preempt(preempt(&self.state, self.state.meta().time_ms)));
+        assert!(self.state.interruption(attempt.task).is_some());
+        self.finish(attempt, Outcome::Interrupted);
+        let urgent = *self.start().last().unwrap();
+        self.finish(urgent, Outcome::Exited(0));
+
+        let [attempt] = self.start()[..] else { panic!() };
+        self.accept(Command::Requeue(Requeue { tenant: TENANT, task: attempt.task }));
+        self.finish(attempt, Outcome::Interrupted);
+        let [attempt] = self.start()[..] else { panic!() };
+        self.accept(Command::Cancel(Cancel {
+            tenant: TENANT,
+            target: Target::Task(attempt.task),
+            wall_ms: NOW,
+        }));
+        self.finish(attempt, Outcome::Cancelled);
+        self.run_to_the_end();
+    }
+
+    fn lose_worker(&mut self) {
+        let (worker, node) = (WORKER, new_node(WORKER_SEED, NodeRole::Worker).node);
+        self.submit(task(|options| options.disconnect_ms = Some(600_000)), 1);
+        self.submit(spec("parked"), 1);
+        let [running, parked] = self.start()[..] else { panic!() };
+        self.accept(Command::ParkAttempt(ParkAttempt { worker, attempt: parked }));
+        let mut series = Series::default();
+        series.push(Sample { age_ms: 1_000, ..Sample::default() });
+        self.accept(Command::RecordSeries(RecordSeries(WorkerSeries {
+            worker,
+            attempts: vec![(running, series)],
+        })));
+        let attempts = vec![(running, 80_000), (parked, 80_000)];
+        self.accept(Command::ExtendLease(ExtendLease { worker, incarnation: 1, session: 1, attempts }));
+        self.accept(Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }));
+        let counted_index = self.state.disconnections()[&worker].counted_index;
+        self.accept(Command::CountWait(CountWait { worker, counted_index, waited_ms: 5_000 }));
+        self.accept(Command::DeclareOff(DeclareOff { node }));
+        self.accept(Command::ExpireWorker(ExpireWorker { node }));
+        self.accept(admit(WORKER_TOKEN, 3, new_node(3, NodeRole::Worker), NOW));
+        self.accept(Command::RemoveWorkersOfToken(RemoveWorkersOfToken { id: WORKER_TOKEN }));
+    }
+
+    fn add_spare(&mut self) {
+        let (token, server) = (join_token(Digest([6; 32]), NodeRole::Server), new_node(4, NodeRole::Server));
+        let (id, node) = (token.id, server.node);
+        self.accept(Command::CreateJoinToken(CreateJoinToken { token }));
+        self.accept(admit(id, 4, server, NOW));
+        self.accept(Command::SetSpare(SetSpare { node, spare: true, replaces: None }));
+    }
+}
