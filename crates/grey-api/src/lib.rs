@@ -1,10 +1,13 @@
 //! The client API of Grey: its types, its OpenAPI description, and a client. The command line uses only this API.
 #![warn(missing_docs)]
 
+mod bucket_parts;
+mod call;
 mod client;
 mod code_login;
 mod exec;
 mod form;
+mod next_task;
 mod openapi;
 mod problem;
 mod rights;
@@ -18,17 +21,22 @@ mod system;
 mod system;
 mod types;
 
+pub use bucket_parts::{PartClient, PartError};
+pub use call::Call;
 pub use client::address::{Address, AddressError, DEFAULT_PORT, addresses};
+pub use client::body::{Body, HttpBody};
 pub use client::connect::{Backlog, Wire, connect};
-pub use client::retry::RetryOptions;
+pub use client::in_process::InProcessApi;
+pub use client::retry::{OUTAGE_PAUSE, Patience, RetryOptions};
 pub use client::slow_response::{Observer, SlowResponse};
 pub use client::task_stream::{TaskStream, TaskStreamError};
 pub use client::trust::{MAX_TRUST_BYTES, Trust, TrustError};
-pub use client::{Body, Client, ClientError};
+pub use client::{Answer, Client, ClientError};
 pub use code_login::{CodeLogin, client_authorization, code_challenge, login_scope};
 pub use exec::{EXEC_FRAME_BYTES, ExecEnd, ExecFrame, ExecFrameError, ExecFrames, ExecRequest, ExecTerminal};
 pub use form::{form_encoded, percent_decoded, percent_encoded};
-pub use openapi::endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, openapi};
+pub use openapi::endpoints::{ENDPOINTS, Endpoint, MAX_REQUEST_BYTES, Subject, calls, openapi};
+pub use openapi::queries;
 pub use problem::{ErrorCode, Problem};
 pub use rights::{Right, Role, UnknownRole};
 pub use shell::{shell_line, shell_word};

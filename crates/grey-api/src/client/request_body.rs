@@ -15,17 +15,6 @@ use crate::system::read_exact_at;
 /// How much of a file is read at once, in bytes.
 const FILE_PIECE_BYTES: u64 = 256 * 1024;
 
-/// A body that a connection can send.
-pub(crate) trait SendableBody:
-    hyper::body::Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
-}
-
-impl<B> SendableBody for B where
-    B: hyper::body::Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
-}
-
 /// Pieces from a channel, as a body.
 pub(crate) struct PiecesBody(pub(crate) Receiver<std::io::Result<Bytes>>);
 

@@ -1,11 +1,12 @@
-//! Retries of requests: a budget over all requests of a client, waits with full jitter, and a deadline over all
-//! attempts of one request.
+//! The retry policy: a budget over all requests of a client, waits with full jitter, a deadline over all attempts of
+//! one request, and the pauses of commands that go on beyond that deadline.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::ClientError;
+use crate::call::Repeat;
 use crate::problem::ErrorCode;
 
 /// The cost of a retry and the return of a success, in thousandths of a token.
@@ -13,6 +14,8 @@ const RETRY_MILLI: u64 = 1_000;
 const RETURNED_MILLI: u64 = 100;
 /// The longest pause before a write.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// The pause of a command after a failure that names no time to wait.
+pub const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The retry policy of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,15 +42,41 @@ impl Default for RetryOptions {
     }
 }
 
-/// The failures after which a client may repeat a request.
+/// The kind of command that tries again after the client has given up on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repeat {
-    /// Only refusals: the request certainly had no effect.
-    Refused,
-    /// Also broken connections and unknown outcomes: for reads, and for writes with an idempotency key.
-    Always,
-    /// Also unreachable nodes: for a request that continues an earlier one, whose node was reachable a moment ago.
-    Resumed,
+pub enum Patience {
+    /// It starts work, with a request that is safe to repeat. It outlasts an outage, but accepts a refusal by a busy
+    /// cluster, which the client has already retried.
+    Start,
+    /// It waits for work, or follows a stream. The work goes on meanwhile, so it also outlasts a busy cluster.
+    Wait,
+}
+
+impl ClientError {
+    /// Whether a failed write may have taken effect.
+    pub fn may_have_effect(&self) -> bool {
+        matches!(self, ClientError::Broken { .. })
+            || self.problem().is_some_and(|problem| problem.code == ErrorCode::OutcomeUnknown)
+    }
+
+    /// The pause before a command tries again; `None` if that is pointless.
+    pub fn pause(&self, patience: Patience) -> Option<Duration> {
+        let problem = match self {
+            ClientError::Unreachable { .. } | ClientError::Broken { .. } => return Some(OUTAGE_PAUSE),
+            ClientError::Unreadable { .. } => return None,
+            ClientError::Refused(problem) => problem,
+        };
+        let asked = problem.retry_after_ms.map(Duration::from_millis);
+        match (patience, problem.code) {
+            (Patience::Wait, ErrorCode::Unavailable | ErrorCode::OutcomeUnknown) => {
+                asked.or(Some(OUTAGE_PAUSE))
+            }
+            (Patience::Wait, _) => asked,
+            (Patience::Start, ErrorCode::Overloaded | ErrorCode::DiskFull) => None,
+            (Patience::Start, _) if problem.status >= 500 => asked,
+            (Patience::Start, _) => None,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -205,12 +234,6 @@ fn worth(error: &ClientError, repeat: Repeat) -> Option<Duration> {
     }
 }
 
-/// Whether a failed write may have taken effect.
-pub(crate) fn may_have_effect(error: &ClientError) -> bool {
-    matches!(error, ClientError::Broken { .. })
-        || error.problem().is_some_and(|problem| problem.code == ErrorCode::OutcomeUnknown)
-}
-
 /// Says in the final error of a request that it may have taken effect. `is_repeated_removal`: an earlier attempt of a
 /// `DELETE` had no answer.
 pub(crate) fn with_doubt(error: ClientError, repeat: Repeat, is_repeated_removal: bool) -> ClientError {
@@ -271,6 +294,28 @@ mod tests {
             (broken(), Always, Some(Duration::ZERO)),
         ] {
             assert_eq!(worth(&error, repeat), expected, "{error:?} {repeat:?}");
+        }
+    }
+
+    #[test]
+    fn waiting_command_outlasts_outages_and_overload_and_starting_one_only_outages() {
+        let (asked, usual) = (Some(Duration::from_millis(300)), Some(OUTAGE_PAUSE));
+        let foreign = ClientError::Unreadable { address: String::new(), reason: String::new() };
+        for (error, at_start, in_wait) in [
+            (broken(), usual, usual),
+            (refused(ErrorCode::Unavailable, Some(300)), asked, asked),
+            (refused(ErrorCode::Unavailable, None), None, usual),
+            (refused(ErrorCode::Overloaded, Some(300)), None, asked),
+            (refused(ErrorCode::QuotaInUse, Some(300)), None, asked),
+            (refused(ErrorCode::DiskFull, Some(300)), None, asked),
+            (refused(ErrorCode::Unauthorized, None), None, None),
+            (foreign, None, None),
+        ] {
+            assert_eq!(
+                (error.pause(Patience::Start), error.pause(Patience::Wait)),
+                (at_start, in_wait),
+                "{error:?}"
+            );
         }
     }
 

@@ -2,7 +2,6 @@
 //! after a lost connection.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,8 +11,11 @@ use hyper::body::Frame;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
-use super::retry::{Attempts, Repeat};
-use super::{ANSWER_TIMEOUT, Body, Client, ClientError};
+use super::body::{Body, boxed};
+use super::retry::Attempts;
+use super::{ANSWER_TIMEOUT, Client, ClientError, Sending};
+use crate::call::{self, JSON_LINES, Repeat};
+use crate::openapi::endpoints::calls;
 use crate::problem::ErrorCode;
 use crate::types::jobs::{StreamEnd, StreamedJob};
 
@@ -36,8 +38,6 @@ pub enum TaskStreamError {
     #[error(transparent)]
     Client(#[from] ClientError),
 }
-
-type Opening<'c> = Pin<Box<dyn Future<Output = Result<Body, ClientError>> + Send + 'c>>;
 
 /// A piece of a request's body.
 enum Piece {
@@ -69,7 +69,7 @@ impl hyper::body::Body for Lines {
 /// The answer to a request.
 enum Answer<'c> {
     /// It has not begun.
-    Awaited(Opening<'c>),
+    Awaited(Sending<'c, Body>),
     /// It comes line by line.
     Comes(Body),
 }
@@ -123,8 +123,8 @@ enum Step {
 /// client's [`RetryOptions`](crate::RetryOptions) allow. Each answer resets their budget of time.
 pub struct TaskStream<'c> {
     client: &'c Client,
-    path: String,
-    key: String,
+    /// The request for the first line.
+    first: call::Request,
     input: Receiver<std::io::Result<Bytes>>,
     input_ended: bool,
     /// Input that is read and not answered, from the beginning of a line.
@@ -146,6 +146,16 @@ pub struct TaskStream<'c> {
 }
 
 impl<'c> TaskStream<'c> {
+    /// A stream of tasks for a tenant, under an idempotency key. Nothing is sent yet.
+    pub fn for_tenant(
+        client: &'c Client,
+        tenant: Option<&str>,
+        key: &str,
+        input: Receiver<std::io::Result<Bytes>>,
+    ) -> TaskStream<'c> {
+        TaskStream::new(client, calls::stream_tasks(None).tenant(tenant).target(), key, input)
+    }
+
     /// A stream to `path` with its query, such as `/v1/tasks/stream?tenant=red`, under an idempotency key. Nothing is
     /// sent yet.
     pub fn new(
@@ -156,8 +166,9 @@ impl<'c> TaskStream<'c> {
     ) -> TaskStream<'c> {
         TaskStream {
             client,
-            path: path.to_owned(),
-            key: key.to_owned(),
+            first: call::Request::post(path.to_owned())
+                .with_body(JSON_LINES, Bytes::new())
+                .with_key(Some(key)),
             input,
             input_ended: false,
             kept: VecDeque::new(),
@@ -204,7 +215,7 @@ impl<'c> TaskStream<'c> {
                 continue;
             }
             let repeat = if self.was_there { Repeat::Resumed } else { Repeat::Always };
-            let attempts = self.attempts.get_or_insert_with(|| self.client.retries().begin());
+            let attempts = self.attempts.get_or_insert_with(|| self.client.retries.begin());
             if !self.client.wait_to_repeat(attempts, &failed, repeat).await {
                 return Err(failed.into());
             }
@@ -256,7 +267,7 @@ impl<'c> TaskStream<'c> {
                     (self.stands_since, self.was_there) = (None, true);
                     request.rest.extend_from_slice(&piece);
                     let is_endless = request.rest.len() > ANSWER_LINE_BYTES && !request.rest.contains(&b'\n');
-                    is_endless.then(|| self.unreadable("a line without an end"))
+                    is_endless.then(|| self.client.unreadable("a line without an end"))
                 }
                 Ok(None) => Some(self.client.broken("the answer ended before it was complete")),
                 Err(error) => Some(error),
@@ -309,17 +320,12 @@ impl<'c> TaskStream<'c> {
     /// Begins a request with the first unanswered line.
     fn open(&self) -> Request<'c> {
         let (sender, pieces) = channel(PIECES_WAITING);
-        let mut path = self.path.clone();
+        let mut request = self.first.clone();
         if self.so_far.jobs > 0 {
-            let begins = if path.contains('?') { '&' } else { '?' };
-            let StreamEnd { lines, jobs, .. } = self.so_far;
-            path.push_str(&format!("{begins}lines_before={lines}&jobs_before={jobs}"));
+            request.add_parameter("lines_before", &self.so_far.lines);
+            request.add_parameter("jobs_before", &self.so_far.jobs);
         }
-        let (client, key) = (self.client, self.key.clone());
-        let opening = async move {
-            client.post_streaming(&path, "application/x-ndjson", Lines(pieces), Some(&key)).await
-        };
-        let answer = Answer::Awaited(Box::pin(opening));
+        let answer = Answer::Awaited(self.client.exchanged(request, boxed(Lines(pieces))));
         Request { answer, pieces: Some(sender), sent: 0, has_end: false, rest: Vec::new() }
     }
 
@@ -328,12 +334,12 @@ impl<'c> TaskStream<'c> {
         if let Ok(job) = serde_json::from_slice::<StreamedJob>(line) {
             let lines = job.last_line.checked_sub(self.so_far.lines);
             if !lines.is_some_and(|lines| self.forget(lines)) {
-                return Step::Failed(self.unreadable("an answer for lines that were not sent"));
+                return Step::Failed(self.client.unreadable("an answer for lines that were not sent"));
             }
             self.so_far.lines = job.last_line;
             self.so_far.jobs = self.so_far.jobs.saturating_add(1);
             self.so_far.tasks = self.so_far.tasks.saturating_add(u64::from(job.tasks));
-            self.client.retries().succeeded(Duration::ZERO, None);
+            self.client.retries.succeeded(Duration::ZERO, None);
             self.attempts = None;
             return Step::Job(job);
         }
@@ -342,12 +348,8 @@ impl<'c> TaskStream<'c> {
             Ok(StreamEnd { problem: Some(problem), .. }) => {
                 Step::Failed(ClientError::Refused(Box::new(problem)))
             }
-            _ => Step::Failed(self.unreadable("a line that is neither a job nor the end")),
+            _ => Step::Failed(self.client.unreadable("a line that is neither a job nor the end")),
         }
-    }
-
-    fn unreadable(&self, reason: &str) -> ClientError {
-        ClientError::Unreadable { address: self.client.address().to_string(), reason: reason.to_owned() }
     }
 
     /// Drops the first kept lines; false if fewer lines were sent. The input's last line needs no line feed.

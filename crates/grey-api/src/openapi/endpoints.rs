@@ -3,8 +3,8 @@
 use serde_json::Value;
 use utoipa::OpenApi;
 
-use super::description;
 use super::schemas::Schemas;
+use super::{description, queries};
 use crate::rights::Right;
 
 /// The most bytes of a request's body: a submission's JSON is several times its encoded size.
@@ -44,553 +44,399 @@ pub enum Subject {
     Task,
 }
 
-const ATTEMPT: (&str, &str) = ("attempt", "number of the attempt; default: the latest");
-const COMMANDS: (&str, &str) = ("commands", "true: disclose commands and variables, too");
-const WAIT: (&str, &str) =
-    ("wait_ms", "long poll: respond at the end, or after this time in milliseconds, at most 60000");
-
-const TENANT: &[(&str, &str)] = &[("tenant", "the tenant; default: that of the token, else `default`")];
-
-const PROOFS_OF_PERIOD: &[(&str, &str)] = &[
-    ("from_ms", "begin of the period, in milliseconds since 1970; default: 30 days before its end"),
-    ("until_ms", "end of the period, in milliseconds since 1970; default: now"),
-    ("tenant", "only this tenant"),
-    ("after", "only proofs after this one: its log.position, a dot, and its leaf.index"),
-];
-const STREAM: &str = "Submit any number of tasks, one object per line (application/x-ndjson). Up to 10000 lines \
-                      that come within 500 ms become a job. The response has a line (StreamedJob) for each durable job, and ends with a StreamEnd";
-
-const LOGS: &[(&str, &str)] = &[
-    ("stream", "stdout or stderr"),
-    ("offset", "first byte"),
-    (
-        "follow",
-        "true: wait for the attempt to start, and follow it to its end; the header grey-attempt names it",
-    ),
-    ("after", "with follow: wait for an attempt after this one; 204 when none will come"),
-    ATTEMPT,
-];
-
-/// Every endpoint, grouped by subject. The server refuses requests to any other path.
-pub const ENDPOINTS: &[Endpoint] = &[
-    post("/v1/jobs", Right::ChangeWork, "Submit a job. With an Idempotency-Key the request can be repeated")
-        .takes("JobRequest")
-        .gives("JobCreated").named("submit_job").keyed(),
-    post(
-        "/v1/tasks",
-        Right::ChangeWork,
-        "Submit tasks as one job: an object, an array, or one object per line (application/x-ndjson)",
-    )
-    .query(&[("tenant", "tenant of the tasks"), ("name", "name of the job")])
-    .takes("TaskRequest")
-    .gives("JobCreated").named("submit_tasks").keyed(),
-    post("/v1/tasks/stream", Right::ChangeWork, STREAM)
-        .query(&[
-            ("tenant", "tenant of the tasks"),
-            ("name", "name of the jobs"),
-            ("lines_before", "to resume an interrupted stream under its key: the number of acknowledged lines"),
-            ("jobs_before", "with lines_before: the number of jobs of these lines"),
-        ])
-        .takes("TaskRequest")
-        .gives("application/x-ndjson").named("stream_tasks").keyed(),
-    get("/v1/jobs", Right::ReadWork, "List jobs, newest first")
-        .query(&[
-            ("before", "only jobs before this one"),
-            ("limit", "maximum number, up to 1000"),
-            ("tenant", "only jobs of this tenant"),
-            ("name", "only jobs with this name"),
-            ("label", "only jobs with this label, such as team=a, or team for any value; all given labels must match"),
-            ("state", "only jobs in this state"),
-            ("since_ms", "only active jobs, and those that ended from this time on, in milliseconds since 1970"),
-            ("search", "only the job with this id, and jobs whose name, submitter or labels contain this text, in any letter case"),
-        ])
-        .gives("JobList").named("list_jobs"),
-    get("/v1/jobs/{id}", Right::ReadWork, "Get a job").query(&[WAIT]).gives("JobStatus").named("get_job"),
-    get("/v1/jobs/{id}/stages", Right::ReadWork, "List the stages of a job, and which of them wait for others")
-        .gives("JobStages").named("list_job_stages"),
-    get("/v1/jobs/{id}/usage", Right::ReadWork, "Compare the resources that a job has requested with those that it has used")
-        .gives("JobUsage").named("get_job_usage"),
-    get("/v1/jobs/{id}/progress", Right::ReadWork, "Get the progress of a job over time, its rate and its remaining time")
-        .gives("JobProgress").named("get_job_progress"),
-    get("/v1/jobs/{id}/tasks", Right::ReadWork, "List the tasks of a job")
-        .query(&[
-            ("from", "only tasks from this one on"),
-            ("limit", "maximum number, up to 1000"),
-            ("state", "only tasks in this state"),
-        ])
-        .gives("TaskList").named("list_job_tasks"),
-    get("/v1/jobs/{id}/events", Right::ReadWork, "Stream the events of a job until it ends")
-        .gives("text/event-stream").named("follow_job_events"),
-    post("/v1/jobs/{id}/rerun", Right::ChangeWork, "Submit tasks of a job again, as a new job")
-        .query(&[
-            ("which", "failed (default): failed and cancelled tasks; or all"),
-            ("tasks", "only these finished tasks, such as t7,t9..t12"),
-        ])
-        .gives("JobCreated").named("rerun_job").keyed(),
-    delete(
-        "/v1/jobs/{id}/content",
-        Right::ChangeWork,
-        "Delete the logs, output files and inputs of an ended job. Its record, hashes and proofs remain",
-    )
-    .gives("ContentDeleted").named("delete_job_content"),
-    post("/v1/jobs/{id}/cancel", Right::ChangeWork, "Cancel the remaining tasks of a job")
-        .gives("CancelResponse").named("cancel_job"),
-    post(
-        "/v1/jobs/{id}/timeout",
-        Right::ChangeWork,
-        "Change the timeout of the remaining tasks of a job, also of running ones",
-    )
-    .takes("TimeoutRequest")
-    .gives("TimeoutChanged").named("set_job_timeout"),
-    get("/v1/jobs/{id}/waiting", Right::ReadWork, "Get the pending and assigned tasks of a job, as ranges")
-        .gives("WaitingTasks").named("get_waiting_tasks"),
-    get("/v1/tasks", Right::ReadWork, "List the unfinished tasks of all jobs")
-        .query(&[
-            ("from", "only tasks from this one on"),
-            ("limit", "maximum number, up to 1000"),
-            ("state", "only tasks in this state"),
-        ])
-        .gives("TaskList").named("list_tasks"),
-    post(
-        "/v1/tasks/ended",
-        Right::ReadWork,
-        "Find out which of up to 10000 tasks have ended, with their results and small output",
-    )
-    .query(&[("wait_ms", "long poll: respond when one has ended, or after this time in milliseconds, at most 60000")])
-    .takes("EndedTasksRequest")
-    .gives("EndedTasks")
-    .named("list_ended_tasks"),
-    get("/v1/tasks/{id}", Right::ReadWork, "Get a task").query(&[WAIT]).gives("TaskStatus").named("get_task"),
-    get("/v1/tasks/{id}/result", Right::ReadWork, "Get the result of an attempt")
-        .query(&[ATTEMPT])
-        .gives("TaskResult").named("get_task_result"),
-    get("/v1/tasks/{id}/logs", Right::ReadWork, "Read standard output or standard error of an attempt")
-        .query(LOGS)
-        .gives("application/octet-stream").named("get_task_logs"),
-    get("/v1/tasks/{id}/outputs/{number}", Right::ReadWork, "Download an output file, by its number in the result")
-        .query(&[("offset", "first byte"), ATTEMPT])
-        .gives("application/octet-stream").named("get_task_output"),
-    get("/v1/tasks/{id}/outputs/{number}/parts", Right::ReadWork, "Get the addresses of an output file in the cluster's bucket")
-        .query(&[("offset", "first byte"), ATTEMPT])
-        .gives("BlobParts").named("get_task_output_parts"),
-    get("/v1/tasks/{id}/outputs", Right::ReadWork, "Read output files that are too many to list, as a tar archive")
-        .query(&[ATTEMPT])
-        .gives("application/x-tar").named("get_task_outputs"),
-    get("/v1/tasks/{id}/usage", Right::ReadWork, "Get the use of resources by a running or ended attempt over time")
-        .query(&[ATTEMPT])
-        .gives("TaskUsage").named("get_task_usage"),
-    get("/v1/tasks/busiest", Right::ReadWork, "List the 20 running tasks that use the most processor time now")
-        .gives("TaskList").named("list_busiest_tasks"),
-    get("/v1/tasks/{id}/proof", Right::ReadWork, "Get the proof of an attempt, for `grey verify`")
-        .query(&[ATTEMPT])
-        .gives("application/vnd.grey.proof.v1+json").named("get_task_proof"),
-    get(
-        "/v1/tasks/{id}/exec-key",
-        Right::ChangeWork,
-        "Get the execution key of an attempt and its secret salt, to show what a proof is about",
-    )
-    .query(&[ATTEMPT])
-    .gives("ExecutionKey")
-    .named("get_task_exec_key"),
-    get("/v1/tasks/{id}/provenance", Right::ReadWork, "Get the inputs that a task's last attempt got, and their sources")
-        .gives("TaskProvenance").named("get_task_provenance"),
-    get("/v1/tasks/{id}/bundle", Right::ChangeWork, "Get a bundle for `grey verify`, from this task to the end of its job. The header `Link` names the request for the next part, if there is one")
-        .query(&[("last", "the last task; it may belong to a later job"), COMMANDS])
-        .gives("application/x-ndjson").named("get_bundle"),
-    get("/v1/tasks/{id}/slsa", Right::ChangeWork, "Get the SLSA provenance of a task's outputs, in a DSSE envelope")
-        .query(&[COMMANDS])
-        .gives("application/vnd.dsse.envelope.v1+json").named("get_task_slsa"),
-    get(
-        "/v1/tasks/{id}/explain",
-        Right::ReadWork,
-        "Explain why a task waits, how many tasks are ahead of it, and the expected wait",
-    )
-    .gives("TaskExplanation").named("explain_task"),
-    post(
-        "/v1/tasks/{id}/verify",
-        Right::ChangeWork,
-        "Run an ended task again on other workers, and compare the results. A verification in progress stays as it is",
-    )
-    .takes("VerifyRequest")
-    .gives("TaskVerification").named("verify_task"),
-    get("/v1/tasks/{id}/verification", Right::ReadWork, "Get the verification of a task")
-        .query(&[(
-            "wait_ms",
-            "long poll: respond once there is a verdict, or after this time in milliseconds, at most 60000",
-        )])
-        .gives("TaskVerification").named("get_task_verification"),
-    post(
-        "/v1/tasks/{id}/exec",
-        Right::ChangeWork,
-        "Run a program inside of a running task, or connect to one of its ports. Request and response are streams of frames",
-    )
-    .takes("application/octet-stream")
-    .gives("application/octet-stream").named("exec_in_task"),
-    post("/v1/tasks/{id}/cancel", Right::ChangeWork, "Cancel a task").gives("CancelResponse").named("cancel_task"),
-    post("/v1/tasks/{id}/timeout", Right::ChangeWork, "Change the timeout of a task, also while it runs")
-        .takes("TimeoutRequest")
-        .gives("TimeoutChanged").named("set_task_timeout"),
-    post("/v1/tasks/{id}/requeue", Right::ChangeWork, "Stop a running task, and return it to the queue")
-        .gives("TaskStatus").named("requeue_task"),
-    get("/v1/capacity", Right::ReadWork, "List the workers that a tenant can use")
-        .query(TENANT)
-        .gives("Capacity").named("get_capacity"),
-    post("/v1/tasks/{id}/blobs", Right::ChangeWork, "List the outputs of a task, and keep them and its logs as blobs")
-        .gives("OutputBlobs").named("keep_outputs_as_blobs"),
-    get("/v1/blobs/{digest}", Right::ChangeWork, "Read a blob of the tenant")
-        .query(&[("offset", "the first byte"), ("size_bytes", "the length that the blob must have")])
-        .gives("application/octet-stream").named("get_blob"),
-    get("/v1/producers/{digest}", Right::ReadWork, "Find the task that has produced a file")
-        .query(&[("before", "the `next` of the previous answer")])
-        .gives("Producer").named("find_producer"),
-    get("/v1/cache", Right::ReadWork, "Get the settings of a tenant's result cache")
-        .query(TENANT)
-        .gives("CacheSettings").named("get_cache_settings"),
-    post("/v1/cache", Right::ChangeTokens, "Change the settings of a tenant's result cache")
-        .query(TENANT)
-        .takes("CacheSettings")
-        .gives("CacheSettings").named("set_cache_settings"),
-    post("/v1/cache/lookup", Right::ChangeWork, "Find the cached result of a task, without submitting it")
-        .query(TENANT)
-        .takes("TaskRequest")
-        .gives("TaskResult").named("look_up_task"),
-    get("/v1/cache/unproved/{digest}", Right::ChangeWork, "Find the result that a client has stored under a key")
-        .query(TENANT)
-        .gives("UnprovedResult").named("get_unproved_result"),
-    post("/v1/cache/unproved/{digest}", Right::ChangeWork, "Store a client's own result under a key")
-        .query(TENANT)
-        .takes("UnprovedRequest")
-        .gives("UnprovedResult").named("set_unproved_result"),
-    post("/v1/blobs", Right::ChangeWork, "Upload the request body as a blob, which tasks refer to by its digest")
-        .query(&[
-            ("digest", "for an upload in parts: the digest of the whole blob"),
-            ("size_bytes", "for an upload in parts: the length of the whole blob"),
-            ("offset", "for an upload in parts: the position of this part"),
-        ])
-        .takes("application/octet-stream")
-        .gives("BlobCreated").named("upload_blob"),
-    post("/v1/blobs/missing", Right::ChangeWork, "List which of the given blobs the cluster lacks")
-        .takes("BlobQuery")
-        .gives("BlobsMissing").named("list_missing_blobs"),
-    post("/v1/blobs/parts", Right::ChangeWork, "Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones")
-        .takes("BlobRequest")
-        .gives("BlobParts").named("upload_blob_parts"),
-    get("/v1/events", Right::ReadWork, "Stream the events of all jobs").gives("text/event-stream").named("follow_events"),
-    get("/v1/metrics", Right::ReadWork, "Get metrics of the tenants that the token may see, for Prometheus")
-        .gives("text/plain").named("get_metrics"),
-    get("/v1/tenants", Right::ReadTenants, "List the tenants that the token may see").gives("TenantList").named("list_tenants"),
-    get("/v1/tenants/{name}", Right::ReadTenants, "Get a tenant").gives("TenantStatus").named("get_tenant"),
-    post("/v1/tenants", Right::ChangeTenants, "Create a tenant").takes("TenantRequest").gives("TenantStatus").named("create_tenant"),
-    post("/v1/tenants/{name}/quota", Right::ChangeTenants, "Change a tenant's quota and weight")
-        .takes("QuotaRequest")
-        .gives("TenantStatus").named("set_tenant_quota"),
-    post(
-        "/v1/tenants/{name}/suspend",
-        Right::ChangeTenants,
-        "Suspend a tenant: new submissions are refused, existing tasks continue",
-    )
-    .gives("TenantStatus").named("suspend_tenant"),
-    post(
-        "/v1/tenants/{name}/isolation",
-        Right::ChangeTenants,
-        "Set the least sandbox level of a tenant's tasks",
-    )
-    .takes("LeastIsolation")
-    .gives("TenantStatus").named("set_tenant_isolation"),
-    post(
-        "/v1/tenants/{name}/network",
-        Right::ChangeTenants,
-        "Set the widest network of a tenant's tasks at the sandbox level `full`",
-    )
-    .takes("WidestNetwork")
-    .gives("TenantStatus").named("set_tenant_network"),
-    post("/v1/tenants/{name}/disconnect", Right::ChangeTenants, "Set the default and the cap of a tenant's tolerance for lost contact")
-        .takes("DisconnectSetting")
-        .gives("TenantStatus").named("set_tenant_disconnect"),
-    post("/v1/tenants/{name}/resume", Right::ChangeTenants, "Resume a suspended tenant")
-        .gives("TenantStatus").named("resume_tenant"),
-    get("/v1/tenants/{name}/secrets", Right::ChangeWork, "List the secrets of a tenant, without their values")
-        .gives("SecretList").named("list_secrets"),
-    post(
-        "/v1/tenants/{name}/secrets/{secret}",
-        Right::ChangeTokens,
-        "Create a secret or replace its value. No response has the value",
-    )
-    .takes("SecretRequest")
-    .gives("SecretStatus").named("set_secret"),
-    delete("/v1/tenants/{name}/secrets/{secret}", Right::ChangeTokens, "Remove a secret")
-        .gives("SecretStatus").named("remove_secret"),
-    get("/v1/schedules", Right::ReadWork, "List the schedules of a tenant")
-        .query(TENANT)
-        .gives("ScheduleList").named("list_schedules"),
-    post("/v1/schedules", Right::ChangeWork, "Create or replace a schedule, which submits a job at due times")
-        .takes("ScheduleRequest")
-        .gives("ScheduleStatus").named("set_schedule"),
-    get("/v1/schedules/{schedule}", Right::ReadWork, "Get a schedule, its next due times and its latest runs")
-        .query(TENANT)
-        .gives("ScheduleStatus").named("get_schedule"),
-    delete("/v1/schedules/{schedule}", Right::ChangeWork, "Remove a schedule. Its jobs continue")
-        .query(TENANT)
-        .gives("ScheduleStatus").named("remove_schedule"),
-    post("/v1/schedules/{schedule}/pause", Right::ChangeWork, "Pause a schedule")
-        .query(TENANT)
-        .gives("ScheduleStatus").named("pause_schedule"),
-    post("/v1/schedules/{schedule}/resume", Right::ChangeWork, "Resume a paused schedule")
-        .query(TENANT)
-        .gives("ScheduleStatus").named("resume_schedule"),
-    post("/v1/schedules/{schedule}/run", Right::ChangeWork, "Submit the job of a schedule now")
-        .query(TENANT)
-        .gives("JobCreated").named("run_schedule"),
-    get("/v1/usage", Right::ReadWork, "Get the usage of tenants: processor time, memory, output, tasks, waiting time and cost")
-        .query(&[
-            ("from_ms", "begin of the period, in milliseconds since 1970; default: 30 days before its end"),
-            ("until_ms", "end of the period, in milliseconds since 1970; default: now"),
-            ("tenant", "only this tenant"),
-            ("by", "a row for each day, submitter, label (all labels of a job) or label:NAME"),
-        ])
-        .gives("UsageReport").named("get_usage"),
-    get(
-        "/v1/usage/proofs",
-        Right::ReadWork,
-        "Get the proofs of the accepted results in a usage report, one per line, for `grey verify`. The header `Link` names the request for the next part, if there is one",
-    )
-        .query(PROOFS_OF_PERIOD)
-        .gives("application/x-ndjson").named("get_usage_proofs"),
-    get(
-        "/v1/usage/bill",
-        Right::ReadWork,
-        "Get the bill of a usage report, for `grey verify`: its prices, and the signed usage of each attempt. The header `Link` names the request for the next part, if there is one",
-    )
-        .query(PROOFS_OF_PERIOD)
-        .gives("application/x-ndjson").named("get_bill"),
-    get("/v1/prices", Right::ReadWork, "Get the past, present and future prices").gives("PriceLists").named("get_prices"),
-    post("/v1/prices", Right::ChangeTenants, "Change prices, from now or from a later time on. Omitted ones stay")
-        .takes("PriceChange")
-        .gives("PriceLists").named("set_prices"),
-    get("/v1/fairness", Right::ReadCluster, "Get the fair shares of all tenants, and what they were owed and got")
-        .query(&[("over_ms", "length of the period that ends now, in milliseconds; default: 1 hour")])
-        .gives("FairnessReport").named("get_fairness"),
-    post(
-        "/v1/whatif",
-        Right::ReadCluster,
-        "Simulate the next attempts with other weights or workers, on a copy of the present state. Nothing changes",
-    )
-    .takes("WhatIfRequest")
-    .gives("WhatIf").named("simulate_changes"),
-    get("/v1/login/oidc", Right::None, "List the identity providers whose users can log in")
-        .gives("LoginProviders").named("list_login_providers"),
-    post("/v1/login/oidc", Right::None, "Exchange an ID token for a token that ends soon. Only this response has its secret")
-        .takes("LoginRequest")
-        .gives("TokenCreated").named("log_in"),
-    post("/v1/login/root", Right::None, "Create an operator's token with the cluster's root key. Only this response has its secret")
-        .takes("RootLoginRequest")
-        .gives("TokenCreated").named("log_in_with_root_key"),
-    get("/v1/tokens", Right::ChangeTokens, "List the tokens that the token may revoke").gives("TokenList").named("list_tokens"),
-    post("/v1/tokens", Right::ChangeTokens, "Create a token. Only this response has its secret")
-        .takes("TokenRequest")
-        .gives("TokenCreated").named("create_token"),
-    delete("/v1/tokens/{id}", Right::ChangeTokens, "Revoke a token").gives("TokenStatus").named("revoke_token"),
-    get("/v1/join-tokens", Right::ChangeNodes, "List the join tokens that are not used up")
-        .gives("JoinTokenList").named("list_join_tokens"),
-    delete("/v1/join-tokens/{id}", Right::ChangeNodes, "Revoke a join token")
-        .gives("JoinTokenStatus").named("revoke_join_token"),
-    post(
-        "/v1/join-tokens",
-        Right::ChangeNodes,
-        "Create a join token for one node. Only this response has its secret",
-    )
-    .takes("JoinTokenRequest")
-    .gives("JoinTokenCreated").named("create_join_token"),
-    post(
-        "/v1/join-tokens/workers",
-        Right::ChangeNodes,
-        "Create a join token for several workers. Only this response has its secret",
-    )
-    .takes("WorkerTokenRequest")
-    .gives("JoinTokenCreated").named("create_worker_token"),
-    delete("/v1/join-tokens/{id}/workers", Right::ChangeNodes, "Revoke a join token, and remove its workers")
-        .gives("WorkersRemoved").named("remove_workers_of_token"),
-    get("/v1/audit", Right::ReadAudit, "List audit records, newest first")
-        .query(&[
-            ("before", "only records before this number"),
-            ("limit", "maximum number, up to 1000"),
-            ("since_ms", "only records from this time on, in milliseconds since 1970"),
-            ("until_ms", "only records before this time, in milliseconds since 1970"),
-            ("tenant", "only records of this tenant"),
-            ("actor", "only records of this actor"),
-            ("action", "only this action, such as tenant.create, or all actions of a kind, such as tenant"),
-            ("outcome", "applied or refused"),
-        ])
-        .gives("AuditList").named("list_audit_records"),
-    get(
-        "/v1/audit/export",
-        Right::ReadAudit,
-        "Export audit records, oldest first, as JSON lines that `grey audit verify` checks offline. The header `Link` names the request for the next part, if there is one",
-    )
-    .query(&[("from", "number of the first record"), ("limit", "maximum number, up to 10000")])
-    .gives("application/x-ndjson").named("export_audit_records"),
-    get("/v1/nodes", Right::ReadCluster, "List nodes").gives("NodeList").named("list_nodes"),
-    get("/v1/nodes/{id}", Right::ReadCluster, "Get a node, by its identity or its name").gives("NodeStatus").named("get_node"),
-    post("/v1/nodes/{id}/block", Right::ChangeNodes, "Block a node").gives("NodeStatus").named("block_node"),
-    post("/v1/nodes/{id}/unblock", Right::ChangeNodes, "Unblock a node").gives("NodeStatus").named("unblock_node"),
-    post(
-        "/v1/nodes/{id}/cordon",
-        Right::ChangeNodes,
-        "Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere",
-    )
-    .gives("NodeStatus").named("cordon_node"),
-    post("/v1/nodes/{id}/uncordon", Right::ChangeNodes, "Uncordon a worker").gives("NodeStatus").named("uncordon_node"),
-    post(
-        "/v1/nodes/{id}/quarantine",
-        Right::ChangeNodes,
-        "Quarantine a worker: no tasks for a while, then a few at first",
-    )
-    .gives("NodeStatus").named("quarantine_node"),
-    post(
-        "/v1/nodes/{id}/release",
-        Right::ChangeNodes,
-        "End a worker's quarantine or probation, and forget earlier ones",
-    )
-    .gives("NodeStatus").named("release_node"),
-    post(
-        "/v1/nodes/{id}/declare-off",
-        Right::ChangeNodes,
-        "Declare a worker's machine off, so that its disconnected tasks run elsewhere. If it is not, they run twice at once",
-    )
-    .gives("NodeStatus").named("declare_node_off"),
-    post("/v1/nodes/{id}/remove", Right::ChangeNodes, "Remove a node from the cluster").gives("NodeStatus").named("remove_node"),
-    post("/v1/nodes/{id}/promote", Right::ChangeNodes, "Make a spare server a voter, after it has caught up")
-        .gives("NodeStatus").named("promote_node"),
-    get("/v1/cluster", Right::ReadCluster, "Get the cluster's status as the leader sees it")
-        .query(&[("stale", "true: the status that the contacted server has, which may lag behind")])
-        .gives("ClusterStatus").named("get_cluster"),
-    get("/v1/cluster/root", Right::BeKnown, "Get the root file for verifiers").gives("RootFile").named("get_cluster_root"),
-    get("/v1/cluster/export-key", Right::BeKnown, "Get the public key that verifies SLSA provenance")
-        .gives("application/x-pem-file").named("get_export_key"),
-    get(
-        "/v1/cluster/snapshot",
-        Right::ChangeNodes,
-        "Download a backup of the whole cluster",
-    )
-    .gives("application/octet-stream").named("download_cluster_snapshot"),
-    post(
-        "/v1/cluster/transfer",
-        Right::ChangeNodes,
-        "Transfer leadership to another server. The response comes when that server leads, within 10 s",
-    )
-    .takes("TransferRequest")
-    .gives("LeadershipTransferred").named("transfer_leadership"),
-    post(
-        "/v1/cluster/upgrade",
-        Right::ChangeNodes,
-        "Raise the feature level to the newest one that all servers understand. This cannot be undone",
-    )
-    .gives("FeatureLevelRaised").named("raise_feature_level"),
-    post(
-        "/v1/cluster/half-life",
-        Right::ChangeNodes,
-        "Set the half-life of tenants' past service in their fair shares",
-    )
-    .takes("ServiceHalfLife")
-    .gives("ServiceHalfLife").named("set_service_half_life"),
-    post("/v1/cluster/isolation", Right::ChangeNodes, "Set the least sandbox level of all tasks")
-        .takes("LeastIsolation")
-        .gives("LeastIsolation").named("set_isolation"),
-    post("/v1/cluster/network", Right::ChangeNodes, "Set the widest network of tenants without a setting of their own")
-        .takes("WidestNetwork")
-        .gives("WidestNetwork").named("set_network"),
-    post("/v1/cluster/disconnect", Right::ChangeNodes, "Set the default and the cap of all tasks' tolerance for lost contact")
-        .takes("DisconnectSetting")
-        .gives("DisconnectSetting").named("set_disconnect"),
-    post("/v1/cluster/preemption", Right::ChangeNodes, "Turn preemption on or off. Omitted times stay")
-        .takes("Preemption")
-        .gives("Preemption").named("set_preemption"),
-    get("/v1/cluster/demand", Right::ReadCluster, "Get the tasks that wait only for a worker, by kind")
-        .gives("DemandList").named("get_demand"),
-    post("/v1/cluster/demand", Right::ChangeNodes, "Report pools of machines, and get the number that each needs")
-        .takes("MachinePools")
-        .gives("MachinesWanted").named("report_pools"),
-    get("/v1/cluster/load", Right::ReadCluster, "Get the load and the queue of the last hour")
-        .gives("ClusterLoad").named("get_cluster_load"),
-    get("/v1/cluster/retention", Right::ReadCluster, "Get the retention times")
-        .gives("RetentionTimes").named("get_retention"),
-    post("/v1/cluster/retention", Right::ChangeNodes, "Change retention times. Omitted ones stay")
-        .takes("RetentionTimes")
-        .gives("RetentionTimes").named("set_retention"),
-    get("/v1/cluster/trust-policy", Right::ReadCluster, "Get the trust policy").gives("TrustPolicyStatus").named("get_trust_policy"),
-    post(
-        "/v1/cluster/trust-policy",
-        Right::ChangeNodes,
-        "Replace the trust policy. Nodes are appraised under it when they renew their certificates",
-    )
-    .takes("TrustPolicyChange")
-    .gives("TrustPolicyStatus").named("set_trust_policy"),
-    get("/v1/cluster/quota", Right::ReadCluster, "Get the limits of tenants that have none of their own")
-        .gives("QuotaLimits").named("get_default_quota"),
-    post("/v1/cluster/quota", Right::ChangeTenants, "Change the limits of tenants that have none of their own")
-        .takes("QuotaRequest")
-        .gives("QuotaLimits").named("set_default_quota"),
-    post("/v1/cluster/caps", Right::ChangeTenants, "Set whether quotas of memory and processors cap tasks")
-        .takes("QuotaCaps")
-        .gives("QuotaCaps").named("set_quota_caps"),
-    post(
-        "/v1/cluster/authority/request",
-        Right::ChangeNodes,
-        "Create the next issuing key, and return the request for the root key to certify it. Repeating the request returns the same key",
-    )
-    .gives("IssuingKeyAsked").named("request_issuing_key"),
-    post(
-        "/v1/cluster/authority",
-        Right::ChangeNodes,
-        "Make the next issuing key current, with its certificate by the root key",
-    )
-    .takes("IssuingKeyCertified")
-    .gives("IssuingKeyStatus").named("certify_issuing_key"),
-    post(
-        "/v1/cluster/secrets-key",
-        Right::ChangeNodes,
-        "Begin to encrypt the secrets of all tenants with another key. Tasks go on meanwhile. Repeating the request changes nothing until it is done",
-    )
-    .gives("SecretsKeyStatus").named("replace_secrets_key"),
-    post(
-        "/v1/cluster/web",
-        Right::EndProcess,
-        "Serve a local cluster's web page on the loopback interface, and get its address and token",
-    )
-    .gives("WebPage").named("open_web_page"),
-    get("/v1/identity", Right::BeKnown, "Get the name, role and tenant of the request's token")
-        .gives("Identity").named("get_identity"),
-    post("/v1/cluster/shutdown", Right::EndProcess, "End a local cluster's process; its data stays")
-        .gives("application/json").named("shut_down_cluster"),
-    get("/openapi.json", Right::BeKnown, "Get this description").gives("application/json").named("get_api_description"),
-    get("/health/live", Right::None, "Check whether the process responds").gives("text/plain").named("check_live"),
-    get("/health/ready", Right::None, "Check whether the node accepts requests").gives("text/plain").named("check_ready"),
-];
-
-const fn endpoint(method: &'static str, path: &'static str, needs: Right, summary: &'static str) -> Endpoint {
-    Endpoint {
-        method,
-        path,
-        needs,
-        summary,
-        query: &[],
-        request: None,
-        response: "application/json",
-        name: "",
-        is_keyed: false,
-    }
+/// A response is a type, or the name of a media type or schema that a call returns as bytes.
+macro_rules! response {
+    (name $bytes:literal) => {
+        $bytes
+    };
+    (name $document:ident) => {
+        stringify!($document)
+    };
+    (type $bytes:literal) => {
+        bytes::Bytes
+    };
+    (type $document:ident) => {
+        $crate::$document
+    };
+    (decoder $bytes:literal) => {
+        Ok
+    };
+    (decoder $document:ident) => {
+        $crate::call::from_json
+    };
 }
 
-const fn get(path: &'static str, needs: Right, summary: &'static str) -> Endpoint {
-    endpoint("get", path, needs, summary)
+/// Declares each endpoint once, for [`ENDPOINTS`] and for its function in [`calls`].
+///
+/// | part | meaning |
+/// |---|---|
+/// | `name(id: &str)` | the function's name in all clients, and the parameters of the path |
+/// | `query` | the parameters of the query, from `queries.rs` |
+/// | `takes`, `sends` | the type of the request; or the name of a body that the caller supplies as bytes |
+/// | `keyed by key` | an idempotency key makes the request repeatable |
+/// | `repeat Always` | a `post` that does no harm when it takes effect twice; `get` and `delete` always are |
+macro_rules! endpoints {
+    ($(
+        $name:ident($($parameter:ident: $kind:ty),*) = $method:ident $path:literal, $right:ident,
+        $(query $query:ident,)? $(takes $request:ident,)? $(sends $raw:literal,)? gives $response:tt,
+        $(keyed by $key:ident,)? $(repeat $repeat:ident,)? $summary:literal;
+    )*) => {
+        /// Every endpoint, grouped by subject. The server refuses requests to any other path.
+        pub const ENDPOINTS: &[Endpoint] = &[$(
+            Endpoint {
+                method: stringify!($method),
+                path: $path,
+                needs: Right::$right,
+                summary: $summary,
+                query: &[],
+                request: None,
+                response: response!(name $response),
+                name: stringify!($name),
+                is_keyed: !stringify!($($key)?).is_empty(),
+            }
+            $(.query(queries::$query::PARAMETERS))? $(.takes(stringify!($request)))? $(.takes($raw))?
+        ),*];
+
+        /// A function for each endpoint. It returns a [`Call`](crate::Call), which a [`Client`](crate::Client) sends.
+        pub mod calls {
+            use super::queries;
+            use crate::call::{Call, Repeat, Request};
+            use crate::form::percent_encoded;
+
+            $(
+                #[doc = $summary]
+                pub fn $name(
+                    $($parameter: $kind,)* $(request: &$crate::$request,)? $($key: Option<&str>,)?
+                ) -> Call<response!(type $response) $(, queries::$query)?> {
+                    let path = format!($path $(, $parameter = percent_encoded(&$parameter.to_string()))*);
+                    let sent = Request::$method(path)
+                        $(.with_document::<$crate::$request>(request))?
+                        $(.with_key($key))?
+                        $(.with_repeat(Repeat::$repeat))?;
+                    Call::new(sent, response!(decoder $response))
+                }
+            )*
+        }
+    };
 }
 
-const fn post(path: &'static str, needs: Right, summary: &'static str) -> Endpoint {
-    endpoint("post", path, needs, summary)
-}
-
-const fn delete(path: &'static str, needs: Right, summary: &'static str) -> Endpoint {
-    endpoint("delete", path, needs, summary)
+endpoints! {
+    submit_job() = post "/v1/jobs", ChangeWork, takes JobRequest, gives JobCreated, keyed by key,
+        "Submit a job. With an Idempotency-Key the request can be repeated";
+    submit_tasks() = post "/v1/tasks",
+        ChangeWork, query NewJob, sends "TaskRequest", gives JobCreated, keyed by key,
+        "Submit tasks as one job: an object, an array, or one object per line (application/x-ndjson)";
+    stream_tasks() = post "/v1/tasks/stream",
+        ChangeWork, query NewJobs, sends "TaskRequest", gives "application/x-ndjson", keyed by key,
+        "Submit any number of tasks, one object per line (application/x-ndjson). Up to 10000 lines \
+         that come within 500 ms become a job. The response has a line (StreamedJob) for each durable job, and ends with a StreamEnd";
+    list_jobs() = get "/v1/jobs", ReadWork, query Jobs, gives JobList,
+        "List jobs, newest first";
+    get_job(id: &str) = get "/v1/jobs/{id}", ReadWork, query Wait, gives JobStatus,
+        "Get a job";
+    list_job_stages(id: &str) = get "/v1/jobs/{id}/stages", ReadWork, gives JobStages,
+        "List the stages of a job, and which of them wait for others";
+    get_job_usage(id: &str) = get "/v1/jobs/{id}/usage", ReadWork, gives JobUsage,
+        "Compare the resources that a job has requested with those that it has used";
+    get_job_progress(id: &str) = get "/v1/jobs/{id}/progress", ReadWork, gives JobProgress,
+        "Get the progress of a job over time, its rate and its remaining time";
+    list_job_tasks(id: &str) = get "/v1/jobs/{id}/tasks", ReadWork, query Tasks, gives TaskList,
+        "List the tasks of a job";
+    follow_job_events(id: &str) = get "/v1/jobs/{id}/events", ReadWork, gives "text/event-stream",
+        "Stream the events of a job until it ends";
+    rerun_job(id: &str) = post "/v1/jobs/{id}/rerun", ChangeWork, query Rerun, gives JobCreated, keyed by key,
+        "Submit tasks of a job again, as a new job";
+    delete_job_content(id: &str) = delete "/v1/jobs/{id}/content", ChangeWork, gives ContentDeleted,
+        "Delete the logs, output files and inputs of an ended job. Its record, hashes and proofs remain";
+    cancel_job(id: &str) = post "/v1/jobs/{id}/cancel", ChangeWork, gives CancelResponse, repeat Always,
+        "Cancel the remaining tasks of a job";
+    set_job_timeout(id: &str) = post "/v1/jobs/{id}/timeout",
+        ChangeWork, takes TimeoutRequest, gives TimeoutChanged, repeat Always,
+        "Change the timeout of the remaining tasks of a job, also of running ones";
+    get_waiting_tasks(id: &str) = get "/v1/jobs/{id}/waiting", ReadWork, gives WaitingTasks,
+        "Get the pending and assigned tasks of a job, as ranges";
+    list_tasks() = get "/v1/tasks", ReadWork, query Tasks, gives TaskList,
+        "List the unfinished tasks of all jobs";
+    list_ended_tasks() = post "/v1/tasks/ended",
+        ReadWork, query WaitForAny, takes EndedTasksRequest, gives EndedTasks, repeat Always,
+        "Find out which of up to 10000 tasks have ended, with their results and small output";
+    get_task(id: &str) = get "/v1/tasks/{id}", ReadWork, query Wait, gives TaskStatus,
+        "Get a task";
+    get_task_result(id: &str) = get "/v1/tasks/{id}/result", ReadWork, query Attempt, gives TaskResult,
+        "Get the result of an attempt";
+    get_task_logs(id: &str) = get "/v1/tasks/{id}/logs",
+        ReadWork, query Logs, gives "application/octet-stream",
+        "Read standard output or standard error of an attempt";
+    get_task_output(id: &str, number: u64) = get "/v1/tasks/{id}/outputs/{number}",
+        ReadWork, query OutputFile, gives "application/octet-stream",
+        "Download an output file, by its number in the result";
+    get_task_output_parts(id: &str, number: u64) = get "/v1/tasks/{id}/outputs/{number}/parts",
+        ReadWork, query OutputFile, gives BlobParts,
+        "Get the addresses of an output file in the cluster's bucket";
+    get_task_outputs(id: &str) = get "/v1/tasks/{id}/outputs",
+        ReadWork, query Attempt, gives "application/x-tar",
+        "Read output files that are too many to list, as a tar archive";
+    get_task_usage(id: &str) = get "/v1/tasks/{id}/usage", ReadWork, query Attempt, gives TaskUsage,
+        "Get the use of resources by a running or ended attempt over time";
+    list_busiest_tasks() = get "/v1/tasks/busiest", ReadWork, gives TaskList,
+        "List the 20 running tasks that use the most processor time now";
+    get_task_proof(id: &str) = get "/v1/tasks/{id}/proof",
+        ReadWork, query Attempt, gives "application/vnd.grey.proof.v1+json",
+        "Get the proof of an attempt, for `grey verify`";
+    get_task_exec_key(id: &str) = get "/v1/tasks/{id}/exec-key",
+        ChangeWork, query Attempt, gives ExecutionKey,
+        "Get the execution key of an attempt and its secret salt, to show what a proof is about";
+    get_task_provenance(id: &str) = get "/v1/tasks/{id}/provenance", ReadWork, gives TaskProvenance,
+        "Get the inputs that a task's last attempt got, and their sources";
+    get_bundle(id: &str) = get "/v1/tasks/{id}/bundle",
+        ChangeWork, query Bundle, gives "application/x-ndjson",
+        "Get a bundle for `grey verify`, from this task to the end of its job. The header `Link` names the request for the next part, if there is one";
+    get_task_slsa(id: &str) = get "/v1/tasks/{id}/slsa",
+        ChangeWork, query Slsa, gives "application/vnd.dsse.envelope.v1+json",
+        "Get the SLSA provenance of a task's outputs, in a DSSE envelope";
+    explain_task(id: &str) = get "/v1/tasks/{id}/explain", ReadWork, gives TaskExplanation,
+        "Explain why a task waits, how many tasks are ahead of it, and the expected wait";
+    verify_task(id: &str) = post "/v1/tasks/{id}/verify",
+        ChangeWork, takes VerifyRequest, gives TaskVerification,
+        "Run an ended task again on other workers, and compare the results. A verification in progress stays as it is";
+    get_task_verification(id: &str) = get "/v1/tasks/{id}/verification",
+        ReadWork, query WaitForVerdict, gives TaskVerification,
+        "Get the verification of a task";
+    exec_in_task(id: &str) = post "/v1/tasks/{id}/exec",
+        ChangeWork, sends "application/octet-stream", gives "application/octet-stream",
+        "Run a program inside of a running task, or connect to one of its ports. Request and response are streams of frames";
+    cancel_task(id: &str) = post "/v1/tasks/{id}/cancel", ChangeWork, gives CancelResponse, repeat Always,
+        "Cancel a task";
+    set_task_timeout(id: &str) = post "/v1/tasks/{id}/timeout",
+        ChangeWork, takes TimeoutRequest, gives TimeoutChanged, repeat Always,
+        "Change the timeout of a task, also while it runs";
+    requeue_task(id: &str) = post "/v1/tasks/{id}/requeue", ChangeWork, gives TaskStatus,
+        "Stop a running task, and return it to the queue";
+    get_capacity() = get "/v1/capacity", ReadWork, query Tenant, gives Capacity,
+        "List the workers that a tenant can use";
+    keep_outputs_as_blobs(id: &str) = post "/v1/tasks/{id}/blobs",
+        ChangeWork, gives OutputBlobs, repeat Always,
+        "List the outputs of a task, and keep them and its logs as blobs";
+    get_blob(digest: &str) = get "/v1/blobs/{digest}",
+        ChangeWork, query BlobRange, gives "application/octet-stream",
+        "Read a blob of the tenant";
+    find_producer(digest: &str) = get "/v1/producers/{digest}", ReadWork, query Producers, gives Producer,
+        "Find the task that has produced a file";
+    get_cache_settings() = get "/v1/cache", ReadWork, query Tenant, gives CacheSettings,
+        "Get the settings of a tenant's result cache";
+    set_cache_settings() = post "/v1/cache",
+        ChangeTokens, query Tenant, takes CacheSettings, gives CacheSettings, repeat Always,
+        "Change the settings of a tenant's result cache";
+    look_up_task() = post "/v1/cache/lookup",
+        ChangeWork, query Tenant, takes TaskRequest, gives TaskResult, repeat Always,
+        "Find the cached result of a task, without submitting it";
+    get_unproved_result(digest: &str) = get "/v1/cache/unproved/{digest}",
+        ChangeWork, query Tenant, gives UnprovedResult,
+        "Find the result that a client has stored under a key";
+    set_unproved_result(digest: &str) = post "/v1/cache/unproved/{digest}",
+        ChangeWork, query Tenant, takes UnprovedRequest, gives UnprovedResult, repeat Always,
+        "Store a client's own result under a key";
+    upload_blob() = post "/v1/blobs",
+        ChangeWork, query UploadPart, sends "application/octet-stream", gives BlobCreated, repeat Always,
+        "Upload the request body as a blob, which tasks refer to by its digest";
+    list_missing_blobs() = post "/v1/blobs/missing",
+        ChangeWork, takes BlobQuery, gives BlobsMissing, repeat Always,
+        "List which of the given blobs the cluster lacks";
+    upload_blob_parts() = post "/v1/blobs/parts",
+        ChangeWork, takes BlobRequest, gives BlobParts, repeat Always,
+        "Check the parts of a blob in the cluster's bucket, and get the addresses for the next ones";
+    follow_events() = get "/v1/events", ReadWork, gives "text/event-stream",
+        "Stream the events of all jobs";
+    get_metrics() = get "/v1/metrics", ReadWork, gives "text/plain",
+        "Get metrics of the tenants that the token may see, for Prometheus";
+    list_tenants() = get "/v1/tenants", ReadTenants, gives TenantList,
+        "List the tenants that the token may see";
+    get_tenant(name: &str) = get "/v1/tenants/{name}", ReadTenants, gives TenantStatus,
+        "Get a tenant";
+    create_tenant() = post "/v1/tenants", ChangeTenants, takes TenantRequest, gives TenantStatus,
+        "Create a tenant";
+    set_tenant_quota(name: &str) = post "/v1/tenants/{name}/quota",
+        ChangeTenants, takes QuotaRequest, gives TenantStatus, repeat Always,
+        "Change a tenant's quota and weight";
+    suspend_tenant(name: &str) = post "/v1/tenants/{name}/suspend",
+        ChangeTenants, gives TenantStatus, repeat Always,
+        "Suspend a tenant: new submissions are refused, existing tasks continue";
+    set_tenant_isolation(name: &str) = post "/v1/tenants/{name}/isolation",
+        ChangeTenants, takes LeastIsolation, gives TenantStatus, repeat Always,
+        "Set the least sandbox level of a tenant's tasks";
+    set_tenant_network(name: &str) = post "/v1/tenants/{name}/network",
+        ChangeTenants, takes WidestNetwork, gives TenantStatus, repeat Always,
+        "Set the widest network of a tenant's tasks at the sandbox level `full`";
+    set_tenant_disconnect(name: &str) = post "/v1/tenants/{name}/disconnect",
+        ChangeTenants, takes DisconnectSetting, gives TenantStatus, repeat Always,
+        "Set the default and the cap of a tenant's tolerance for lost contact";
+    resume_tenant(name: &str) = post "/v1/tenants/{name}/resume",
+        ChangeTenants, gives TenantStatus, repeat Always,
+        "Resume a suspended tenant";
+    list_secrets(name: &str) = get "/v1/tenants/{name}/secrets", ChangeWork, gives SecretList,
+        "List the secrets of a tenant, without their values";
+    set_secret(name: &str, secret: &str) = post "/v1/tenants/{name}/secrets/{secret}",
+        ChangeTokens, takes SecretRequest, gives SecretStatus, repeat Always,
+        "Create a secret or replace its value. No response has the value";
+    remove_secret(name: &str, secret: &str) = delete "/v1/tenants/{name}/secrets/{secret}",
+        ChangeTokens, gives SecretStatus,
+        "Remove a secret";
+    list_schedules() = get "/v1/schedules", ReadWork, query Tenant, gives ScheduleList,
+        "List the schedules of a tenant";
+    set_schedule() = post "/v1/schedules", ChangeWork, takes ScheduleRequest, gives ScheduleStatus,
+        "Create or replace a schedule, which submits a job at due times";
+    get_schedule(schedule: &str) = get "/v1/schedules/{schedule}",
+        ReadWork, query Tenant, gives ScheduleStatus,
+        "Get a schedule, its next due times and its latest runs";
+    remove_schedule(schedule: &str) = delete "/v1/schedules/{schedule}",
+        ChangeWork, query Tenant, gives ScheduleStatus,
+        "Remove a schedule. Its jobs continue";
+    pause_schedule(schedule: &str) = post "/v1/schedules/{schedule}/pause",
+        ChangeWork, query Tenant, gives ScheduleStatus, repeat Always,
+        "Pause a schedule";
+    resume_schedule(schedule: &str) = post "/v1/schedules/{schedule}/resume",
+        ChangeWork, query Tenant, gives ScheduleStatus, repeat Always,
+        "Resume a paused schedule";
+    run_schedule(schedule: &str) = post "/v1/schedules/{schedule}/run",
+        ChangeWork, query Tenant, gives JobCreated,
+        "Submit the job of a schedule now";
+    get_usage() = get "/v1/usage", ReadWork, query Usage, gives UsageReport,
+        "Get the usage of tenants: processor time, memory, output, tasks, waiting time and cost";
+    get_usage_proofs() = get "/v1/usage/proofs", ReadWork, query UsageProofs, gives "application/x-ndjson",
+        "Get the proofs of the accepted results in a usage report, one per line, for `grey verify`. The header `Link` names the request for the next part, if there is one";
+    get_bill() = get "/v1/usage/bill", ReadWork, query UsageProofs, gives "application/x-ndjson",
+        "Get the bill of a usage report, for `grey verify`: its prices, and the signed usage of each attempt. The header `Link` names the request for the next part, if there is one";
+    get_prices() = get "/v1/prices", ReadWork, gives PriceLists,
+        "Get the past, present and future prices";
+    set_prices() = post "/v1/prices", ChangeTenants, takes PriceChange, gives PriceLists, repeat Always,
+        "Change prices, from now or from a later time on. Omitted ones stay";
+    get_fairness() = get "/v1/fairness", ReadCluster, query Fairness, gives FairnessReport,
+        "Get the fair shares of all tenants, and what they were owed and got";
+    simulate_changes() = post "/v1/whatif", ReadCluster, takes WhatIfRequest, gives WhatIf, repeat Always,
+        "Simulate the next attempts with other weights or workers, on a copy of the present state. Nothing changes";
+    list_login_providers() = get "/v1/login/oidc", None, gives LoginProviders,
+        "List the identity providers whose users can log in";
+    log_in() = post "/v1/login/oidc", None, takes LoginRequest, gives TokenCreated,
+        "Exchange an ID token for a token that ends soon. Only this response has its secret";
+    log_in_with_root_key() = post "/v1/login/root", None, takes RootLoginRequest, gives TokenCreated,
+        "Create an operator's token with the cluster's root key. Only this response has its secret";
+    list_tokens() = get "/v1/tokens", ChangeTokens, gives TokenList,
+        "List the tokens that the token may revoke";
+    create_token() = post "/v1/tokens", ChangeTokens, takes TokenRequest, gives TokenCreated,
+        "Create a token. Only this response has its secret";
+    revoke_token(id: &str) = delete "/v1/tokens/{id}", ChangeTokens, gives TokenStatus,
+        "Revoke a token";
+    list_join_tokens() = get "/v1/join-tokens", ChangeNodes, gives JoinTokenList,
+        "List the join tokens that are not used up";
+    revoke_join_token(id: &str) = delete "/v1/join-tokens/{id}", ChangeNodes, gives JoinTokenStatus,
+        "Revoke a join token";
+    create_join_token() = post "/v1/join-tokens", ChangeNodes, takes JoinTokenRequest, gives JoinTokenCreated,
+        "Create a join token for one node. Only this response has its secret";
+    create_worker_token() = post "/v1/join-tokens/workers",
+        ChangeNodes, takes WorkerTokenRequest, gives JoinTokenCreated,
+        "Create a join token for several workers. Only this response has its secret";
+    remove_workers_of_token(id: &str) = delete "/v1/join-tokens/{id}/workers",
+        ChangeNodes, gives WorkersRemoved,
+        "Revoke a join token, and remove its workers";
+    list_audit_records() = get "/v1/audit", ReadAudit, query AuditRecords, gives AuditList,
+        "List audit records, newest first";
+    export_audit_records() = get "/v1/audit/export",
+        ReadAudit, query AuditExport, gives "application/x-ndjson",
+        "Export audit records, oldest first, as JSON lines that `grey audit verify` checks offline. The header `Link` names the request for the next part, if there is one";
+    list_nodes() = get "/v1/nodes", ReadCluster, gives NodeList,
+        "List nodes";
+    get_node(id: &str) = get "/v1/nodes/{id}", ReadCluster, gives NodeStatus,
+        "Get a node, by its identity or its name";
+    block_node(id: &str) = post "/v1/nodes/{id}/block", ChangeNodes, gives NodeStatus,
+        "Block a node";
+    unblock_node(id: &str) = post "/v1/nodes/{id}/unblock", ChangeNodes, gives NodeStatus,
+        "Unblock a node";
+    cordon_node(id: &str) = post "/v1/nodes/{id}/cordon", ChangeNodes, gives NodeStatus, repeat Always,
+        "Cordon a worker: it gets no new tasks, running ones continue, and others move elsewhere";
+    uncordon_node(id: &str) = post "/v1/nodes/{id}/uncordon", ChangeNodes, gives NodeStatus, repeat Always,
+        "Uncordon a worker";
+    quarantine_node(id: &str) = post "/v1/nodes/{id}/quarantine", ChangeNodes, gives NodeStatus,
+        "Quarantine a worker: no tasks for a while, then a few at first";
+    release_node(id: &str) = post "/v1/nodes/{id}/release", ChangeNodes, gives NodeStatus,
+        "End a worker's quarantine or probation, and forget earlier ones";
+    declare_node_off(id: &str) = post "/v1/nodes/{id}/declare-off", ChangeNodes, gives NodeStatus,
+        "Declare a worker's machine off, so that its disconnected tasks run elsewhere. If it is not, they run twice at once";
+    remove_node(id: &str) = post "/v1/nodes/{id}/remove", ChangeNodes, gives NodeStatus,
+        "Remove a node from the cluster";
+    promote_node(id: &str) = post "/v1/nodes/{id}/promote", ChangeNodes, gives NodeStatus,
+        "Make a spare server a voter, after it has caught up";
+    get_cluster() = get "/v1/cluster", ReadCluster, query Status, gives ClusterStatus,
+        "Get the cluster's status as the leader sees it";
+    get_cluster_root() = get "/v1/cluster/root", BeKnown, gives "RootFile",
+        "Get the root file for verifiers";
+    get_export_key() = get "/v1/cluster/export-key", BeKnown, gives "application/x-pem-file",
+        "Get the public key that verifies SLSA provenance";
+    download_cluster_snapshot() = get "/v1/cluster/snapshot", ChangeNodes, gives "application/octet-stream",
+        "Download a backup of the whole cluster";
+    transfer_leadership() = post "/v1/cluster/transfer",
+        ChangeNodes, takes TransferRequest, gives LeadershipTransferred,
+        "Transfer leadership to another server. The response comes when that server leads, within 10 s";
+    raise_feature_level() = post "/v1/cluster/upgrade", ChangeNodes, gives FeatureLevelRaised,
+        "Raise the feature level to the newest one that all servers understand. This cannot be undone";
+    set_service_half_life() = post "/v1/cluster/half-life",
+        ChangeNodes, takes ServiceHalfLife, gives ServiceHalfLife, repeat Always,
+        "Set the half-life of tenants' past service in their fair shares";
+    set_isolation() = post "/v1/cluster/isolation",
+        ChangeNodes, takes LeastIsolation, gives LeastIsolation, repeat Always,
+        "Set the least sandbox level of all tasks";
+    set_network() = post "/v1/cluster/network",
+        ChangeNodes, takes WidestNetwork, gives WidestNetwork, repeat Always,
+        "Set the widest network of tenants without a setting of their own";
+    set_disconnect() = post "/v1/cluster/disconnect",
+        ChangeNodes, takes DisconnectSetting, gives DisconnectSetting, repeat Always,
+        "Set the default and the cap of all tasks' tolerance for lost contact";
+    set_preemption() = post "/v1/cluster/preemption",
+        ChangeNodes, takes Preemption, gives Preemption, repeat Always,
+        "Turn preemption on or off. Omitted times stay";
+    get_demand() = get "/v1/cluster/demand", ReadCluster, gives DemandList,
+        "Get the tasks that wait only for a worker, by kind";
+    report_pools() = post "/v1/cluster/demand",
+        ChangeNodes, takes MachinePools, gives MachinesWanted, repeat Always,
+        "Report pools of machines, and get the number that each needs";
+    get_cluster_load() = get "/v1/cluster/load", ReadCluster, gives ClusterLoad,
+        "Get the load and the queue of the last hour";
+    get_retention() = get "/v1/cluster/retention", ReadCluster, gives RetentionTimes,
+        "Get the retention times";
+    set_retention() = post "/v1/cluster/retention",
+        ChangeNodes, takes RetentionTimes, gives RetentionTimes, repeat Always,
+        "Change retention times. Omitted ones stay";
+    get_trust_policy() = get "/v1/cluster/trust-policy", ReadCluster, gives TrustPolicyStatus,
+        "Get the trust policy";
+    set_trust_policy() = post "/v1/cluster/trust-policy",
+        ChangeNodes, takes TrustPolicyChange, gives TrustPolicyStatus,
+        "Replace the trust policy. Nodes are appraised under it when they renew their certificates";
+    get_default_quota() = get "/v1/cluster/quota", ReadCluster, gives QuotaLimits,
+        "Get the limits of tenants that have none of their own";
+    set_default_quota() = post "/v1/cluster/quota",
+        ChangeTenants, takes QuotaRequest, gives QuotaLimits, repeat Always,
+        "Change the limits of tenants that have none of their own";
+    set_quota_caps() = post "/v1/cluster/caps",
+        ChangeTenants, takes QuotaCaps, gives QuotaCaps, repeat Always,
+        "Set whether quotas of memory and processors cap tasks";
+    request_issuing_key() = post "/v1/cluster/authority/request", ChangeNodes, gives IssuingKeyAsked,
+        "Create the next issuing key, and return the request for the root key to certify it. Repeating the request returns the same key";
+    certify_issuing_key() = post "/v1/cluster/authority",
+        ChangeNodes, takes IssuingKeyCertified, gives IssuingKeyStatus,
+        "Make the next issuing key current, with its certificate by the root key";
+    replace_secrets_key() = post "/v1/cluster/secrets-key", ChangeNodes, gives SecretsKeyStatus,
+        "Begin to encrypt the secrets of all tenants with another key. Tasks go on meanwhile. Repeating the request changes nothing until it is done";
+    open_web_page() = post "/v1/cluster/web", EndProcess, gives WebPage,
+        "Serve a local cluster's web page on the loopback interface, and get its address and token";
+    get_identity() = get "/v1/identity", BeKnown, gives Identity,
+        "Get the name, role and tenant of the request's token";
+    shut_down_cluster() = post "/v1/cluster/shutdown", EndProcess, gives "application/json",
+        "End a local cluster's process; its data stays";
+    get_api_description() = get "/openapi.json", BeKnown, gives "application/json",
+        "Get this description";
+    check_live() = get "/health/live", None, gives "text/plain",
+        "Check whether the process responds";
+    check_ready() = get "/health/ready", None, gives "text/plain",
+        "Check whether the node accepts requests";
 }
 
 impl Endpoint {
@@ -600,18 +446,6 @@ impl Endpoint {
 
     const fn takes(self, schema: &'static str) -> Endpoint {
         Endpoint { request: Some(schema), ..self }
-    }
-
-    const fn gives(self, response: &'static str) -> Endpoint {
-        Endpoint { response, ..self }
-    }
-
-    const fn named(self, name: &'static str) -> Endpoint {
-        Endpoint { name, ..self }
-    }
-
-    const fn keyed(self) -> Endpoint {
-        Endpoint { is_keyed: true, ..self }
     }
 
     /// The kind of object that `{id}` in the path names.

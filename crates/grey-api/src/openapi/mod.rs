@@ -3,4 +3,5 @@
 mod description;
 pub(crate) mod endpoints;
 mod parameters;
+pub mod queries;
 mod schemas;

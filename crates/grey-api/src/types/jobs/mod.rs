@@ -503,15 +503,6 @@ pub struct JobStatus {
     pub webhook: Option<WebhookStatus>,
 }
 
-impl JobStatus {
-    /// The path that lists the task whose `reason` says why the job waits. Short tasks count as assigned while they run,
-    /// so pending tasks say nothing about a job with assigned ones.
-    pub fn next_task_path(&self) -> String {
-        let state = if self.counts.assigned > 0 { "assigned" } else { "pending" };
-        format!("/v1/jobs/{}/tasks?state={state}&limit=1", self.id)
-    }
-}
-
 /// A page of jobs, newest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JobList {
@@ -647,6 +638,22 @@ pub enum StreamName {
     Stdout,
     /// Standard error.
     Stderr,
+}
+
+impl StreamName {
+    /// `stdout` or `stderr`.
+    pub fn name(self) -> &'static str {
+        match self {
+            StreamName::Stdout => "stdout",
+            StreamName::Stderr => "stderr",
+        }
+    }
+}
+
+impl std::fmt::Display for StreamName {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(self.name())
+    }
 }
 
 /// A stream's length and digest.

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::PartClient;
 use grey_blob::{BlobError, BlobStore};
 use grey_core::TaskId;
 use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest};
-use reqwest::Client;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{BucketError, PART_BYTES, part_bytes, part_count};
@@ -41,7 +41,7 @@ pub(crate) enum DirectError {
 }
 
 pub(crate) struct DirectTransfers {
-    client: OnceLock<Option<Client>>,
+    client: OnceLock<Option<PartClient>>,
     parts: Semaphore,
     relayed_since: Mutex<Option<Instant>>,
 }
@@ -53,20 +53,6 @@ impl Default for DirectTransfers {
             parts: Semaphore::new(PARTS_OF_ALL),
             relayed_since: Mutex::default(),
         }
-    }
-}
-
-/// Reads or writes a part. Returns what it has read.
-async fn exchange(client: &Client, url: &str, written: Option<Bytes>, length: u64) -> Result<Bytes, String> {
-    let failed = |error: reqwest::Error| error.without_url().to_string();
-    let is_read = written.is_none();
-    let request = written.map_or_else(|| client.get(url), |part| client.put(url).body(part));
-    let answer = request.send().await.map_err(failed)?;
-    match answer.status() {
-        status if !status.is_success() => Err(format!("status {status}")),
-        _ if !is_read => Ok(Bytes::new()),
-        _ if answer.content_length() != Some(length) => Err("a part has another length".to_owned()),
-        _ => answer.bytes().await.map_err(failed),
     }
 }
 
@@ -107,17 +93,18 @@ impl DirectTransfers {
         written: Option<Bytes>,
         length: u64,
     ) -> Result<Bytes, DirectError> {
-        let build = || {
-            let builder = Client::builder().redirect(reqwest::redirect::Policy::none());
-            builder.connect_timeout(CONNECT_TIMEOUT).timeout(PART_TIMEOUT).build().ok()
-        };
+        let build = || PartClient::new(CONNECT_TIMEOUT, PART_TIMEOUT).ok();
         let client = self.client.get_or_init(build).as_ref().ok_or(DirectError::Relay)?;
         let mut reason = String::new();
         for tries in 0..TRIES {
             let url = self.asked(address(tries > 0)).await?.url;
-            match exchange(client, &url, written.clone(), length).await {
+            let exchanged = match &written {
+                Some(part) => client.write(&url, part.clone()).await.map(|()| Bytes::new()),
+                None => client.read(&url, length).await,
+            };
+            match exchanged {
                 Ok(read) => return Ok(read),
-                Err(error) => reason = error,
+                Err(error) => reason = error.to_string(),
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
