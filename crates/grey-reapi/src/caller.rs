@@ -3,26 +3,29 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Request, header};
-use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{BlobCreated, BlobQuery, BlobsMissing, ErrorCode, Identity, Problem, percent_encoded};
+use axum::http::{HeaderMap, HeaderValue, header};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use grey_api::{
+    BlobCreated, BlobQuery, BlobsMissing, Call, Client, InProcessApi, RetryOptions, calls, queries,
+};
 use grey_directory::Blob;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tonic::Status;
-use tower::ServiceExt;
 
-use crate::status::{Result, if_found, of_problem};
+use crate::status::{Result, if_found, of_error};
 
 /// Requests of 1 call that are in flight at once.
 pub(crate) const CONCURRENT_REQUESTS: usize = 8;
-/// The time for which a request is repeated. It outlasts an election, and ends before clients give up.
-const RETRY_TIME: Duration = Duration::from_secs(15);
+/// The retries of all requests of 1 call. They outlast an election, and end before clients give up.
+const RETRIES: RetryOptions = RetryOptions {
+    tokens: 1_000,
+    first_wait: Duration::from_millis(100),
+    longest_wait: Duration::from_millis(500),
+    deadline: Duration::from_secs(15),
+};
 /// The most digests of a request to the API.
 const DIGESTS_ASKED: usize = 1_000;
 /// The most bytes of an answer or a blob that is read as a whole.
@@ -30,47 +33,41 @@ const MAX_WHOLE_BYTES: usize = 256 << 20;
 
 /// The API of a listener.
 pub struct Api {
-    pub routes: Router,
+    pub routes: InProcessApi,
     /// Whether this server knows the token in these headers.
     pub knows_token: Box<dyn Fn(&HeaderMap) -> bool + Send + Sync>,
-    /// Copies the client's address, for the audit log.
-    pub keep_client: fn(&Extensions, &mut Extensions),
 }
 
 /// The sender of a call.
 #[derive(Clone)]
-pub(crate) struct Caller {
-    api: Arc<Api>,
-    headers: HeaderMap,
-    client: Extensions,
+pub(crate) struct Caller(Arc<Client>);
+
+/// The tenant that an instance name stands for. Without one, the token decides.
+pub(crate) fn tenant_of(instance: &str) -> Option<&str> {
+    (!instance.is_empty()).then_some(instance)
 }
 
-/// A path for the tenant that an instance name stands for. Without one, the token decides.
-pub(crate) fn of_instance(path: &str, instance: &str) -> String {
-    if instance.is_empty() { path.to_owned() } else { format!("{path}?tenant={}", percent_encoded(instance)) }
-}
-
-async fn whole(body: Body) -> Result<Bytes> {
-    axum::body::to_bytes(body, MAX_WHOLE_BYTES).await.map_err(|error| Status::unavailable(error.to_string()))
-}
-
-async fn document<T: DeserializeOwned>(body: Body) -> Result<T> {
-    serde_json::from_slice(&whole(body).await?).map_err(|error| Status::internal(error.to_string()))
+/// A new idempotency key, so that a repeated submission makes 1 job.
+pub(crate) fn fresh_key() -> Result<String> {
+    let mut key = [0; 16];
+    getrandom::fill(&mut key).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(format!("{:x}", u128::from_le_bytes(key)))
 }
 
 impl Caller {
-    pub(crate) async fn authenticated(api: Arc<Api>, call: &Parts) -> Result<Caller> {
+    pub(crate) async fn authenticated(api: &Api, call: &Parts) -> Result<Caller> {
         let kept = [header::AUTHORIZATION, header::ORIGIN]
             .map(|name| call.headers.get(&name).cloned().map(|value| (name, value)));
-        let (mut headers, mut client): (HeaderMap, _) =
-            (kept.into_iter().flatten().collect(), Extensions::new());
+        let mut headers: HeaderMap = kept.into_iter().flatten().collect();
         // Browsers cannot call gRPC without an `Origin`, so the name of the host needs no check.
         headers.insert(header::HOST, HeaderValue::from_static("localhost"));
-        (api.keep_client)(&call.extensions, &mut client);
-        let caller = Caller { api, headers, client };
+        let is_known = (api.knows_token)(&headers);
+        let client = Client::in_process(&api.routes, None, headers, &call.extensions);
+        let caller =
+            Caller(Arc::new(client.with_retries(Some(RETRIES)).with_response_limit(MAX_WHOLE_BYTES)));
         // The leader may know a new token, and it records the refusal of others.
-        if !(caller.api.knows_token)(&caller.headers) {
-            caller.get::<Identity>("/v1/identity").await?;
+        if !is_known {
+            caller.call(calls::get_identity()).await?;
         }
         Ok(caller)
     }
@@ -82,67 +79,15 @@ impl Caller {
         Ok((caller, request.into_inner()))
     }
 
-    /// The same sender with a new idempotency key, so that a repeated submission makes 1 job.
-    pub(crate) fn with_key(&self) -> Result<Caller> {
-        let mut key = [0; 16];
-        getrandom::fill(&mut key).map_err(|error| Status::internal(error.to_string()))?;
-        let (mut caller, key) =
-            (self.clone(), HeaderValue::try_from(format!("{:x}", u128::from_le_bytes(key))));
-        caller.headers.insert("idempotency-key", key.map_err(|error| Status::internal(error.to_string()))?);
-        Ok(caller)
-    }
-
-    async fn once(&self, method: Method, path: &str, body: Body) -> std::result::Result<Body, Problem> {
-        let request = Request::builder().method(method).uri(path).body(body);
-        let mut request =
-            request.map_err(|error| Problem::new(ErrorCode::InvalidRequest, error.to_string()))?;
-        (*request.headers_mut(), *request.extensions_mut()) = (self.headers.clone(), self.client.clone());
-        let Ok(response) = self.api.routes.clone().oneshot(request).await;
-        if response.status().is_success() {
-            return Ok(response.into_body());
-        }
-        Err(document(response.into_body())
-            .await
-            .unwrap_or_else(|status| Problem::new(ErrorCode::Unavailable, status.message())))
-    }
-
-    /// Sends a request, and again while the cluster asks for a short wait.
-    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Body> {
-        let begun = Instant::now();
-        loop {
-            let problem = match self.once(method.clone(), path, body.clone().into()).await {
-                Ok(body) => return Ok(body),
-                Err(problem) => problem,
-            };
-            match problem
-                .retry_after_ms
-                .map(Duration::from_millis)
-                .filter(|pause| begun.elapsed() + *pause < RETRY_TIME)
-            {
-                Some(pause) => tokio::time::sleep(pause).await,
-                None => return Err(of_problem(problem)),
-            }
-        }
-    }
-
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        document(self.send(Method::GET, path, Bytes::new()).await?).await
-    }
-
-    /// Sends a request whose repetition is harmless.
-    pub(crate) async fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &(impl Serialize + Sync),
-    ) -> Result<T> {
-        let body = serde_json::to_vec(body).map_err(|error| Status::internal(error.to_string()))?;
-        document(self.send(Method::POST, path, body.into()).await?).await
+    /// Sends a request to the API.
+    pub(crate) fn call<T, Q>(&self, call: Call<T, Q>) -> impl Future<Output = Result<T>> {
+        self.0.call(call).map_err(of_error)
     }
 
     pub(crate) async fn ask_for(&self, blobs: &[Blob]) -> Result<BlobsMissing> {
         let digests =
             blobs.iter().filter(|blob| blob.size_bytes > 0).map(|blob| blob.digest.to_string()).collect();
-        self.post("/v1/blobs/missing", &BlobQuery { digests }).await
+        self.call(calls::list_missing_blobs(&BlobQuery { digests })).await
     }
 
     /// Those of the blobs that the tenant does not have. The others stay for the retention time of inputs.
@@ -159,16 +104,11 @@ impl Caller {
     }
 
     /// The content of a blob from `offset` on.
-    pub(crate) async fn open(&self, Blob { digest, size_bytes }: Blob, offset: u64) -> Result<Body> {
-        if size_bytes == 0 {
+    pub(crate) async fn open(&self, blob: Blob, offset: u64) -> Result<Body> {
+        if blob.size_bytes == 0 {
             return Ok(Body::empty());
         }
-        self.send(
-            Method::GET,
-            &format!("/v1/blobs/{digest}?size_bytes={size_bytes}&offset={offset}"),
-            Bytes::new(),
-        )
-        .await
+        self.0.open(download(blob).offset(offset)).await.map(Body::new).map_err(of_error)
     }
 
     pub(crate) async fn read(&self, blob: Blob) -> Result<Bytes> {
@@ -178,7 +118,7 @@ impl Caller {
                 blob.digest
             )));
         }
-        whole(self.open(blob, 0).await?).await
+        if blob.size_bytes == 0 { Ok(Bytes::new()) } else { self.call(download(blob)).await }
     }
 
     /// The message in a blob; `None` if the tenant does not have the blob.
@@ -200,15 +140,13 @@ impl Caller {
         if content.is_empty() {
             Ok(())
         } else {
-            self.send(Method::POST, &upload_path(blob, 0), content).await.map(drop)
+            self.call(upload(blob, 0).with_bytes(content)).await.map(drop)
         }
     }
 
     /// Continues an upload. Returns the number of bytes that the cluster has of it.
     pub(crate) async fn write_part(&self, blob: Blob, offset: u64, content: Body) -> Result<u64> {
-        let answer =
-            self.once(Method::POST, &upload_path(blob, offset), content).await.map_err(of_problem)?;
-        Ok(document::<BlobCreated>(answer).await?.size_bytes)
+        Ok(self.0.send_body(upload(blob, offset), content).await.map_err(of_error)?.size_bytes)
     }
 
     /// Stores those of some blobs that the tenant does not have.
@@ -221,6 +159,10 @@ impl Caller {
     }
 }
 
-fn upload_path(Blob { digest, size_bytes }: Blob, offset: u64) -> String {
-    format!("/v1/blobs?digest={digest}&size_bytes={size_bytes}&offset={offset}")
+fn download(blob: Blob) -> Call<Bytes, queries::BlobRange> {
+    calls::get_blob(&blob.digest.to_string()).size_bytes(blob.size_bytes)
+}
+
+fn upload(Blob { digest, size_bytes }: Blob, offset: u64) -> Call<BlobCreated, queries::UploadPart> {
+    calls::upload_blob().digest(digest.to_string().as_str()).size_bytes(size_bytes).offset(offset)
 }

@@ -51,7 +51,7 @@ pub fn routes(api: Api) -> Router {
 /// Refuses a call without a valid token before its message is read.
 async fn authenticate(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let (mut head, body) = request.into_parts();
-    match Caller::authenticated(api, &head).await {
+    match Caller::authenticated(&api, &head).await {
         Ok(caller) => {
             head.extensions.insert(caller);
             next.run(Request::from_parts(head, body)).await

@@ -8,7 +8,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
     OutputFile, OutputSymlink, SymlinkNode, Tree,
 };
 use bazel_remote_apis::google::protobuf::Timestamp;
-use grey_api::{OutputBlobs, OutputEntry, TaskResult};
+use grey_api::{OutputBlobs, OutputEntry, TaskResult, calls};
 use grey_directory::{Blob, walk_order};
 use prost::Message;
 use tonic::Status;
@@ -87,7 +87,7 @@ pub(crate) async fn action_result(
     action: &Action,
     result: &TaskResult,
 ) -> Result<ActionResult> {
-    let OutputBlobs { entries } = caller.post(&format!("/v1/tasks/{}/blobs", result.task), &()).await?;
+    let OutputBlobs { entries } = caller.call(calls::keep_outputs_as_blobs(&result.task)).await?;
     let mut found = ActionResult {
         exit_code: result.exit_code.into(),
         stdout_digest: stated(&result.stdout.digest, result.stdout.size_bytes),

@@ -2,7 +2,7 @@
 
 use bazel_remote_apis::google::protobuf::{Any, Duration};
 use bazel_remote_apis::google::rpc;
-use grey_api::{ErrorCode, Problem};
+use grey_api::{ClientError, ErrorCode, Problem};
 use grey_directory::Blob;
 use prost::Message;
 use tonic::{Code, Status};
@@ -72,7 +72,11 @@ pub(crate) fn missing(blobs: impl IntoIterator<Item = Blob>) -> Status {
     )
 }
 
-pub(crate) fn of_problem(problem: Problem) -> Status {
+pub(crate) fn of_error(error: ClientError) -> Status {
+    of_problem(error.into_problem())
+}
+
+fn of_problem(problem: Problem) -> Status {
     let code = match (problem.code, problem.status) {
         (ErrorCode::Overloaded | ErrorCode::QuotaExceeded, _) | (_, 429 | 507) => Code::ResourceExhausted,
         // `NOT_FOUND` would pass for a cache miss.

@@ -1,14 +1,11 @@
 //! The connection to a cluster.
 
-use std::time::Duration;
+use futures_util::FutureExt;
+use grey_api::{Address, Call, Capacity, Client, ClientError, EqualWorkers, ErrorCode, Patience, calls};
 
-use grey_api::{Address, Capacity, Client, ClientError, EqualWorkers, ErrorCode, percent_encoded};
-use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::runtime::Runtime;
 
 use crate::error::{Result, SlurmError};
-
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The label of workers that names their partition.
 pub(crate) const PARTITION_LABEL: &str = "partition";
@@ -29,44 +26,40 @@ pub struct Cluster {
 pub type Connect<'a> = &'a dyn Fn() -> Result<Cluster>;
 
 impl Cluster {
-    pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        Ok(self.runtime.block_on(self.client.get(path))?)
+    /// Runs work to its end. The box lets all work with one type of result share the runtime's code.
+    pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        self.runtime.block_on(work.boxed_local())
     }
 
-    /// Like [`Cluster::get`]; `None` for something that never existed, or is not kept.
-    pub(crate) async fn find<T: DeserializeOwned>(&self, path: String) -> Result<Option<T>> {
+    /// Sends a call, and waits for its response.
+    pub(crate) fn call<T, Q>(&self, call: Call<T, Q>) -> Result<T> {
+        Ok(self.block_on(self.client.call(call))?)
+    }
+
+    /// The response to a call; `None` for something that never existed, or is not kept.
+    pub(crate) async fn find<T, Q>(&self, call: Call<T, Q>) -> Result<Option<T>> {
         let absent = [ErrorCode::NotFound, ErrorCode::NotRetained];
-        match self.client.get(&path).await {
+        match self.client.call(call).await {
             Err(error) if error.problem().is_some_and(|problem| absent.contains(&problem.code)) => Ok(None),
             found => Ok(Some(found?)),
         }
     }
 
-    /// Cancels the job or the task with this path.
-    pub(crate) async fn cancel(&self, path: String) -> Result<()> {
-        self.client.post_repeatable::<_, IgnoredAny>(&format!("{path}/cancel"), &()).await?;
-        Ok(())
-    }
-
     /// Pauses after an error of an outage, during which jobs go on. Returns any other error.
     pub(crate) async fn outlast(&self, error: SlurmError) -> Result<()> {
-        let is_outage = match &error {
-            SlurmError::Cluster(ClientError::Refused(problem)) => problem.retry_after_ms.is_some(),
+        let is_local = matches!(self.client.address(), Address::Unix(_));
+        let pause = match &error {
             // A local cluster does not start again by itself.
-            SlurmError::Cluster(ClientError::Unreachable { .. }) => {
-                !matches!(self.client.address(), Address::Unix(_))
-            }
-            other => matches!(other, SlurmError::Cluster(ClientError::Broken { .. })),
+            SlurmError::Cluster(ClientError::Unreachable { .. }) if is_local => None,
+            SlurmError::Cluster(error) => error.pause(Patience::Wait),
+            _ => None,
         };
-        is_outage.then_some(()).ok_or(error)?;
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(pause.ok_or(error)?).await;
         Ok(())
     }
 
     pub(crate) fn capacity(&self, account: Option<&str>) -> Result<Capacity> {
-        let tenant =
-            account.or(self.tenant.as_deref()).map(|name| format!("?tenant={}", percent_encoded(name)));
-        self.get(&format!("/v1/capacity{}", tenant.unwrap_or_default()))
+        self.call(calls::get_capacity().tenant(account.or(self.tenant.as_deref())))
     }
 }
 

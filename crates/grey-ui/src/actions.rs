@@ -2,25 +2,22 @@
 
 use axum::extract::{Form, Path};
 use axum::response::Redirect;
-use grey_api::{CancelResponse, JobCreated};
+use grey_api::calls;
 use serde::Deserialize;
 
 use crate::session::{Failure, Session, id};
-use crate::text::encoded;
 
 /// `POST /ui/jobs/{id}/cancel`.
 pub(crate) async fn cancel_job(session: Session, Path(job): Path<String>) -> Result<Redirect, Failure> {
     let job = id(&job, 'j', "job")?;
-    let path = format!("/v1/jobs/{job}/cancel");
-    session.post::<CancelResponse>(&path, None, &serde_json::json!({})).await?;
+    session.call(calls::cancel_job(job)).await?;
     Ok(Redirect::to(&format!("/ui/jobs/{job}")))
 }
 
 /// `POST /ui/tasks/{id}/cancel`.
 pub(crate) async fn cancel_task(session: Session, Path(task): Path<String>) -> Result<Redirect, Failure> {
     let task = id(&task, 't', "task")?;
-    let path = format!("/v1/tasks/{task}/cancel");
-    session.post::<CancelResponse>(&path, None, &serde_json::json!({})).await?;
+    session.call(calls::cancel_task(task)).await?;
     Ok(Redirect::to(&format!("/ui/tasks/{task}")))
 }
 
@@ -43,11 +40,11 @@ pub(crate) async fn rerun(
     Form(form): Form<RerunForm>,
 ) -> Result<Redirect, Failure> {
     let job = id(&job, 'j', "job")?;
-    let choice = match form.tasks.as_str() {
-        "" => format!("which={}", encoded(&form.which)),
-        tasks => format!("tasks={}", encoded(tasks)),
+    let rerun = calls::rerun_job(job, Some(&form.key));
+    let rerun = match form.tasks.as_str() {
+        "" => rerun.which(form.which.as_str()),
+        tasks => rerun.tasks(tasks),
     };
-    let path = format!("/v1/jobs/{job}/rerun?{choice}");
-    let created: JobCreated = session.post(&path, Some(&form.key), &serde_json::json!({})).await?;
+    let created = session.call(rerun).await?;
     Ok(Redirect::to(&format!("/ui/jobs/{}", created.job)))
 }

@@ -3,11 +3,11 @@
 use askama::Template;
 use axum::extract::Query;
 use axum::response::Response;
-use grey_api::{AuditEntry, AuditList};
+use grey_api::{AuditEntry, calls};
 use serde::Deserialize;
 
 use crate::chrome::{Chrome, page};
-use crate::session::{Failure, Session};
+use crate::session::{Failure, Session, filled};
 use crate::text::{cut, encoded, grey, number};
 
 const RECORDS_SHOWN: usize = 50;
@@ -76,13 +76,11 @@ fn address(outcome: &str) -> String {
 
 /// `GET /ui/audit`.
 pub(crate) async fn list(session: Session, Query(query): Query<AuditQuery>) -> Result<Response, Failure> {
-    let mut path = format!("/v1/audit?limit={RECORDS_SHOWN}");
-    for (name, value) in [("outcome", &query.outcome), ("before", &query.before)] {
-        if !value.is_empty() {
-            path.push_str(&format!("&{name}={}", encoded(value)));
-        }
-    }
-    let (user, list) = tokio::try_join!(session.user(), session.get::<AuditList>(&path))?;
+    let records = calls::list_audit_records()
+        .limit(RECORDS_SHOWN as u64)
+        .outcome(filled(&query.outcome))
+        .before(filled(&query.before));
+    let (user, list) = tokio::try_join!(session.user(), session.call(records))?;
     let next = list.next.map(|before| {
         let outcome = if query.outcome.is_empty() {
             String::new()

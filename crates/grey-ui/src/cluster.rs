@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use grey_api::{
-    AuditEntry, AuditList, ClusterLoad, ClusterStatus, ErrorCode, NodeList, NodeStatus, Right, WorkerStatus,
-};
+use grey_api::{AuditEntry, ClusterStatus, ErrorCode, NodeStatus, Right, WorkerStatus, calls};
 
 use crate::attention::{self, Attention};
 use crate::audit::AuditRow;
@@ -175,8 +173,7 @@ async fn records(session: &Session, sees_audit: bool, outcome: &str) -> Result<V
     if !sees_audit {
         return Ok(Vec::new());
     }
-    let path = format!("/v1/audit?limit={RECORDS_SHOWN}&outcome={outcome}");
-    Ok(session.get::<AuditList>(&path).await?.records)
+    Ok(session.call(calls::list_audit_records().limit(RECORDS_SHOWN as u64).outcome(outcome)).await?.records)
 }
 
 /// `GET /ui/cluster`. Without a leader, the page reloads itself until there is one.
@@ -194,14 +191,14 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
     let user = session.user().await?;
     let sees_audit = user.may(Right::ReadAudit);
     let (status, nodes, refusals, changes) = tokio::try_join!(
-        session.get::<ClusterStatus>("/v1/cluster"),
-        session.get::<NodeList>("/v1/nodes"),
+        session.call(calls::get_cluster()),
+        session.call(calls::list_nodes()),
         records(&session, sees_audit, "refused"),
         records(&session, sees_audit, "applied"),
     )?;
     let nodes = nodes.nodes;
     // A leader of an earlier version does not know the load.
-    let load = session.get::<ClusterLoad>("/v1/cluster/load").await.unwrap_or_default();
+    let load = session.call(calls::get_cluster_load()).await.unwrap_or_default();
     let by_worker: BTreeMap<&str, &NodeStatus> =
         nodes.iter().filter_map(|node| Some((node.worker.as_deref()?, node))).collect();
     let mut workers: Vec<WorkerRow> = status

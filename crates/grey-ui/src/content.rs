@@ -3,7 +3,7 @@
 use axum::extract::{Path, Query};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use grey_api::{ErrorCode, Problem, TaskResult};
+use grey_api::{Body, ErrorCode, Problem, StreamName, calls};
 use serde::Deserialize;
 
 use crate::session::{Failure, Session, id};
@@ -27,12 +27,13 @@ pub(crate) struct ContentQuery {
 }
 
 /// Passes an answer of the API on. With a name, the browser saves it as a file.
-fn passed(answer: Response, media_type: &'static str, name: Option<&str>) -> Response {
+fn passed(answer: Body, media_type: &'static str, name: Option<&str>) -> Response {
     let mut response = Response::new(axum::body::Body::empty());
-    *response.status_mut() = answer.status();
+    let status = StatusCode::from_u16(answer.status()).unwrap_or(StatusCode::OK);
+    *response.status_mut() = status;
     let headers = response.headers_mut();
-    if let Some(attempt) = answer.headers().get(ATTEMPT) {
-        headers.insert(ATTEMPT, attempt.clone());
+    if let Some(attempt) = answer.attempt() {
+        headers.insert(ATTEMPT, attempt.into());
     }
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     headers.insert(header::CONTENT_SECURITY_POLICY, POLICY);
@@ -40,8 +41,8 @@ fn passed(answer: Response, media_type: &'static str, name: Option<&str>) -> Res
     if let Some(saved) = saved.and_then(|saved| HeaderValue::from_str(&saved).ok()) {
         headers.insert(header::CONTENT_DISPOSITION, saved);
     }
-    if answer.status() != StatusCode::NO_CONTENT {
-        *response.body_mut() = answer.into_body();
+    if status != StatusCode::NO_CONTENT {
+        *response.body_mut() = axum::body::Body::new(answer);
     }
     response
 }
@@ -53,15 +54,15 @@ pub(crate) async fn logs(
     Query(query): Query<ContentQuery>,
 ) -> Result<Response, Failure> {
     let task = id(&task, 't', "task")?;
-    let stream = if query.stream == "stderr" { "stderr" } else { "stdout" };
-    let mut path = format!("/v1/tasks/{task}/logs?stream={stream}&offset={}", query.offset.unwrap_or(0));
-    if query.follow {
-        path.push_str(&format!("&follow=true&after={}", query.after.unwrap_or(0)));
-    } else if let Some(attempt) = query.attempt {
-        path.push_str(&format!("&attempt={attempt}"));
-    }
+    let stream = if query.stream == "stderr" { StreamName::Stderr } else { StreamName::Stdout };
+    let logs = calls::get_task_logs(task).stream(stream).offset(query.offset.unwrap_or(0));
+    let logs = if query.follow {
+        logs.follow(true).after(query.after.unwrap_or(0))
+    } else {
+        logs.attempt(query.attempt)
+    };
     let name = query.save.then(|| format!("{task}.{stream}.txt"));
-    Ok(passed(session.stream(&path).await?, "text/plain; charset=utf-8", name.as_deref()))
+    Ok(passed(session.client.open(logs).await?, "text/plain; charset=utf-8", name.as_deref()))
 }
 
 /// `GET /ui/tasks/{id}/outputs/{number}`.
@@ -71,13 +72,13 @@ pub(crate) async fn output(
     Query(query): Query<ContentQuery>,
 ) -> Result<Response, Failure> {
     let task = id(&task, 't', "task")?;
-    let attempt = query.attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-    let result: TaskResult = session.get(&format!("/v1/tasks/{task}/result{attempt}")).await?;
+    let result = session.call(calls::get_task_result(task).attempt(query.attempt)).await?;
     let file = result.files.get(number).ok_or_else(|| {
         Failure(Problem::new(ErrorCode::NotFound, format!("task {task} has no output file {number}")))
     })?;
     let name = file.path.rsplit('/').next().unwrap_or_default();
-    let answer = session.stream(&format!("/v1/tasks/{task}/outputs/{number}{attempt}")).await?;
+    let answer =
+        session.client.open(calls::get_task_output(task, number as u64).attempt(query.attempt)).await?;
     Ok(passed(answer, "application/octet-stream", Some(name)))
 }
 
@@ -88,7 +89,6 @@ pub(crate) async fn proof(
     Query(query): Query<ContentQuery>,
 ) -> Result<Response, Failure> {
     let task = id(&task, 't', "task")?;
-    let attempt = query.attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-    let answer = session.stream(&format!("/v1/tasks/{task}/proof{attempt}")).await?;
+    let answer = session.client.open(calls::get_task_proof(task).attempt(query.attempt)).await?;
     Ok(passed(answer, "application/json", Some(&format!("{task}.proof.json"))))
 }

@@ -3,10 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
-use grey_api::{EndedTask, EndedTasks, EndedTasksRequest, JobStatus, TaskList, TaskResult};
+use grey_api::{EndedTask, EndedTasksRequest, JobStatus, StreamName, TaskResult, calls};
 
 use crate::ansi::{last_lines, plain};
-use crate::session::{Failure, Session, whole};
+use crate::session::{Failure, Session};
 use crate::text::{count, cut};
 
 /// Failed tasks that are compared.
@@ -125,14 +125,14 @@ fn decoded(content: Option<&String>) -> String {
 
 /// The stream that has a task's last words, and its size, if it is too long to be part of the result. Many programs write
 /// their errors to standard output.
-fn long_stream(task: &EndedTask) -> Option<(&'static str, u64)> {
+fn long_stream(task: &EndedTask) -> Option<(StreamName, u64)> {
     let (result, content) = (task.result.as_ref()?, task.content.as_ref()?);
     let stderr = content.stderr.as_ref();
     if stderr.is_none() && result.stderr.size_bytes > 0 {
-        return Some(("stderr", result.stderr.size_bytes));
+        return Some((StreamName::Stderr, result.stderr.size_bytes));
     }
     let is_long = content.stdout.is_none() && result.stdout.size_bytes > 0;
-    (is_long && decoded(stderr).trim().is_empty()).then_some(("stdout", result.stdout.size_bytes))
+    (is_long && decoded(stderr).trim().is_empty()).then_some((StreamName::Stdout, result.stdout.size_bytes))
 }
 
 /// The end of a task's output; `None` if it cannot be read.
@@ -142,9 +142,8 @@ async fn end_of(session: &Session, task: &EndedTask) -> Option<String> {
         let text = decoded(content.stderr.as_ref());
         return Some(if text.trim().is_empty() { decoded(content.stdout.as_ref()) } else { text });
     };
-    let path =
-        format!("/v1/tasks/{}/logs?stream={stream}&offset={}", task.id, size_bytes.saturating_sub(END_BYTES));
-    let bytes = whole(session.stream(&path).await.ok()?).await.ok()?;
+    let end = calls::get_task_logs(&task.id).stream(stream).offset(size_bytes.saturating_sub(END_BYTES));
+    let bytes = session.call(end).await.ok()?;
     Some(plain(&String::from_utf8_lossy(&bytes)))
 }
 
@@ -190,19 +189,19 @@ pub(crate) async fn of_job(session: &Session, job: &JobStatus) -> Result<Failure
     if job.counts.failed == 0 {
         return Ok(Failures::default());
     }
-    let path = format!("/v1/jobs/{}/tasks?state=failed&limit={MAX_COMPARED}", job.id);
-    let mut list: TaskList = session.get(&path).await?;
+    let failed = calls::list_job_tasks(&job.id).state("failed").limit(MAX_COMPARED as u64);
+    let mut list = session.call(failed.clone()).await?;
     // The search of one request can end before the first failure of a large job.
     for _ in 0..FURTHER_SEARCHES {
         let Some(next) = list.next.as_ref().filter(|_| list.tasks.is_empty()) else { break };
-        list = session.get(&format!("{path}&from={next}")).await?;
+        list = session.call(failed.clone().from(next.as_str())).await?;
     }
     let tasks: Vec<String> = list.tasks.into_iter().map(|task| task.id).collect();
     if tasks.is_empty() {
         return Ok(Failures::default());
     }
     let request = EndedTasksRequest { tasks, with_content: true };
-    let found: EndedTasks = session.post("/v1/tasks/ended", None, &request).await?;
+    let found = session.call(calls::list_ended_tasks(&request)).await?;
     // A task whose output is not read would seem to have another cause.
     let (mut ended, mut reads) = (found.ended, 0);
     ended.retain(|task| {

@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::response::Response;
-use grey_api::{JobProgress, JobStages, JobStatus, TaskList, TaskStatus};
+use grey_api::{JobStages, JobStatus, TaskStatus, calls};
 use serde::Deserialize;
 
 use crate::bar::{Bar, progress};
@@ -12,7 +12,7 @@ use crate::chrome::{Chrome, page};
 use crate::failures::{self, Failures};
 use crate::graph::Graph;
 use crate::jobs::{state_of, title_of};
-use crate::session::{Failure, Session, id};
+use crate::session::{Failure, Session, filled, id};
 use crate::tasks::{self, File, TaskRow};
 use crate::text::{Moment, duration, encoded, grey, now_ms, number};
 
@@ -158,7 +158,7 @@ async fn waits(session: &Session, job: &JobStatus) -> Result<Option<String>, Fai
     if job.ended || job.counts.running > 0 {
         return Ok(None);
     }
-    let list: TaskList = session.get(&job.next_task_path()).await?;
+    let list = session.call(job.next_task()).await?;
     Ok(list.tasks.into_iter().find_map(|task| task.reason))
 }
 
@@ -171,12 +171,12 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
         if count == 0 || job.tasks == 1 {
             continue;
         }
-        let list: TaskList = session.get(&format!("/v1/jobs/{}/tasks?state={state}&limit=1", job.id)).await?;
+        let list = session.call(calls::list_job_tasks(&job.id).state(state).limit(1)).await?;
         if let Some(task) = list.tasks.first() {
             return Ok(Some(Shown::new(task)));
         }
     }
-    let task: TaskStatus = session.get(&format!("/v1/tasks/{}", job.first_task)).await?;
+    let task = session.call(calls::get_task(&job.first_task)).await?;
     // A task that never began has no output.
     Ok(Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()))
 }
@@ -188,9 +188,11 @@ async fn last_tasks(session: &Session, job: &JobStatus) -> Result<Vec<TaskStatus
     if skipped == 0 || job.counts.completed == 0 {
         return Ok(Vec::new());
     }
-    let path =
-        format!("/v1/jobs/{}/tasks?limit={TASKS_SHOWN}&from=t{}", job.id, first.saturating_add(skipped));
-    Ok(session.get::<TaskList>(&path).await?.tasks)
+    let from = format!("t{}", first.saturating_add(skipped));
+    Ok(session
+        .call(calls::list_job_tasks(&job.id).limit(TASKS_SHOWN as u64).from(from.as_str()))
+        .await?
+        .tasks)
 }
 
 /// The files of the listed tasks and of the last ones, and which others there are, in words.
@@ -212,25 +214,21 @@ pub(crate) async fn show(
     Query(query): Query<JobQuery>,
 ) -> Result<Response, Failure> {
     let id_of_job = id(&job, 'j', "job")?;
-    let path = format!("/v1/jobs/{id_of_job}");
-    let (user, job) = tokio::try_join!(session.user(), session.get::<JobStatus>(&path))?;
-    let mut tasks_path = format!("{path}/tasks?limit={TASKS_SHOWN}");
-    for (name, value) in [("state", &query.state), ("from", &query.from)] {
-        if !value.is_empty() {
-            tasks_path.push_str(&format!("&{name}={}", encoded(value)));
-        }
-    }
-    let stages_path = format!("{path}/stages");
+    let (user, job) = tokio::try_join!(session.user(), session.call(calls::get_job(id_of_job)))?;
+    let tasks = calls::list_job_tasks(id_of_job)
+        .limit(TASKS_SHOWN as u64)
+        .state(filled(&query.state))
+        .from(filled(&query.from));
     let (list, last, stages, failures, waits, shown) = tokio::try_join!(
-        session.get::<TaskList>(&tasks_path),
+        session.call(tasks),
         last_tasks(&session, &job),
-        session.get::<JobStages>(&stages_path),
+        session.call(calls::list_job_stages(id_of_job)),
         failures::of_job(&session, &job),
         waits(&session, &job),
         shown(&session, &job),
     )?;
     // A leader of an earlier version does not know the progress.
-    let over_time = session.get::<JobProgress>(&format!("{path}/progress")).await.unwrap_or_default();
+    let over_time = session.call(calls::get_job_progress(id_of_job)).await.unwrap_or_default();
     let (icon, state) = state_of(&job);
     let next = list.next.as_ref().map(|from| {
         let state =

@@ -3,12 +3,12 @@
 use askama::Template;
 use axum::extract::Query;
 use axum::response::{IntoResponse, Redirect, Response};
-use grey_api::{JobList, JobStatus, Right, TenantList};
+use grey_api::{Call, JobList, JobStatus, Right, calls, queries};
 use serde::Deserialize;
 
 use crate::bar::{Bar, progress};
 use crate::chrome::{Chrome, page};
-use crate::session::{Failure, Session, id};
+use crate::session::{Failure, Session, filled, id};
 use crate::text::{Moment, count, duration, encoded, grey, now_ms, number};
 
 /// Jobs on a page.
@@ -55,6 +55,15 @@ impl JobsQuery {
             ("label", self.label.as_str()),
         ];
         all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
+    }
+
+    /// The request for the jobs that pass the filters.
+    fn jobs(&self) -> Call<JobList, queries::Jobs> {
+        calls::list_jobs()
+            .search(filled(self.search.trim()))
+            .state(filled(&self.state))
+            .tenant(filled(&self.tenant))
+            .label(filled(&self.label))
     }
 
     /// The address of this page with another value of a filter.
@@ -138,10 +147,8 @@ async fn rows(session: &Session, query: &JobsQuery) -> Result<(Vec<JobRow>, Opti
     let (mut groups, mut read) = (Vec::<Group>::new(), 0);
     let mut next = Some(query.before.clone()).filter(|before| !before.is_empty());
     'pages: loop {
-        let limit = if read == 0 { JOBS_SHOWN } else { JOBS_READ }.to_string();
-        let before = next.as_deref().map(|before| ("before", before));
-        let parameters = query.parameters().into_iter().chain([("limit", limit.as_str())]).chain(before);
-        let list: JobList = session.get(&address("/v1/jobs", parameters)).await?;
+        let limit = if read == 0 { JOBS_SHOWN } else { JOBS_READ };
+        let list = session.call(query.jobs().limit(limit as u64).before(next.as_deref())).await?;
         let is_last = list.next.is_none() || list.jobs.is_empty();
         for job in list.jobs {
             let (own, id, target) =
@@ -279,7 +286,7 @@ pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Re
         if user.identity.tenant.is_some() {
             return Ok(Vec::new());
         }
-        let list: TenantList = session.get("/v1/tenants").await?;
+        let list = session.call(calls::list_tenants()).await?;
         Ok::<_, Failure>(list.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS).collect())
     };
     let ((rows, next), tenants) = tokio::try_join!(rows(&session, &query), tenants)?;

@@ -33,10 +33,10 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::http::Extensions;
 use axum::response::Redirect;
 use axum::routing::{get, post};
 pub use frame::set_session_cookie;
+use grey_api::InProcessApi;
 pub use login::own_page;
 
 /// The most bytes of a form.
@@ -45,13 +45,11 @@ const FORM_BYTES: usize = 16 * 1024;
 /// The API of a listener.
 pub struct Api {
     /// Its routes.
-    pub routes: Router,
+    pub routes: InProcessApi,
     /// Whether browsers reach it over TLS.
     pub is_encrypted: bool,
     /// Names of the identity providers with which people can log in.
     pub providers: Vec<String>,
-    /// Copies facts about a browser's connection to a request of this crate.
-    pub keep_client: fn(&Extensions, &mut Extensions),
 }
 
 /// All pages, which lie below `/ui`.

@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::BodyDataStream;
+use axum::body::Bytes;
 use axum::extract::{Path, Query};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use futures_util::{StreamExt, stream};
+use futures_util::stream;
+use grey_api::{Body, Call, calls};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -28,7 +29,7 @@ pub(crate) struct LiveQuery {
 /// The changes behind a page.
 struct Changes {
     /// Events of the API.
-    events: BodyDataStream,
+    events: Body,
     quiet: Duration,
     /// The time of the last message; `None` before the first one.
     last: Option<Instant>,
@@ -39,7 +40,7 @@ struct Changes {
 impl Changes {
     /// Waits for an event; `false` at the end of the stream.
     async fn event(&mut self) -> bool {
-        while let Some(Ok(piece)) = self.events.next().await {
+        while let Ok(Some(piece)) = self.events.next().await {
             // Lines that begin with a colon only keep the connection open.
             if !piece.starts_with(b":") {
                 return true;
@@ -71,8 +72,8 @@ impl Changes {
     }
 }
 
-async fn changes(session: &Session, path: &str, every_s: Option<u64>) -> Result<Response, Failure> {
-    let events = session.stream(path).await?.into_body().into_data_stream();
+async fn changes(session: &Session, events: Call<Bytes>, every_s: Option<u64>) -> Result<Response, Failure> {
+    let events = session.client.open(events).await?;
     let quiet = Duration::from_secs(every_s.unwrap_or(QUIET_INTERVAL_S).clamp(2, QUIET_INTERVAL_S));
     let changes = Changes { events, quiet, last: None, begun: Instant::now(), has_ended: false };
     Ok(Sse::new(stream::unfold(changes, Changes::next)).keep_alive(KeepAlive::default()).into_response())
@@ -80,11 +81,11 @@ async fn changes(session: &Session, path: &str, every_s: Option<u64>) -> Result<
 
 /// `GET /ui/live`: for pages about all jobs, and about the cluster.
 pub(crate) async fn of_all(session: Session, Query(query): Query<LiveQuery>) -> Result<Response, Failure> {
-    changes(&session, "/v1/events", query.every).await
+    changes(&session, calls::follow_events(), query.every).await
 }
 
 /// `GET /ui/jobs/{id}/live`. It ends with the job.
 pub(crate) async fn of_job(session: Session, Path(job): Path<String>) -> Result<Response, Failure> {
     let job = id(&job, 'j', "job")?;
-    changes(&session, &format!("/v1/jobs/{job}/events"), None).await
+    changes(&session, calls::follow_job_events(job), None).await
 }

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::http::{Extensions, HeaderMap, HeaderValue, Uri, header};
 use axum::response::{IntoResponse, Response};
-use grey_api::{ErrorCode, Identity, Problem, Right, Role};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use tower::ServiceExt;
+use futures_util::TryFutureExt;
+use grey_api::{Call, Client, ClientError, ErrorCode, Identity, Problem, Right, Role, calls};
 
 use crate::Api;
 use crate::frame::LoginNeeded;
@@ -25,6 +22,12 @@ pub(crate) struct Failure(pub(crate) Problem);
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Failure {
         Failure(problem)
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        Failure(error.into_problem())
     }
 }
 
@@ -71,12 +74,8 @@ pub(crate) fn token(headers: &HeaderMap, host: Option<&HeaderValue>) -> Option<S
 }
 
 /// A browser that is logged in.
-#[derive(Clone)]
 pub(crate) struct Session {
-    api: Arc<Api>,
-    token: String,
-    host: Option<HeaderValue>,
-    client: Extensions,
+    pub(crate) client: Client,
 }
 
 impl FromRequestParts<Arc<Api>> for Session {
@@ -96,91 +95,26 @@ impl Session {
         host: Option<HeaderValue>,
         extensions: &Extensions,
     ) -> Session {
-        let mut client = Extensions::new();
-        (api.keep_client)(extensions, &mut client);
-        Session { api: api.clone(), token, host, client }
+        let headers = host.map(|host| (header::HOST, host)).into_iter().collect();
+        let client = Client::in_process(&api.routes, Some(token), headers, extensions);
+        // A page shows a refusal at once, and the browser loads it again.
+        Session { client: client.with_retries(None).with_response_limit(MAX_ANSWER_BYTES) }
     }
 
-    /// Sends a request to the API, and returns its answer unless it is a refusal.
-    pub(crate) async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        key: Option<&str>,
-        body: Vec<u8>,
-    ) -> Result<Response, Failure> {
-        let unsendable =
-            |error: axum::http::Error| Failure(Problem::new(ErrorCode::InvalidRequest, error.to_string()));
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::AUTHORIZATION, format!("Bearer {}", self.token))
-            .header(header::CONTENT_LENGTH, body.len())
-            .header(header::CONTENT_TYPE, "application/json");
-        if let Some(host) = &self.host {
-            request = request.header(header::HOST, host);
-        }
-        if let Some(key) = key {
-            request = request.header("idempotency-key", key);
-        }
-        let mut request = request.body(Body::from(body)).map_err(unsendable)?;
-        request.extensions_mut().extend(self.client.clone());
-        let response = match self.api.routes.clone().oneshot(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        };
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        let status = response.status();
-        let said = whole(response).await?;
-        let unknown = || {
-            let code =
-                if status == StatusCode::NOT_FOUND { ErrorCode::NotFound } else { ErrorCode::Internal };
-            Problem::new(code, format!("the API answered with status {status}"))
-        };
-        Err(Failure(serde_json::from_slice(&said).unwrap_or_else(|_| unknown())))
-    }
-
-    /// Gets a document.
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        parsed(self.send(Method::GET, path, None, Vec::new()).await?).await
-    }
-
-    /// Posts a document.
-    pub(crate) async fn post<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        key: Option<&str>,
-        document: &impl Serialize,
-    ) -> Result<T, Failure> {
-        let body = serde_json::to_vec(document).unwrap_or_default();
-        parsed(self.send(Method::POST, path, key, body).await?).await
-    }
-
-    /// Gets a stream or a file.
-    pub(crate) async fn stream(&self, path: &str) -> Result<Response, Failure> {
-        self.send(Method::GET, path, None, Vec::new()).await
+    /// Sends a call with the session's token.
+    pub(crate) fn call<T, Q>(&self, call: Call<T, Q>) -> impl Future<Output = Result<T, Failure>> {
+        self.client.call(call).err_into()
     }
 
     /// The user, with the rights of the token.
     pub(crate) async fn user(&self) -> Result<User, Failure> {
-        Ok(User { identity: self.get("/v1/identity").await? })
+        Ok(User { identity: self.call(calls::get_identity()).await? })
     }
 }
 
-/// The whole body of an answer.
-pub(crate) async fn whole(response: Response) -> Result<Vec<u8>, Failure> {
-    let read = axum::body::to_bytes(response.into_body(), MAX_ANSWER_BYTES).await;
-    read.map(|bytes| bytes.to_vec()).map_err(|error| {
-        Failure(Problem::new(ErrorCode::Unavailable, format!("the answer broke off: {error}")))
-    })
-}
-
-async fn parsed<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
-    serde_json::from_slice(&whole(response).await?).map_err(|error| {
-        Failure(Problem::new(ErrorCode::Internal, format!("the API's answer cannot be read: {error}")))
-    })
+/// The value of a field of a form, unless it is empty.
+pub(crate) fn filled(value: &str) -> Option<&str> {
+    (!value.is_empty()).then_some(value)
 }
 
 /// The user of a session.

@@ -5,14 +5,14 @@ use std::time::Duration;
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
-use grey_api::{JobStatus, TaskExplanation, TaskProvenance, TaskStatus, TaskUsage, shell_line};
+use grey_api::{JobStatus, TaskExplanation, TaskProvenance, TaskStatus, calls, shell_line};
 use grey_proof::{Evidence, Proof, RootFile};
 
 use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::job::{Shown, may_rerun_part};
 use crate::resources::{self, ResourceRow};
-use crate::session::{Failure, Session, id, whole};
+use crate::session::{Failure, Session, id};
 use crate::tasks::{File, further, state_of, title_of};
 use crate::text::{duration, now_ms, size};
 use crate::timeline::Timeline;
@@ -68,13 +68,9 @@ struct TaskPage {
 /// Checks the proof of a task's latest attempt, as `grey verify` does; `None` if it is not there in time.
 async fn proof(session: &Session, task: &TaskStatus) -> Option<Checked> {
     let attempt = task.result.as_ref().filter(|_| task.ended())?.attempt;
-    let path = format!("/v1/tasks/{}/proof?attempt={attempt}", task.id);
-    let fetched = async {
-        let (proof, root) =
-            tokio::try_join!(session.stream(&path), session.stream("/v1/cluster/root")).ok()?;
-        Some((whole(proof).await.ok()?, whole(root).await.ok()?))
-    };
-    let (proof, root) = tokio::time::timeout(PROOF_TIMEOUT, fetched).await.ok()??;
+    let proof = session.call(calls::get_task_proof(&task.id).attempt(attempt));
+    let fetched = async { tokio::try_join!(proof, session.call(calls::get_cluster_root())) };
+    let (proof, root) = tokio::time::timeout(PROOF_TIMEOUT, fetched).await.ok()?.ok()?;
     let (read, root) = (Proof::decode(&proof).ok()?, RootFile::decode(&root).ok()?);
     let verification = read.verify(&root, &Evidence::default());
     Some(Checked {
@@ -104,28 +100,27 @@ fn waits(found: &TaskExplanation) -> Vec<String> {
 
 /// `GET /ui/tasks/{id}`.
 pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<Response, Failure> {
-    let path = format!("/v1/tasks/{}", id(&task, 't', "task")?);
-    let (user, task) = tokio::try_join!(session.user(), session.get::<TaskStatus>(&path))?;
+    let id_of_task = id(&task, 't', "task")?;
+    let (user, task) = tokio::try_join!(session.user(), session.call(calls::get_task(id_of_task)))?;
     let explained = async {
-        let found = session.get::<TaskExplanation>(&format!("{path}/explain")).await;
+        let found = session.call(calls::explain_task(id_of_task)).await;
         match task.ended() || task.state == "running" {
             true => Ok((Vec::new(), found.map(|found| found.cache).unwrap_or_default())),
             false => found.map(|found| (waits(&found), found.cache)),
         }
     };
     let checked = async { Ok(proof(&session, &task).await) };
-    let job_path = format!("/v1/jobs/{}", task.job);
     let (job, (waits, cache), proof) =
-        tokio::try_join!(session.get::<JobStatus>(&job_path), explained, checked)?;
+        tokio::try_join!(session.call(calls::get_job(&task.job)), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
     // A leader of an earlier version has no samples.
     let samples =
-        session.get::<TaskUsage>(&format!("{path}/usage")).await.map_or(Vec::new(), |usage| usage.samples);
+        session.call(calls::get_task_usage(id_of_task)).await.map_or(Vec::new(), |usage| usage.samples);
     let may_rerun = job.ended
-        || (task.ended() && may_rerun_part(&job, &session.get(&format!("{job_path}/stages")).await?));
+        || (task.ended() && may_rerun_part(&job, &session.call(calls::list_job_stages(&task.job)).await?));
     // A task that ran no program has none, and neither has one whose content is deleted.
     let provenance = match task.ended() && task.result.is_some() {
-        true => session.get::<TaskProvenance>(&format!("{path}/provenance")).await.ok(),
+        true => session.call(calls::get_task_provenance(id_of_task)).await.ok(),
         false => None,
     };
     let provenance = provenance.map(|mut found| {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::extract::Query;
 use axum::response::Response;
-use grey_api::{FairnessReport, Right, TenantFairness, TenantList, TenantStatus, UsageReport, UsageRow};
+use grey_api::{Right, TenantFairness, TenantStatus, UsageRow, calls};
 use serde::Deserialize;
 
 use crate::bar::Bar;
@@ -116,13 +116,12 @@ pub(crate) async fn show(session: Session, Query(query): Query<TenantsQuery>) ->
     let user = session.user().await?;
     let sees_shares = user.may(Right::ReadCluster);
     let now_ms = now_ms();
-    let fairness_path = format!("/v1/fairness?over_ms={}", chosen.1);
-    let usage_path = format!("/v1/usage?from_ms={}&until_ms={now_ms}", now_ms.saturating_sub(chosen.1));
+    let fairness = calls::get_fairness().over_ms(chosen.1);
+    let report = calls::get_usage().from_ms(now_ms.saturating_sub(chosen.1)).until_ms(now_ms);
     // The page is useful without these reports, of which the cluster computes only a few at once.
-    let fairness =
-        async { if sees_shares { session.get::<FairnessReport>(&fairness_path).await.ok() } else { None } };
-    let used = async { session.get::<UsageReport>(&usage_path).await.ok() };
-    let (list, fairness, used) = tokio::join!(session.get::<TenantList>("/v1/tenants"), fairness, used);
+    let fairness = async { if sees_shares { session.call(fairness).await.ok() } else { None } };
+    let used = async { session.call(report).await.ok() };
+    let (list, fairness, used) = tokio::join!(session.call(calls::list_tenants()), fairness, used);
     let list = list?;
     let of_share = fairness.iter().flat_map(|report| &report.tenants);
     let of_share: BTreeMap<&str, &TenantFairness> =

@@ -1,6 +1,6 @@
 //! The attempts of a task on a common scale of time.
 
-use grey_api::{JobStatus, TaskResult, TaskStatus};
+use grey_api::{JobStatus, TaskResult, TaskStatus, calls};
 
 use crate::failures::outcome;
 use crate::session::{Failure, Session};
@@ -97,7 +97,7 @@ impl Timeline {
             let result = match known {
                 Some(result) => Some(result),
                 // An attempt without a result is no error.
-                None => session.get(&format!("/v1/tasks/{}/result?attempt={number}", task.id)).await.ok(),
+                None => session.call(calls::get_task_result(&task.id).attempt(number)).await.ok(),
             };
             results.push((number, result));
         }

@@ -180,11 +180,7 @@ fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
         );
         principal.is_ok_and(|principal| principal != crate::auth::Principal::Nobody)
     });
-    api.clone().merge(grey_reapi::routes(grey_reapi::Api {
-        routes: api,
-        knows_token,
-        keep_client: web_page::keep_client,
-    }))
+    api.clone().merge(grey_reapi::routes(grey_reapi::Api { routes: web_page::in_process(api), knows_token }))
 }
 
 /// Routes for the unix socket, whose file permissions control access.

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::Extensions;
 use axum::response::Response;
-use grey_api::{ErrorCode, Identity, Problem, WebPage};
+use grey_api::{ErrorCode, HttpBody, Identity, InProcessApi, Problem, WebPage};
 use tokio::sync::oneshot;
+use tower::ServiceExt;
 
 use super::reply::{Refusal, json};
 use crate::auth::{Entrance, Principal};
@@ -15,11 +17,23 @@ use crate::node::Node;
 use crate::node_rpc::Connection;
 use crate::problems::gone;
 
-/// Keeps the browser's address for the audit log.
-pub(super) fn keep_client(from: &Extensions, to: &mut Extensions) {
+/// Keeps the client's address for the audit log.
+fn keep_client(from: &Extensions, to: &mut Extensions) {
     if let Some(connection) = from.get::<Connection>() {
         to.insert(connection.clone());
     }
+}
+
+/// A listener's API for the adapters in this process.
+pub(super) fn in_process(api: Router) -> InProcessApi {
+    let handle = move |request: axum::http::Request<HttpBody>| {
+        let answer = api.clone().oneshot(request.map(Body::new));
+        async move {
+            let Ok(response) = answer.await;
+            response
+        }
+    };
+    InProcessApi::new(handle, keep_client)
 }
 
 /// The listener's API with the web page beside it. A browser cannot use the unix socket, so it has no page.
@@ -30,7 +44,7 @@ pub(super) fn with_page(api: Router, entrance: &Entrance, node: &Node) -> Router
         Entrance::Cluster => true,
     };
     let providers = node.providers.for_browsers().map(|provider| provider.config.name.clone()).collect();
-    let page = grey_ui::pages(grey_ui::Api { routes: api.clone(), is_encrypted, providers, keep_client });
+    let page = grey_ui::pages(grey_ui::Api { routes: in_process(api.clone()), is_encrypted, providers });
     api.merge(page)
 }
 

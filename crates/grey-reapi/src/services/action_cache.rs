@@ -4,14 +4,14 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_server:
 use bazel_remote_apis::build::bazel::remote::execution::v2::{
     ActionResult, GetActionResultRequest, Tree, UpdateActionResultRequest,
 };
-use grey_api::{UnprovedRequest, UnprovedResult};
+use grey_api::{UnprovedRequest, UnprovedResult, calls};
 use grey_directory::Blob;
 use prost::Message;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, Services};
 use crate::action::Action;
-use crate::caller::{Caller, of_instance};
+use crate::caller::{Caller, tenant_of};
 use crate::digest::{self, check_function, named};
 use crate::input_root::files_of;
 use crate::outputs::action_result;
@@ -22,12 +22,9 @@ const MAX_NAMED: usize = 32;
 
 async fn proved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
     let action = Action::read(caller, action).await?;
-    let result = caller.post(&of_instance("/v1/cache/lookup", instance), &action.task(caller).await?).await?;
+    let result =
+        caller.call(calls::look_up_task(&action.task(caller).await?).tenant(tenant_of(instance))).await?;
     action_result(caller, &action, &result).await
-}
-
-fn unproved_path(instance: &str, action: Blob) -> String {
-    of_instance(&format!("/v1/cache/unproved/{}", action.digest), instance)
 }
 
 /// The blobs that a client's result names. Fails unless all are stored.
@@ -53,7 +50,9 @@ fn marked(mut result: ActionResult, UnprovedResult { job, submitter, .. }: &Unpr
 }
 
 async fn unproved(caller: &Caller, instance: &str, action: Blob) -> Result<ActionResult> {
-    let entry: UnprovedResult = caller.get(&unproved_path(instance, action)).await?;
+    let entry = caller
+        .call(calls::get_unproved_result(&action.digest.to_string()).tenant(tenant_of(instance)))
+        .await?;
     let value = digest::blob(&entry.value.digest, entry.value.size_bytes)?;
     let result = caller.message(value).await?.ok_or_else(|| missing([value]))?;
     stored_blobs(caller, &result).await.map(|_| marked(result, &entry))
@@ -94,9 +93,8 @@ impl ActionCache for Services {
         let value = Blob::of(&content);
         caller.write(value, content.into()).await?;
         let entry = UnprovedRequest { value: digest::request(value), blobs };
-        Ok(Response::new(marked(
-            result,
-            &caller.post(&unproved_path(&request.instance_name, action), &entry).await?,
-        )))
+        let store = calls::set_unproved_result(&action.digest.to_string(), &entry);
+        let stored = caller.call(store.tenant(tenant_of(&request.instance_name))).await?;
+        Ok(Response::new(marked(result, &stored)))
     }
 }

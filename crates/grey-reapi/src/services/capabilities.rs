@@ -7,17 +7,18 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
     PriorityCapabilities, ServerCapabilities, digest_function, symlink_absolute_path_strategy,
 };
 use bazel_remote_apis::build::bazel::semver::SemVer;
-use grey_api::CacheSettings;
+use grey_api::calls;
 use tonic::{Request, Response};
 
 use super::{Answer, MAX_BATCH_BYTES, Services, USUAL_PRIORITY};
-use crate::caller::{Caller, of_instance};
+use crate::caller::{Caller, tenant_of};
 
 #[tonic::async_trait]
 impl Capabilities for Services {
     async fn get_capabilities(&self, request: Request<GetCapabilitiesRequest>) -> Answer<ServerCapabilities> {
         let (caller, request) = Caller::of(request)?;
-        let settings: CacheSettings = caller.get(&of_instance("/v1/cache", &request.instance_name)).await?;
+        let settings =
+            caller.call(calls::get_cache_settings().tenant(tenant_of(&request.instance_name))).await?;
         let (sha256, version) = (digest_function::Value::Sha256.into(), |minor| {
             Some(SemVer { major: 2, minor, ..SemVer::default() })
         });

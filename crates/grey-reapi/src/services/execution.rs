@@ -7,7 +7,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
 };
 use bazel_remote_apis::google::longrunning::{Operation, operation};
 use futures_util::{StreamExt, stream};
-use grey_api::{JobCreated, JobRequest, TaskRequest, TaskResult, TaskStatus};
+use grey_api::{JobRequest, TaskRequest, TaskStatus, calls};
 use grey_directory::Blob;
 use grey_request::limits;
 use prost::Message;
@@ -15,7 +15,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Answer, Answers, Services, USUAL_PRIORITY};
 use crate::action::Action;
-use crate::caller::{Caller, of_instance};
+use crate::caller::{Caller, fresh_key, tenant_of};
 use crate::digest::{check_function, digest, named, of_text};
 use crate::input_root;
 use crate::outputs::action_result;
@@ -93,7 +93,7 @@ fn follow(caller: Caller, action: Action, task: String, stage: Stage) -> Answers
             };
             let (mut stage, mut answer) = (shown, None);
             for _ in 0..polls {
-                let status: TaskStatus = caller.get(&format!("/v1/tasks/{task}?wait_ms={wait_ms}")).await?;
+                let status = caller.call(calls::get_task(&task).wait_ms(wait_ms)).await?;
                 stage = if status.state == "running" { Stage::Executing } else { Stage::Queued };
                 if status.ended() {
                     (stage, answer) = (Stage::Completed, Some(response(&caller, &action, &status).await?));
@@ -108,7 +108,7 @@ fn follow(caller: Caller, action: Action, task: String, stage: Stage) -> Answers
 }
 
 /// A job for 1 action. The jobs of an invocation are a group.
-fn job(instance: &str, task: TaskRequest, about: &RequestMetadata) -> JobRequest {
+fn job(tenant: Option<&str>, task: TaskRequest, about: &RequestMetadata) -> JobRequest {
     let short = |text: &str| {
         text.get(..text.floor_char_boundary(limits::NAME_BYTES))
             .filter(|text| !text.is_empty())
@@ -121,7 +121,7 @@ fn job(instance: &str, task: TaskRequest, about: &RequestMetadata) -> JobRequest
             .as_ref()
             .and_then(|tool| short(&tool.tool_name))
             .unwrap_or("build".to_owned()),
-        tenant: (!instance.is_empty()).then(|| instance.to_owned()),
+        tenant: tenant.map(str::to_owned),
         labels: labels.into_iter().filter_map(|(key, value)| Some((key.to_owned(), short(value)?))).collect(),
         tasks: vec![TaskRequest { name: short(&about.action_mnemonic), ..task }],
         ..JobRequest::default()
@@ -136,10 +136,10 @@ async fn start(
 ) -> Result<Answers<Operation>> {
     let action = Action::read(&caller, blob).await?;
     let (mut task, mut must_run) = (action.task(&caller).await?, request.skip_cache_lookup);
-    let lookup = of_instance("/v1/cache/lookup", &request.instance_name);
+    let tenant = tenant_of(&request.instance_name);
     if task.cache.is_some()
         && !must_run
-        && let Some(hit) = if_found(caller.post::<TaskResult>(&lookup, &task).await)?
+        && let Some(hit) = if_found(caller.call(calls::look_up_task(&task).tenant(tenant)).await)?
     {
         match if_found(action_result(&caller, &action, &hit).await)? {
             None => must_run = true,
@@ -160,8 +160,7 @@ async fn start(
     if let Some(root) = task.directories.first_mut() {
         *root = input_root::stored(&caller, action.root).await?;
     }
-    let created: JobCreated =
-        caller.with_key()?.post("/v1/jobs", &job(&request.instance_name, task, about)).await?;
+    let created = caller.call(calls::submit_job(&job(tenant, task, about), Some(&fresh_key()?))).await?;
     let queued = operation((blob, &created.first_task), Stage::Queued, None);
     Ok(stream::iter([Ok(queued)]).chain(follow(caller, action, created.first_task, Stage::Queued)).boxed())
 }

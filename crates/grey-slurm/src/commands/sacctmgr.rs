@@ -1,6 +1,6 @@
 //! `sacctmgr`, as far as clients need it to check an account.
 
-use grey_api::TenantList;
+use grey_api::calls;
 use grey_sbatch::Parsed;
 
 use crate::cluster::Connect;
@@ -22,7 +22,7 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
     if !lists_accounts {
         return refuse(format!("Grey has only `sacctmgr {USAGE}`; accounts are tenants, see `grey tenant`"));
     }
-    let tenants = connect()?.get::<TenantList>("/v1/tenants")?.tenants;
+    let tenants = connect()?.call(calls::list_tenants())?.tenants;
     let names = (!given.has("noheader"))
         .then_some("Account")
         .into_iter()

@@ -1,7 +1,7 @@
 //! `scancel`.
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest, calls};
 use grey_sbatch::{Parsed, values};
 
 use crate::cluster::{Cluster, Connect};
@@ -47,30 +47,27 @@ pub(super) fn run(given: &Parsed, connect: Connect) -> Result<u8> {
         let running = selection.rows(&cluster)?.into_iter().filter(|row| row.state == State::Running);
         return all(&cluster, running.map(|row| send_signal(&cluster, row.raw_id(), signal, flag)));
     }
-    let (mut paths, of_task) = (Vec::new(), |task: u64| format!("/v1/tasks/t{task}"));
+    let (mut cancels, of_task) = (Vec::new(), |task: u64| calls::cancel_task(&format!("t{task}")));
     if selection.states.is_some() {
-        paths.extend(
+        cancels.extend(
             selection.rows(&cluster)?.into_iter().flat_map(Row::elements).map(|row| of_task(row.raw_id())),
         );
     } else {
         for (job, positions) in selection.jobs(&cluster)? {
             match positions {
-                None => paths.push(job.path()),
+                None => cancels.push(calls::cancel_job(&job.status.id)),
                 Some(positions) => {
-                    paths.extend(positions.into_iter().map(|position| of_task(job.task_at(position))))
+                    cancels.extend(positions.into_iter().map(|position| of_task(job.task_at(position))))
                 }
             }
         }
     }
     // The newest go first, or they would start in the room of the others.
-    all(&cluster, paths.into_iter().rev().map(|path| cluster.cancel(path)))
+    all(&cluster, cancels.into_iter().rev().map(|cancel| cluster.client.call(cancel).map_ok(drop).err_into()))
 }
 
 fn all(cluster: &Cluster, requests: impl Iterator<Item = impl Future<Output = Result<()>>>) -> Result<u8> {
-    cluster
-        .runtime
-        .block_on(stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect::<()>())
-        .map(|()| 0)
+    cluster.block_on(stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect::<()>()).map(|()| 0)
 }
 
 /// Runs `scancel` inside of a job, where it reaches the runners.
@@ -82,10 +79,7 @@ async fn send_signal(cluster: &Cluster, id: u64, signal: u8, flag: &str) -> Resu
     let (sender, pieces) = tokio::sync::mpsc::channel(1);
     // The channel is empty and open.
     drop(sender.try_send(Ok(ExecFrame::Request(request).encode())));
-    let mut body = cluster
-        .client
-        .post_pieces(&format!("/v1/tasks/t{id}/exec"), "application/octet-stream", pieces, None)
-        .await?;
+    let mut body = cluster.client.exchange(calls::exec_in_task(&format!("t{id}")), pieces).await?;
     let (mut frames, mut said) = (ExecFrames::default(), String::new());
     while let Some(piece) = body.next().await? {
         frames.push(&piece);

@@ -1,6 +1,6 @@
 //! `scontrol`.
 
-use grey_api::TaskStatus;
+use grey_api::calls;
 use grey_request::limits;
 use grey_sbatch::{Parsed, values};
 
@@ -54,8 +54,7 @@ fn requeue(id: &str, connect: Connect) -> Result<()> {
         ));
     }
     for row in rows.iter().filter(|row| row.state == State::Running) {
-        let path = format!("/v1/tasks/t{}/requeue", row.raw_id());
-        cluster.runtime.block_on(cluster.client.post::<_, TaskStatus>(&path, &(), None))?;
+        cluster.call(calls::requeue_task(&format!("t{}", row.raw_id())))?;
     }
     Ok(())
 }

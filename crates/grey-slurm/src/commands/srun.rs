@@ -2,7 +2,7 @@
 
 use std::io::{IsTerminal, Read, Write};
 
-use grey_api::JobCreated;
+use grey_api::{JobCreated, StreamName, calls};
 use grey_sbatch::{Given, JobOptions, Parsed, values};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::signal::unix::{SignalKind, signal};
@@ -96,13 +96,13 @@ fn run_as_job(given: &Parsed, mut options: JobOptions, program: &str, cluster: &
         submission.add_stdin(cluster, input)?;
     }
     let job = submission.submit(cluster)?;
-    let followed = cluster.runtime.block_on(async {
+    let followed = cluster.block_on(async {
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
         let [interrupt, terminate, hangup] = kinds.map(|kind| async move { signal(kind).ok()?.recv().await });
         let streams = async {
             tokio::try_join!(
-                follow(cluster, &job, "stdout", std::io::stdout()),
-                follow(cluster, &job, "stderr", std::io::stderr())
+                follow(cluster, &job, StreamName::Stdout, std::io::stdout()),
+                follow(cluster, &job, StreamName::Stderr, std::io::stderr())
             )
         };
         tokio::select! {
@@ -114,7 +114,7 @@ fn run_as_job(given: &Parsed, mut options: JobOptions, program: &str, cluster: &
         refuse("the job is cancelled")
     });
     if followed.is_err() {
-        cluster.runtime.block_on(cluster.cancel(format!("/v1/jobs/{}", job.job)))?;
+        cluster.call(calls::cancel_job(&job.job))?;
     }
     followed?;
     let Some(row) = wait(cluster, &job)?.pop() else { return Ok(0) };
@@ -131,16 +131,20 @@ fn run_as_job(given: &Parsed, mut options: JobOptions, program: &str, cluster: &
 }
 
 /// Copies a stream of the job until its end, also through outages.
-async fn follow(cluster: &Cluster, job: &JobCreated, stream: &str, mut target: impl Write) -> Result<()> {
+async fn follow(
+    cluster: &Cluster,
+    job: &JobCreated,
+    stream: StreamName,
+    mut target: impl Write,
+) -> Result<()> {
     let mut offset = 0;
     loop {
         let copied = async {
-            let path =
-                format!("/v1/tasks/{}/logs?stream={stream}&follow=true&offset={offset}", job.first_task);
-            let mut body = cluster.client.stream(&path).await?;
+            let logs = calls::get_task_logs(&job.first_task).stream(stream).follow(true).offset(offset);
+            let mut body = cluster.client.follow(logs).await?;
             while let Some(piece) = body.next().await? {
                 target.write_all(&piece).and_then(|()| target.flush()).map_err(io("write to", stream))?;
-                offset += piece.len();
+                offset += piece.len() as u64;
             }
             Ok(())
         };

@@ -72,8 +72,4 @@ impl Job {
     pub(super) fn waits(&self) -> bool {
         self.status.counts.pending + self.status.counts.assigned == u64::from(self.status.tasks)
     }
-
-    pub(crate) fn path(&self) -> String {
-        format!("/v1/jobs/{}", self.status.id)
-    }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{TaskList, TaskStatus, WaitingTasks, percent_encoded};
+use grey_api::{TaskStatus, WaitingTasks, calls};
 use grey_sbatch::{Array, Parsed};
 use serde::Deserialize;
 
@@ -89,7 +89,7 @@ impl Selection {
 
     /// The selected jobs, oldest first. Unknown ids select nothing.
     pub(crate) fn jobs(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
-        let mut found = cluster.runtime.block_on(async {
+        let mut found = cluster.block_on(async {
             if self.ids.is_empty() { self.listed(cluster).await } else { self.named(cluster).await }
         })?;
         found.retain(|(job, _)| self.matches(&job.status));
@@ -98,24 +98,23 @@ impl Selection {
     }
 
     async fn listed(&self, cluster: &Cluster) -> Result<Vec<Selected>> {
-        let mut path = format!("/v1/jobs?limit={PAGE}&label={}", Labels::USER);
-        for (parameter, values) in [("%3D", &self.users), ("&name=", &self.names)] {
-            if let [only] = values.as_slice() {
-                path = format!("{path}{parameter}{}", percent_encoded(only));
-            }
-        }
-        let path = &match self.span {
-            Span::Live => format!("{path}&state=active"),
-            Span::Since(since_ms) => format!("{path}&since_ms={since_ms}"),
+        let label = only(&self.users)
+            .map_or_else(|| Labels::USER.to_owned(), |user| format!("{}={user}", Labels::USER));
+        let jobs =
+            calls::list_jobs().limit(PAGE).label(label.as_str()).name(only(&self.names)).read_as::<Page>();
+        let jobs = &match self.span {
+            Span::Live => jobs.state("active"),
+            Span::Since(since_ms) => jobs.since_ms(since_ms),
         };
         let selected =
             |jobs: Vec<Status>| jobs.into_iter().filter_map(Job::of).map(|job| (Rc::new(job), None));
-        let first: Page = cluster.client.get(path).await?;
+        let first = cluster.client.call(jobs.clone()).await?;
         let end = first.next.as_deref().map_or(0, number);
         let lanes = (0..LANES).map(|lane| async move {
             let (lowest, mut before, mut found) = (end * lane / LANES, end * (lane + 1) / LANES, Vec::new());
             while before > lowest {
-                let mut page: Page = cluster.client.get(&format!("{path}&before=j{before}")).await?;
+                let mut page =
+                    cluster.client.call(jobs.clone().before(format!("j{before}").as_str())).await?;
                 before = page.next.as_deref().map_or(0, number);
                 page.jobs.retain(|job| number(&job.id) >= lowest);
                 found.extend(selected(page.jobs));
@@ -152,7 +151,7 @@ impl Selection {
         let read = stream::iter(others)
             .map(|selected| self.rows_of(cluster, selected))
             .buffered(CONCURRENT_REQUESTS);
-        rows.extend(cluster.runtime.block_on(read.try_concat())?);
+        rows.extend(cluster.block_on(read.try_concat())?);
         rows.retain(|row| self.span != Span::Live || !row.state.has_ended());
         rows.retain(|row| self.states.as_ref().is_none_or(|states| states.contains(&row.state)));
         rows.sort_by_cached_key(|row| (row.job.id, row.positions.first().copied()));
@@ -166,13 +165,13 @@ impl Selection {
 
     async fn rows_of(&self, cluster: &Cluster, (job, positions): Selected) -> Result<Vec<Row>> {
         if job.status.labels.array.is_none() {
-            return read_rows(cluster, &job, 0..job.elements(), "").await;
+            return read_rows(cluster, &job, 0..job.elements(), None).await;
         }
         if self.lacks_plan(&job) {
-            read_rows(cluster, &job, 0..1, "").await?;
+            read_rows(cluster, &job, 0..1, None).await?;
         }
         // Tasks move from waiting to running, so this order misses none.
-        let WaitingTasks { tasks } = cluster.client.get(&format!("{}/waiting", job.path())).await?;
+        let WaitingTasks { tasks } = cluster.client.call(calls::get_waiting_tasks(&job.status.id)).await?;
         let ranges = tasks.iter().filter_map(|range| range.split_once(".."));
         let tasks = ranges.flat_map(|(first, last)| number(first)..=number(last));
         let is_selected =
@@ -182,14 +181,14 @@ impl Selection {
         let mut waiting: BTreeSet<u32> = first_nodes.filter(is_selected).collect();
         let mut rows = Vec::new();
         if self.span == Span::Live {
-            rows = read_rows(cluster, &job, 0..job.elements(), "&state=running").await?;
+            rows = read_rows(cluster, &job, 0..job.elements(), Some("running")).await?;
             rows.retain(|row| row.positions.iter().all(is_selected));
         } else {
             let others: Vec<u32> =
                 (0..job.elements()).filter(|at| is_selected(at) && !waiting.contains(at)).collect();
             for run in others.chunk_by(|one, next| one + 1 == *next) {
                 let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-                rows.extend(read_rows(cluster, &job, *first..last + 1, "").await?);
+                rows.extend(read_rows(cluster, &job, *first..last + 1, None).await?);
             }
         }
         for position in rows.iter().flat_map(|row| &row.positions) {
@@ -197,6 +196,14 @@ impl Selection {
         }
         rows.extend((!waiting.is_empty()).then(|| Row::waiting(&job, waiting.into_iter().collect())));
         Ok(rows)
+    }
+}
+
+/// The value of a filter that has exactly 1, which the server can apply.
+fn only(values: &[String]) -> Option<&str> {
+    match values {
+        [value] => Some(value),
+        _ => None,
     }
 }
 
@@ -208,19 +215,19 @@ fn note_plan(job: &Job, task: &TaskStatus) {
     }
 }
 
-/// The rows of the elements at these positions whose tasks pass a filter of the API.
+/// The rows of the elements at these positions whose tasks have this state, if one is given.
 async fn read_rows(
     cluster: &Cluster,
     job: &Rc<Job>,
     positions: std::ops::Range<u32>,
-    filter: &str,
+    state: Option<&str>,
 ) -> Result<Vec<Row>> {
     let (mut from, end) = (job.task_at(positions.start), job.task_at(positions.end));
     let position = |task: &TaskStatus| job.position_of(number(&task.id));
     let (mut rows, mut tasks) = (Vec::new(), Vec::new());
     while from < end {
-        let path = format!("{}/tasks?from=t{from}&limit={}{filter}", job.path(), PAGE.min(end - from));
-        let page: TaskList = cluster.client.get(&path).await?;
+        let listed = calls::list_job_tasks(&job.status.id).from(format!("t{from}").as_str());
+        let page = cluster.client.call(listed.limit(PAGE.min(end - from)).state(state)).await?;
         from = page.next.as_deref().map_or(end, number);
         tasks.extend(page.tasks);
         // The nodes of the last element may go on in the next page.
@@ -240,8 +247,8 @@ async fn by_id(cluster: &Cluster, text: &str) -> Result<Option<Selected>> {
     let (id, indexes) = text.split_once('_').map_or((text, None), |(id, indexes)| (id, Some(indexes)));
     let id: u64 = id.parse().map_err(|_| invalid())?;
     let indexes = indexes.map(|indexes| Array::parse(indexes).ok_or_else(invalid)).transpose()?;
-    let Some(task) = cluster.find::<TaskStatus>(format!("/v1/tasks/t{id}")).await? else { return Ok(None) };
-    let job = cluster.find(format!("/v1/jobs/{}", task.job)).await?.and_then(Job::of);
+    let Some(task) = cluster.find(calls::get_task(&format!("t{id}"))).await? else { return Ok(None) };
+    let job = cluster.find(calls::get_job(&task.job).read_as()).await?.and_then(Job::of);
     let Some(job) = job.filter(|job| job.task_at(job.position_of(id)) == id) else { return Ok(None) };
     note_plan(&job, &task);
     let positions = match indexes {

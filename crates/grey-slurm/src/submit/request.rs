@@ -3,8 +3,7 @@
 use std::path::{Component, PathBuf};
 
 use grey_api::{
-    BlobRequest, ConstraintsRequest, InputRequest, JobCreated, JobRequest, JobStatus, RetriesRequest,
-    TaskRequest,
+    BlobRequest, ConstraintsRequest, InputRequest, JobCreated, JobRequest, RetriesRequest, TaskRequest, calls,
 };
 use grey_request::limits;
 use grey_sbatch::{Condition, JobOptions};
@@ -13,7 +12,7 @@ use rustix::fs::Mode;
 use super::environment;
 use super::placement::{Placement, place};
 use crate::cluster::Cluster;
-use crate::error::{Result, SlurmError, io, refuse};
+use crate::error::{Result, io, refuse};
 use crate::inside::random_key;
 use crate::plan::{
     JobPlan, KEY_VARIABLE, KILL_WAIT_SECONDS, Labels, POSITION_VARIABLE, Program, SCRIPT, Streams,
@@ -198,7 +197,7 @@ impl Submission {
     }
 
     pub(crate) fn add_script(&mut self, cluster: &Cluster, script: Vec<u8>) -> Result<()> {
-        let blob = cluster.runtime.block_on(cluster.client.post_blob(script.into()))?;
+        let blob = cluster.call(calls::upload_blob().with_bytes(script.into()))?;
         let input = InputRequest {
             path: SCRIPT.to_owned(),
             digest: blob.digest,
@@ -210,17 +209,15 @@ impl Submission {
     }
 
     pub(crate) fn add_stdin(&mut self, cluster: &Cluster, input: Vec<u8>) -> Result<()> {
-        let blob = cluster.runtime.block_on(cluster.client.post_blob(input.into()))?;
+        let blob = cluster.call(calls::upload_blob().with_bytes(input.into()))?;
         let stdin = BlobRequest { digest: blob.digest, size_bytes: blob.size_bytes };
         self.0.tasks.iter_mut().for_each(|task| task.stdin = Some(stdin.clone()));
         Ok(())
     }
 
     pub(crate) fn submit(&self, cluster: &Cluster) -> Result<JobCreated> {
-        let created =
-            cluster.runtime.block_on(cluster.client.post("/v1/jobs", &self.0, Some(&random_key()?)));
-        created
-            .map_err(SlurmError::from)
+        cluster
+            .call(calls::submit_job(&self.0, Some(&random_key()?)))
             .or_else(|error| refuse(format!("Batch job submission failed: {error}")))
     }
 }
@@ -228,11 +225,11 @@ impl Submission {
 /// Waits for the end of a job, also through outages. Returns its elements that have not succeeded.
 pub(crate) fn wait(cluster: &Cluster, job: &JobCreated) -> Result<Vec<Row>> {
     loop {
-        match cluster.get::<JobStatus>(&format!("/v1/jobs/{}?wait_ms=60000", job.job)) {
+        match cluster.call(calls::get_job(&job.job).wait_ms(60_000)) {
             Ok(status) if status.ended && status.state == "completed" => return Ok(Vec::new()),
             Ok(status) if status.ended => break,
             Ok(_) => {}
-            Err(error) => cluster.runtime.block_on(cluster.outlast(error))?,
+            Err(error) => cluster.block_on(cluster.outlast(error))?,
         }
     }
     let rows = Selection::of_id(number(&job.first_task)).rows(cluster)?;
