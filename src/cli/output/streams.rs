@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
+use erased_serde::Serialize as Document;
 use grey_api::{Observer, SlowResponse};
 use serde::Serialize;
 
@@ -110,7 +111,7 @@ fn unwritable(error: &dyn core::fmt::Display) -> CliError {
 }
 
 /// The value of the first field that identifies a result.
-fn name_of<T: Serialize>(value: &T) -> Result<String, CliError> {
+fn name_of(value: &dyn Document) -> Result<String, CliError> {
     let value = serde_json::to_value(value).map_err(|error| unwritable(&error))?;
     let name = ["id", "task", "job", "cluster", "name"].iter().find_map(|key| value.get(key)?.as_str());
     name.map(str::to_owned).ok_or_else(no_name)
@@ -223,40 +224,40 @@ impl Output {
     }
 
     /// A result: as a document, or as `text` writes it.
-    pub fn result<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
-        match self.format {
-            Format::Table | Format::Wide => self.bytes(text().as_bytes()),
-            Format::Json => {
-                self.line(&serde_json::to_string_pretty(value).map_err(|error| unwritable(&error))?)
-            }
-            Format::Jsonl => self.line(&serde_json::to_string(value).map_err(|error| unwritable(&error))?),
-            Format::Yaml => {
-                let text = serde_saphyr::to_string(value).map_err(|error| unwritable(&error))?;
-                self.line(text.trim_end())
-            }
-            Format::Name => self.line(&name_of(value)?),
-        }
+    pub fn result(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), CliError> {
+        if self.is_for_programs() { self.document(value, self.format) } else { self.bytes(text().as_bytes()) }
     }
 
     /// Several results: as one document, one after another, or as `text` writes them together.
     pub fn results<T: Serialize>(&self, values: &[T], text: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format {
             Format::Jsonl | Format::Name => {
-                values.iter().try_for_each(|value| self.result(value, String::new))
+                values.iter().try_for_each(|value| self.document(value, self.format))
             }
             _ => self.result(&values, text),
         }
     }
 
     /// One of several results, as it comes: a line or a document of its own, or as `text` writes it.
-    pub fn item<T: Serialize>(&self, value: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
+    pub fn item(&self, value: &dyn Document, text: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format {
-            Format::Json => self.line(&serde_json::to_string(value).map_err(|error| unwritable(&error))?),
-            Format::Yaml => {
-                self.line("---")?;
-                self.result(value, text)
-            }
+            Format::Json => self.document(value, Format::Jsonl),
+            Format::Yaml => self.line("---").and_then(|()| self.document(value, Format::Yaml)),
             _ => self.result(value, text),
+        }
+    }
+
+    /// Writes a result for programs. Its type is erased, so that no type is compiled once for each format.
+    fn document(&self, value: &dyn Document, format: Format) -> Result<(), CliError> {
+        match format {
+            Format::Name => self.line(&name_of(value)?),
+            Format::Yaml => {
+                self.line(serde_saphyr::to_string(&value).map_err(|error| unwritable(&error))?.trim_end())
+            }
+            Format::Jsonl => self.line(&serde_json::to_string(value).map_err(|error| unwritable(&error))?),
+            Format::Json | Format::Table | Format::Wide => {
+                self.line(&serde_json::to_string_pretty(value).map_err(|error| unwritable(&error))?)
+            }
         }
     }
 
