@@ -12,6 +12,7 @@ mod files;
 mod hosting;
 mod keys;
 mod output;
+mod outside;
 mod random;
 mod results;
 mod system;

@@ -1,16 +1,12 @@
-//! Retries of requests while a node does not answer.
+//! Commands that go on during an outage: when they give up, and what they tell the user. The client chooses the pauses.
 
-use std::time::Duration;
-
-use grey_api::{Address, Client, ClientError, ErrorCode};
-use serde::de::DeserializeOwned;
+use grey_api::{Address, Call, Client, ClientError, OUTAGE_PAUSE, Patience};
 
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
 use crate::cli::system::is_locked;
 
-/// Interval and maximum number of retries.
-const INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum retries of a request that starts work.
 const MAX_RETRIES: u32 = 60;
 /// Retries without a message. A restarted server answers within this time.
 const SILENT_RETRIES: u32 = 4;
@@ -31,14 +27,10 @@ pub fn has_ended(client: &Client) -> bool {
 }
 
 /// Gets a document from a cluster that has answered before, and outlasts any outage of its servers.
-pub async fn get_patiently<T: DeserializeOwned>(
-    client: &Client,
-    path: &str,
-    output: &Output,
-) -> Result<T, CliError> {
+pub async fn get_patiently<T, Q>(client: &Client, call: Call<T, Q>, output: &Output) -> Result<T, CliError> {
     let mut tries = 0;
     loop {
-        match client.get(path).await {
+        match client.call(call.clone()).await {
             Ok(document) => return Ok(document),
             Err(error) => await_cluster(client, &mut tries, error, output).await?,
         }
@@ -52,7 +44,7 @@ pub async fn again(
     error: ClientError,
     output: &Output,
 ) -> Result<(), CliError> {
-    pause(client, tries, error, Some(MAX_RETRIES), output).await
+    pause(client, tries, error, Patience::Start, output).await
 }
 
 /// Like [`again`], for a command that waits for tasks. They go on during an outage, so it waits without a limit.
@@ -62,46 +54,31 @@ pub async fn await_cluster(
     error: ClientError,
     output: &Output,
 ) -> Result<(), CliError> {
-    pause(client, tries, error, None, output).await
+    pause(client, tries, error, Patience::Wait, output).await
 }
 
 async fn pause(
     client: &Client,
     tries: &mut u32,
     error: ClientError,
-    most: Option<u32>,
+    patience: Patience,
     output: &Output,
 ) -> Result<(), CliError> {
-    let wait = match error.problem() {
-        // The client has already retried these errors.
-        Some(problem)
-            if matches!(
-                problem.code,
-                ErrorCode::Overloaded
-                    | ErrorCode::RateExceeded
-                    | ErrorCode::QueueFull
-                    | ErrorCode::QuotaInUse
-            ) =>
-        {
-            None
-        }
-        Some(problem) if problem.status >= 500 || problem.status == 429 => problem.retry_after_ms,
-        Some(_) => None,
-        None => matches!(error, ClientError::Broken { .. } | ClientError::Unreachable { .. })
-            .then_some(u64::try_from(INTERVAL.as_millis()).unwrap_or(500)),
-    };
-    let full = error.problem().is_some_and(|problem| problem.code == ErrorCode::DiskFull);
     *tries = tries.saturating_add(1);
-    let most = if has_ended(client) { Some(RETRIES_WHEN_ENDED) } else { most };
-    match wait {
-        Some(wait_ms) if most.is_none_or(|most| *tries <= most) && !full => {
+    let most = match patience {
+        _ if has_ended(client) => Some(RETRIES_WHEN_ENDED),
+        Patience::Start => Some(MAX_RETRIES),
+        Patience::Wait => None,
+    };
+    match error.pause(patience) {
+        Some(pause) if most.is_none_or(|most| *tries <= most) => {
             // The client itself announces its retries of requests that a server refused.
             if *tries == SILENT_RETRIES && error.problem().is_none() {
-                let limit = most.map(|most| format!("for {} s", INTERVAL.saturating_mul(most).as_secs()));
+                let limit = most.map(|most| format!("for {} s", OUTAGE_PAUSE.saturating_mul(most).as_secs()));
                 let limit = limit.as_deref().unwrap_or("until the cluster answers");
                 output.note(&format!("{}; trying again {limit}", harmless(&error.to_string())));
             }
-            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+            tokio::time::sleep(pause).await;
             Ok(())
         }
         _ => Err(error.into()),

@@ -3,13 +3,18 @@
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
 
-/// The API path of a named item. Refuses names that would lead to another path.
-pub fn path_of(collection: &str, name: &str, what: &str) -> Result<String, CliError> {
+/// Checks a name for use as a path segment. `what` describes a valid one.
+pub fn checked_name<'a>(name: &'a str, what: &str) -> Result<&'a str, CliError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if !name.is_empty() && name.bytes().all(plain) && name != "." && name != ".." {
-        return Ok(format!("/v1/{collection}/{name}"));
+        return Ok(name);
     }
     Err(CliError::usage(format!("`{}` is not {what}", harmless(name))))
+}
+
+/// Checks the name of a tenant.
+pub fn tenant_name(name: &str) -> Result<&str, CliError> {
+    checked_name(name, "a tenant's name")
 }
 
 /// Checks an identifier for use as a path segment.

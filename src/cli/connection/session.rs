@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use grey_api::{Address, Client, ClientError, ClusterStatus, Trust};
+use grey_api::{Address, Client, ClientError, Trust, calls};
 
 use super::choice::{Choice, Said};
 use super::contexts::{self, Context, Contexts};
@@ -151,7 +151,7 @@ impl Target {
         let deadline = Instant::now() + START_TIMEOUT;
         let mut started = false;
         loop {
-            match client.get::<ClusterStatus>("/v1/cluster").await {
+            match client.call(calls::get_cluster()).await {
                 Ok(_) => return Ok((client, started)),
                 Err(ClientError::Refused(problem)) if problem.retry_after_ms.is_none() => {
                     return Err(ClientError::Refused(problem).into());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::cli::error::{CliError, INTERRUPTED, TERMINATED};
 use crate::cli::output::{Output, note_stop_signal};
-use crate::cli::system::{EndRequests, Interrupts, interrupts, runtime, watch_end_requests};
+use crate::cli::system::{EndRequests, Interrupts, block_on, interrupts, watch_end_requests};
 
 /// The time in which a command removes its unfinished files, or restores the terminal.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,7 +17,7 @@ fn exit_soon_after(
     before_exit: impl FnOnce() + Send + 'static,
 ) {
     std::thread::spawn(|| -> Result<(), CliError> {
-        let exit_status = runtime()?.block_on(signal())?;
+        let exit_status = block_on(signal())?;
         std::thread::sleep(CLEANUP_TIMEOUT);
         before_exit();
         std::process::exit(exit_status.into())

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, JobCreated, JobRequest};
+use grey_api::{Client, JobCreated, JobRequest, calls};
 
 use super::retry::{again, has_ended};
 use super::session::Target;
@@ -25,7 +25,7 @@ pub async fn submit_job(
     let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
     let (mut tries, begun) = (0, Instant::now());
     loop {
-        match client.post("/v1/jobs", request, Some(&key)).await {
+        match client.call(calls::submit_job(request, Some(&key))).await {
             Ok(created) => return Ok(created),
             Err(error) => {
                 // The client has already retried a refused request for this long.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
-use grey_api::{BlobPart, BlobParts, BlobRequest, Client, FileStatus};
+use grey_api::{BlobPart, BlobParts, BlobRequest, Client, FileStatus, PartClient, TaskResult, calls};
 use grey_proof::StreamDigest;
 use grey_taskfile::inputs::Upload;
 
@@ -35,18 +35,19 @@ pub fn is_out_of_reach() -> bool {
     IS_OUT_OF_REACH.load(Ordering::Relaxed)
 }
 
-/// Reads or writes a part; `None` after a failure.
-async fn exchange(part: &BlobPart, written: Option<Vec<u8>>) -> Option<Bytes> {
-    static CLIENT: OnceLock<Option<reqwest::Client>> = OnceLock::new();
-    let build =
-        || reqwest::Client::builder().connect_timeout(CONNECT_TIMEOUT).timeout(PART_TIMEOUT).build().ok();
-    let (client, is_read) = (CLIENT.get_or_init(build).as_ref()?, written.is_none());
-    let request = written.map_or_else(|| client.get(&part.url), |bytes| client.put(&part.url).body(bytes));
-    let answer = request.send().await.ok().filter(|answer| answer.status().is_success())?;
-    if !is_read {
-        return Some(Bytes::new());
-    }
-    Some(answer).filter(|answer| answer.content_length() == Some(part.size_bytes))?.bytes().await.ok()
+fn part_client() -> Option<&'static PartClient> {
+    static CLIENT: OnceLock<Option<PartClient>> = OnceLock::new();
+    CLIENT.get_or_init(|| PartClient::new(CONNECT_TIMEOUT, PART_TIMEOUT).ok()).as_ref()
+}
+
+/// Writes a part; `None` after a failure.
+async fn put(part: &BlobPart, bytes: Vec<u8>) -> Option<()> {
+    part_client()?.write(&part.url, bytes.into()).await.ok()
+}
+
+/// Reads a part; `None` after a failure.
+async fn get(part: &BlobPart) -> Option<Bytes> {
+    part_client()?.read(&part.url, part.size_bytes).await.ok()
 }
 
 fn read_part(upload: &Upload, start: u64, part: &BlobPart) -> std::io::Result<Vec<u8>> {
@@ -78,7 +79,7 @@ pub async fn upload(
     let (mut checked_bytes, mut tries) = (0, 0);
     while !is_out_of_reach() {
         // While the bucket fails for the leader too, this request waits.
-        let next: BlobParts = client.post_repeatable("/v1/blobs/parts", blob).await?;
+        let next = client.call(calls::upload_blob_parts(blob)).await?;
         if next.size_bytes == blob.size_bytes {
             return Ok(true);
         }
@@ -89,8 +90,7 @@ pub async fn upload(
             break;
         }
         let send = async |part: &BlobPart| {
-            let is_sent =
-                exchange(part, Some(read_part(upload, start, part).map_err(unreadable)?)).await.is_some();
+            let is_sent = put(part, read_part(upload, start, part).map_err(unreadable)?).await.is_some();
             sent_bytes.set(sent_bytes.get() + if is_sent { part.size_bytes } else { 0 });
             Ok::<_, CliError>(is_sent)
         };
@@ -105,31 +105,27 @@ pub async fn upload(
     Ok(false)
 }
 
-/// The content of an output file from the bucket, checked at its end; `None` if it has to come from a server. `source` is
-/// the path of the file in the API. After an error of the stream, a server has to send the file.
+/// The content of an output file from the bucket, checked at its end; `None` if it has to come from a server.
+/// After an error of the stream, a server has to send the file.
 pub async fn download<'a>(
     client: &'a Client,
-    source: &str,
+    result: &TaskResult,
     file: &'a FileStatus,
 ) -> Option<LocalBoxStream<'a, Result<Bytes, CliError>>> {
     if file.size_bytes < MIN_DIRECT_BYTES || is_out_of_reach() {
         return None;
     }
-    let path = source.replacen('?', "/parts?", 1);
+    let urls = calls::get_task_output_parts(&result.task, file.number.into()).attempt(result.attempt);
     // An earlier version does not know the path.
-    let first = client.get::<BlobParts>(&path).await.ok().filter(|first| !first.parts.is_empty())?;
+    let first = client.call(urls.clone()).await.ok().filter(|first| !first.parts.is_empty())?;
     let failed = || CliError::unreachable("the download from the cluster's bucket failed");
     let batches = stream::try_unfold((Some(first), 0), move |(known, offset): (Option<BlobParts>, u64)| {
-        let path = format!("{path}&offset={offset}");
+        let urls = urls.clone().offset(offset);
         async move {
             if offset >= file.size_bytes {
                 return Ok(None);
             }
-            let parts = if let Some(known) = known {
-                known.parts
-            } else {
-                client.get::<BlobParts>(&path).await?.parts
-            };
+            let parts = if let Some(known) = known { known.parts } else { client.call(urls).await?.parts };
             let end = parts
                 .last()
                 .map(|last| last.offset + last.size_bytes)
@@ -138,7 +134,7 @@ pub async fn download<'a>(
             Ok::<_, CliError>(Some((stream::iter(parts).map(Ok::<_, CliError>), (None, end))))
         }
     });
-    let read = move |part: BlobPart| async move { exchange(&part, None).await.ok_or_else(failed) };
+    let read = move |part: BlobPart| async move { get(&part).await.ok_or_else(failed) };
     let (mut hash, mut left_bytes) = (StreamDigest::new(), file.size_bytes);
     let checked = batches.try_flatten().map_ok(read).try_buffered(CONCURRENT_PARTS).map(move |piece| {
         let piece = piece.inspect_err(|_| IS_OUT_OF_REACH.store(true, Ordering::Relaxed))?;

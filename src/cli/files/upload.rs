@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use grey_api::{BlobCreated, BlobQuery, BlobRequest, BlobsMissing, Client};
+use grey_api::{BlobCreated, BlobQuery, BlobRequest, Call, Client, calls, queries};
 use grey_taskfile::inputs::{Inputs, Upload};
 
 use super::cluster_bucket;
@@ -46,13 +46,13 @@ impl Sent {
     async fn post(
         &self,
         client: &Client,
-        path: &str,
+        upload: Call<BlobCreated, queries::UploadPart>,
         file: File,
         length_bytes: u64,
     ) -> Result<BlobCreated, CliError> {
         let counter = Arc::default();
         self.current.borrow_mut().push(Arc::clone(&counter));
-        let created = client.post_file(path, file, length_bytes, &counter).await?;
+        let created = client.send_file(upload, file, length_bytes, &counter).await?;
         self.current.borrow_mut().retain(|other| !Arc::ptr_eq(other, &counter));
         self.bytes.set(self.bytes.get() + length_bytes);
         Ok(created)
@@ -108,7 +108,7 @@ async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<u
     let (digests, mut missing): (Vec<String>, _) = (inputs.digests().cloned().collect(), Vec::new());
     for digests in digests.chunks(MAX_DIGESTS) {
         let query = BlobQuery { digests: digests.to_vec() };
-        let answer: BlobsMissing = client.post_repeatable("/v1/blobs/missing", &query).await?;
+        let answer = client.call(calls::list_missing_blobs(&query)).await?;
         for digest in answer.missing {
             let received_bytes =
                 answer.received.as_ref().map(|received| received.get(&digest).copied().unwrap_or(0));
@@ -148,14 +148,16 @@ async fn send_one(
     let kept: BlobCreated = match (upload, received_bytes) {
         (Upload::Bytes(bytes), _) => {
             let length_bytes = bytes.len() as u64;
-            let kept = client.post_blob(bytes.into()).await?;
+            let kept = client.call(calls::upload_blob().with_bytes(bytes.into())).await?;
             sent.bytes.set(sent.bytes.get() + length_bytes);
             kept
         }
         (Upload::File(file, size_bytes), Some(offset)) if size_bytes > PART_BYTES => {
             return send_parts(client, &digest, (file, size_bytes), offset, sent).await;
         }
-        (Upload::File(file, size_bytes), _) => sent.post(client, "/v1/blobs", file, size_bytes).await?,
+        (Upload::File(file, size_bytes), _) => {
+            sent.post(client, calls::upload_blob(), file, size_bytes).await?
+        }
     };
     if kept.digest == digest { Ok(()) } else { Err(changed()) }
 }
@@ -180,8 +182,8 @@ async fn send_parts(
     while offset < size_bytes {
         let part =
             file.seek(SeekFrom::Start(start + offset)).and_then(|_| file.try_clone()).map_err(unreadable)?;
-        let path = format!("/v1/blobs?digest={digest}&size_bytes={size_bytes}&offset={offset}");
-        let answer = sent.post(client, &path, part, PART_BYTES.min(size_bytes - offset)).await;
+        let upload = calls::upload_blob().digest(digest).size_bytes(size_bytes).offset(offset);
+        let answer = sent.post(client, upload, part, PART_BYTES.min(size_bytes - offset)).await;
         let received_bytes = answer.map_err(|error| changed_if_refused(error, digest))?.size_bytes;
         // Another server, or one that has restarted, has none of the earlier parts.
         if received_bytes <= offset && restarts.next().is_none() {

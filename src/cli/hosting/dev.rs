@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ClusterStatus};
+use grey_api::{Client, ClientError, calls};
 use grey_node::config::metrics_listen;
 use grey_node::{LocalOptions, Ready, run_local};
 
@@ -15,7 +15,7 @@ use super::serve::{
 use crate::cli::connection::session::Target;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::{is_locked, runtime};
+use crate::cli::system::{block_on, is_locked};
 
 /// How long `grey down` waits for the process to end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
@@ -126,9 +126,9 @@ fn silent(client: &Client) -> ClientError {
 /// Ends the local cluster's background process.
 pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
     let directory = target.directory()?.to_path_buf();
-    runtime()?.block_on(async {
+    block_on(async {
         let client = target.client(output);
-        let status = tokio::time::timeout(END_TIMEOUT, client.get::<ClusterStatus>("/v1/cluster")).await;
+        let status = tokio::time::timeout(END_TIMEOUT, client.call(calls::get_cluster())).await;
         let status = match status.unwrap_or_else(|_| Err(silent(&client))) {
             Ok(status) => status,
             Err(ClientError::Broken { .. }) if !is_locked(&directory) => return Ok(0),
@@ -142,15 +142,13 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, CliError> {
             Err(error) => return Err(error.into()),
         };
         let begun = Instant::now();
-        let nothing = serde_json::json!({});
-        let asked = client.post::<_, serde_json::Value>("/v1/cluster/shutdown", &nothing, None);
+        let asked = client.call(calls::shut_down_cluster());
         // Without an answer the process may already be ending, stopped by another command. The loop below finds out.
         if let Ok(Err(error @ ClientError::Refused(_))) = tokio::time::timeout(END_TIMEOUT, asked).await {
             return Err(error.into());
         }
         // The process releases the directory last, so wait for that.
-        while Path::new(&format!("/proc/{}/fd", status.process_id)).exists() && is_locked(&directory)
-        {
+        while Path::new(&format!("/proc/{}/fd", status.process_id)).exists() && is_locked(&directory) {
             if begun.elapsed() > END_TIMEOUT {
                 return Err(CliError::failed(format!("process {} does not stop", status.process_id)));
             }

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use grey_api::calls;
 use grey_node::SnapshotSummary;
 use serde::Serialize;
 
@@ -13,7 +14,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::is_replaceable;
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 /// Suffix of an incomplete backup's name.
@@ -134,7 +135,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
         return Err(error.hint("name a file for the backup, such as backups/grey.snapshot"));
     }
     let client = connect(target, output).await?;
-    let mut body = client.download("/v1/cluster/snapshot").await?;
+    let mut body = client.open(calls::download_cluster_snapshot()).await?;
     let mut name = file.as_os_str().to_owned();
     name.push(format!(".{UNFINISHED}"));
     let unfinished = PathBuf::from(name);
@@ -175,8 +176,7 @@ async fn fetch(target: &Target, output: &Output, file: &Path) -> Result<Snapshot
 pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let file = &arguments.file;
     let replaces = !arguments.check && file.is_file();
-    let summary =
-        if arguments.check { check(file)? } else { runtime()?.block_on(fetch(target, output, file))? };
+    let summary = if arguments.check { check(file)? } else { block_on(fetch(target, output, file))? };
     warn_of_missing_parts(&summary, output);
     if replaces {
         output.note("the backup has replaced an earlier file of this name");

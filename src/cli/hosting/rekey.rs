@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use grey_api::{IssuingKeyAsked, IssuingKeyStatus};
+use grey_api::calls;
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::keys::issuing_key;
 use crate::cli::output::Output;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// Arguments of `grey cluster rekey`.
 #[derive(clap::Args)]
@@ -20,13 +20,12 @@ pub struct RekeyArguments {
 
 /// Replaces the issuing key.
 pub fn rekey(arguments: &RekeyArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
-        let nothing = serde_json::json!({});
-        let asked: IssuingKeyAsked = client.post("/v1/cluster/authority/request", &nothing, None).await?;
+        let asked = client.call(calls::request_issuing_key()).await?;
         let certified = grey_node::certify(&arguments.root_key, &asked);
         let certified = certified.map_err(|error| CliError::failed(error.to_string()))?;
-        let key: IssuingKeyStatus = client.post("/v1/cluster/authority", &certified, None).await?;
+        let key = client.call(calls::certify_issuing_key(&certified)).await?;
         output.note("nodes renew their certificates within 1 min; earlier proofs stay valid");
         output.result(&key, || format!("issuing key {}\n", issuing_key(&key)))?;
         Ok(0)

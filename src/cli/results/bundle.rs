@@ -6,7 +6,7 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use grey_api::{Client, ErrorCode, JobStages, JobStatus};
+use grey_api::{Client, ErrorCode, calls};
 use grey_proof::provenance::{BundleEntry, BundleReader};
 
 use crate::cli::error::CliError;
@@ -24,13 +24,13 @@ pub fn number_of(task: &str) -> Result<u64, CliError> {
 
 /// The tasks of a job that has ended.
 pub async fn tasks_of_job(client: &Client, job: &str) -> Result<Vec<Tasks>, CliError> {
-    let status: JobStatus = client.get(&format!("/v1/jobs/{job}")).await?;
+    let status = client.call(calls::get_job(job)).await?;
     if !status.ended {
         return Err(CliError::failed(format!("{job} has not ended"))
             .hint(format!("`grey job wait {job}` waits for it")));
     }
     let mut runs: Vec<Tasks> = Vec::new();
-    for stage in client.get::<JobStages>(&format!("/v1/jobs/{job}/stages")).await?.stages {
+    for stage in client.call(calls::list_job_stages(job)).await?.stages {
         let first = number_of(&stage.first_task)?;
         match runs.last_mut() {
             Some((earlier, count)) if *earlier + *count == first => *count += stage.tasks,
@@ -57,10 +57,8 @@ pub async fn save_bundle(
     while let Some((first, count)) = open.pop_front() {
         let Some(next) = (first..first + count).find(|task| !written.contains(task)) else { continue };
         let last = written.range(next..first + count).next().map_or(first + count, |known| *known) - 1;
-        let page = match client
-            .get_bytes(&format!("/v1/tasks/t{next}/bundle?last=t{last}&commands={has_commands}"))
-            .await
-        {
+        let bundle = calls::get_bundle(&format!("t{next}")).last(format!("t{last}").as_str());
+        let page = match client.call(bundle.commands(has_commands)).await {
             Err(error)
                 if !written.is_empty()
                     && error.problem().is_some_and(|problem| problem.code == ErrorCode::NotRetained) =>

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures_util::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
-use grey_api::{Body, Client, FileStatus, OutputDirectory};
+use grey_api::{Body, Call, Client, FileStatus, OutputDirectory, TaskResult, calls, queries};
 use grey_taskfile::inputs::Location;
 
 use super::local_files::{Part, create_directories};
@@ -118,16 +118,18 @@ impl Destination {
     }
 
     /// Saves the body at `source`. After a broken connection, the file is written again from its beginning.
-    pub async fn download(
+    pub async fn download<Q>(
         &self,
         path: &Path,
         size_bytes: u64,
         executable: bool,
-        (client, source): (&Client, &str),
+        client: &Client,
+        source: Call<Bytes, Q>,
     ) -> Result<(), CliError> {
         let mut retries = 0..BROKEN_RETRIES;
         loop {
-            match self.save(path, size_bytes, executable, pieces_of(client.download(source).await?)).await {
+            match self.save(path, size_bytes, executable, pieces_of(client.open(source.clone()).await?)).await
+            {
                 Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
                 other => return other,
             }
@@ -138,28 +140,31 @@ impl Destination {
     pub async fn download_output(
         &self,
         path: &Path,
+        client: &Client,
+        result: &TaskResult,
         file: &FileStatus,
-        (client, source): (&Client, &str),
     ) -> Result<(), CliError> {
-        if let Some(pieces) = cluster_bucket::download(client, source, file).await {
+        if let Some(pieces) = cluster_bucket::download(client, result, file).await {
             match self.save(path, file.size_bytes, file.executable, pieces).await {
                 Err(error) if error.exit_status == UNREACHABLE => {}
                 other => return other,
             }
         }
-        self.download(path, file.size_bytes, file.executable, (client, source)).await
+        let source = calls::get_task_output(&result.task, file.number.into()).attempt(result.attempt);
+        self.download(path, file.size_bytes, file.executable, client, source).await
     }
 
     /// Saves the output files in the archive at `source`. Object storage gets no links and no empty directories.
     pub async fn download_all(
         &self,
         directory: &OutputDirectory,
-        (client, source): (&Client, &str),
+        client: &Client,
+        source: Call<Bytes, queries::Attempt>,
     ) -> Result<(), CliError> {
         let unpacked = async |top: &Path| {
             let mut retries = 0..BROKEN_RETRIES;
             loop {
-                match unpack(client.download(source).await?, directory, top).await {
+                match unpack(client.open(source.clone()).await?, directory, top).await {
                     Err(error) if error.exit_status == UNREACHABLE && retries.next().is_some() => {}
                     other => return other,
                 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{Client, ErrorCode, TaskList, TaskResult, TaskStatus};
+use grey_api::{Client, ErrorCode, StreamName, TaskResult, TaskStatus, calls};
 use serde::Serialize;
 
 use super::destination::Destination;
 use super::expired::Expired;
-use super::task_results::{proof, relative, save_outputs};
+use super::task_results::{proof, relative, save_outputs, task_page};
 use crate::cli::error::CliError;
 use crate::cli::files::reading::digest_of;
 use crate::cli::output::Output;
@@ -17,19 +17,19 @@ use crate::cli::output::Output;
 /// Tasks whose results are fetched at the same time.
 const CONCURRENT_TASKS: usize = 8;
 
-/// Saves the results of a job's tasks. `filter` selects tasks, as a part of the request. `listed` gets the tasks in the
+/// Saves the results of a job's tasks. Only those in `state` count, if it is given. `listed` gets the tasks in the
 /// state in which they were saved. Content that has expired or was deleted is an error after all the rest is saved.
 pub async fn save_results(
     client: &Client,
     job: &str,
-    filter: &str,
+    state: Option<&str>,
     to: &Destination,
     output: &Output,
     listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<(), CliError> {
     let expired = Expired::default();
     let save = async |task: &TaskStatus| save(client, task, to, &expired).await;
-    let saved = with_results(client, job, filter, output, save, listed).await?;
+    let saved = with_results(client, job, state, output, save, listed).await?;
     if let Err(error) = expired.finish() {
         return Err(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
@@ -55,7 +55,7 @@ pub async fn save_proofs(
         }
         Ok(task.result.is_some())
     };
-    let saved = with_results(client, job, "", output, save, drop).await?;
+    let saved = with_results(client, job, None, output, save, drop).await?;
     output
         .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
     Ok(saved.with_result)
@@ -83,14 +83,14 @@ struct Saved {
 async fn with_results(
     client: &Client,
     job: &str,
-    filter: &str,
+    state: Option<&str>,
     output: &Output,
     save: impl AsyncFn(&TaskStatus) -> Result<bool, CliError>,
     mut listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<Saved, CliError> {
-    let (mut saved, mut from) = (Saved::default(), String::new());
+    let (mut saved, mut from) = (Saved::default(), None);
     loop {
-        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
+        let list = client.call(task_page(job, state, from.as_deref())).await?;
         client.outlast_restarts();
         let saving = stream::iter(&list.tasks).map(|task| Ok::<_, CliError>(save(task)));
         for has_result in saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<Vec<bool>>().await? {
@@ -99,7 +99,7 @@ async fn with_results(
         output.progress(&format!("{} result(s) saved", saved.with_result));
         listed(list.tasks);
         match list.next {
-            Some(next) => from = format!("&from={next}"),
+            Some(next) => from = Some(next),
             None => break,
         }
     }
@@ -120,17 +120,17 @@ async fn save(
     if let Destination::Directory(directory) = &place {
         remove_earlier_outputs(directory, result)?;
     }
-    for (stream, content) in [("stdout", &result.stdout), ("stderr", &result.stderr)] {
+    for (stream, content) in [(StreamName::Stdout, &result.stdout), (StreamName::Stderr, &result.stderr)] {
         if content.size_bytes == 0 {
-            place.write(stream, Default::default()).await?;
+            place.write(stream.name(), Default::default()).await?;
             continue;
         }
         if expired.is_deleted() {
             continue;
         }
-        let source = format!("/v1/tasks/{}/logs?stream={stream}&attempt={}", task.id, result.attempt);
+        let source = calls::get_task_logs(&task.id).stream(stream).attempt(result.attempt);
         expired.tolerate(
-            place.download(Path::new(stream), content.size_bytes, false, (client, &source)).await,
+            place.download(Path::new(stream.name()), content.size_bytes, false, client, source).await,
         )?;
     }
     if result.files.is_empty() && result.directory.is_none() {
@@ -181,9 +181,9 @@ async fn save_cancelled(
     if task.state != "cancelled" || task.attempt == 0 || expired.is_deleted() {
         return Ok(false);
     }
-    for stream in ["stdout", "stderr"] {
-        match client.download(&format!("/v1/tasks/{}/logs?stream={stream}", task.id)).await {
-            Ok(body) => place.receive(Path::new(stream), body).await?,
+    for stream in [StreamName::Stdout, StreamName::Stderr] {
+        match client.open(calls::get_task_logs(&task.id).stream(stream)).await {
+            Ok(body) => place.receive(Path::new(stream.name()), body).await?,
             Err(error) => {
                 let code = error.problem().map(|problem| problem.code);
                 // The attempt did not start, or its worker is lost.

@@ -4,9 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::path::Path;
 
-use grey_api::{Client, ClientError, ErrorCode, JobStatus, TaskStatus};
+use grey_api::{Client, ClientError, ErrorCode, StreamName, TaskStatus, calls};
 
-use super::logs::Stream;
 use super::task_results::every_task;
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::write_whole;
@@ -21,14 +20,14 @@ const MAX_WITH_OUTPUT: usize = 1_000;
 
 /// Fetches the results of a job's tasks, and writes the report.
 pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliError> {
-    let status: JobStatus = client.get(&format!("/v1/jobs/{job}")).await?;
+    let status = client.call(calls::get_job(job)).await?;
     let (mut cases, mut with_output) = (Vec::new(), 0);
-    every_task(client, job, "", async |task| {
+    every_task(client, job, None, async |task| {
         let (mut stdout, mut stderr) = (String::new(), String::new());
         if task.state == "failed" && with_output < MAX_WITH_OUTPUT {
             with_output += 1;
-            stdout = end_of(client, &task, Stream::Stdout).await?;
-            stderr = end_of(client, &task, Stream::Stderr).await?;
+            stdout = end_of(client, &task, StreamName::Stdout).await?;
+            stderr = end_of(client, &task, StreamName::Stderr).await?;
         }
         cases.push(Case { task, stdout, stderr });
         Ok(())
@@ -40,16 +39,16 @@ pub async fn write(client: &Client, job: &str, path: &Path) -> Result<(), CliErr
 }
 
 /// The last lines that a task wrote to a stream, or a message that they have expired or were deleted.
-async fn end_of(client: &Client, task: &TaskStatus, stream: Stream) -> Result<String, CliError> {
+async fn end_of(client: &Client, task: &TaskStatus, stream: StreamName) -> Result<String, CliError> {
     let Some(result) = task.last_result() else { return Ok(String::new()) };
     let size_bytes =
-        if stream == Stream::Stdout { result.stdout.size_bytes } else { result.stderr.size_bytes };
+        if stream == StreamName::Stdout { result.stdout.size_bytes } else { result.stderr.size_bytes };
     if size_bytes == 0 {
         return Ok(String::new());
     }
-    let (offset, attempt, stream) = (size_bytes.saturating_sub(END_BYTES), result.attempt, stream.name());
-    let path = format!("/v1/tasks/{}/logs?stream={stream}&attempt={attempt}&offset={offset}", task.id);
-    let text = match client.get_bytes(&path).await {
+    let offset = size_bytes.saturating_sub(END_BYTES);
+    let end = calls::get_task_logs(&task.id).stream(stream).attempt(result.attempt).offset(offset);
+    let text = match client.call(end).await {
         Err(ClientError::Refused(problem)) if problem.code == ErrorCode::NotRetained => {
             return Ok(problem.detail);
         }

@@ -9,10 +9,9 @@ use std::io::{self, IsTerminal};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use grey_api::{Client, ContentStatus, TaskResult};
+use grey_api::{Client, ContentStatus, OUTAGE_PAUSE, StreamName, TaskResult, calls};
 use tokio::task::JoinHandle;
 
-use super::logs::Stream;
 use super::transcript::{Differs, Transcript};
 use crate::cli::connection::retry::BROKEN_RETRIES;
 use crate::cli::error::{CliError, RUN_FAILED};
@@ -20,8 +19,6 @@ use crate::cli::output::{Output, harmless, write_fully};
 
 /// Time until the streams are followed: the output of shorter tasks is fetched with their results, in fewer requests.
 const FOLLOW_AFTER: Duration = Duration::from_millis(100);
-/// Time before a broken or refused stream is requested again. Nothing is lost meanwhile.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The output of a task that runs.
 pub struct LiveOutput<'a> {
@@ -43,7 +40,7 @@ struct Place<'a> {
 
 /// One stream, and how much of it was printed.
 struct Copy {
-    stream: Stream,
+    stream: StreamName,
     transcript: Transcript,
     /// The attempt that is being printed; 0 before the first.
     attempt: u32,
@@ -61,9 +58,9 @@ impl<'a> LiveOutput<'a> {
         let stdout_is_terminal = io::stdout().is_terminal();
         let place = Place { client, task, output, stdout_is_terminal, resumes, announced: Cell::new(0) };
         let streams = if output.is_for_programs() {
-            vec![Copy::new(Stream::Stderr)]
+            vec![Copy::new(StreamName::Stderr)]
         } else {
-            vec![Copy::new(Stream::Stderr), Copy::new(Stream::Stdout)]
+            vec![Copy::new(StreamName::Stderr), Copy::new(StreamName::Stdout)]
         };
         LiveOutput { place, streams }
     }
@@ -88,7 +85,7 @@ impl<'a> LiveOutput<'a> {
     /// Prints the rest of the result's output.
     pub async fn complete(&mut self, result: &TaskResult) -> Result<(), CliError> {
         for stream in &mut self.streams {
-            let content = if stream.stream == Stream::Stdout { &result.stdout } else { &result.stderr };
+            let content = if stream.stream == StreamName::Stdout { &result.stdout } else { &result.stderr };
             stream.complete(&self.place, result.attempt, content).await?;
         }
         Ok(())
@@ -96,7 +93,7 @@ impl<'a> LiveOutput<'a> {
 }
 
 impl Copy {
-    fn new(stream: Stream) -> Copy {
+    fn new(stream: StreamName) -> Copy {
         Copy {
             stream,
             transcript: Transcript::default(),
@@ -108,9 +105,8 @@ impl Copy {
     }
 
     async fn begin(&mut self, place: &Place<'_>, attempt: u32) {
-        if self.attempt > 0 && self.stream == Stream::Stdout {
-            let path = format!("/v1/tasks/{}/result?attempt={}", place.task, self.attempt);
-            let result = place.client.get::<TaskResult>(&path).await;
+        if self.attempt > 0 && self.stream == StreamName::Stdout {
+            let result = place.client.call(calls::get_task_result(place.task).attempt(self.attempt)).await;
             self.earlier_end = result.map(|result| harmless(&result.message)).unwrap_or_default();
         }
         (self.attempt, self.is_complete) = (attempt, false);
@@ -119,7 +115,7 @@ impl Copy {
 
     /// A reader that has closed the pipe needs no more.
     fn has_reader(&self, place: &Place<'_>) -> bool {
-        self.stream == Stream::Stderr || !place.output.is_closed()
+        self.stream == StreamName::Stderr || !place.output.is_closed()
     }
 
     async fn follow(&mut self, place: &Place<'_>) -> Result<(), CliError> {
@@ -128,13 +124,11 @@ impl Copy {
                 true => (self.attempt, 0),
                 false => (self.attempt.saturating_sub(1), self.transcript.offset()),
             };
-            let path = format!(
-                "/v1/tasks/{}/logs?stream={}&follow=true&after={after}&offset={offset}",
-                place.task,
-                self.stream.name()
-            );
-            let Ok(mut body) = place.client.stream(&path).await else {
-                tokio::time::sleep(RETRY_INTERVAL).await;
+            let logs = calls::get_task_logs(place.task).stream(self.stream);
+            // After any failure, the end of the task completes the output.
+            let Ok(mut body) = place.client.follow(logs.follow(true).after(after).offset(offset)).await
+            else {
+                tokio::time::sleep(OUTAGE_PAUSE).await;
                 continue;
             };
             // Without an attempt, the task has ended.
@@ -158,7 +152,7 @@ impl Copy {
                         break;
                     }
                     Err(_) => {
-                        tokio::time::sleep(RETRY_INTERVAL).await;
+                        tokio::time::sleep(OUTAGE_PAUSE).await;
                         break;
                     }
                 }
@@ -179,13 +173,8 @@ impl Copy {
             if attempt != self.attempt {
                 self.begin(place, attempt).await;
             }
-            let path = format!(
-                "/v1/tasks/{}/logs?stream={}&attempt={attempt}&offset={}",
-                place.task,
-                self.stream.name(),
-                self.transcript.offset()
-            );
-            let mut body = place.client.download(&path).await?;
+            let logs = calls::get_task_logs(place.task).stream(self.stream).attempt(attempt);
+            let mut body = place.client.open(logs.offset(self.transcript.offset())).await?;
             let is_at_end = loop {
                 match body.next().await {
                     Ok(None) => break true,
@@ -211,16 +200,19 @@ impl Copy {
         };
         if !new.is_empty() {
             let (stream, new) = (self.stream, new.to_vec());
-            let is_for_terminal =
-                if stream == Stream::Stdout { place.stdout_is_terminal } else { io::stderr().is_terminal() };
+            let is_for_terminal = if stream == StreamName::Stdout {
+                place.stdout_is_terminal
+            } else {
+                io::stderr().is_terminal()
+            };
             place.output.before_bytes(&new, is_for_terminal);
             self.writing = Some(tokio::task::spawn_blocking(move || {
                 // Both streams may lead to 1 pipe, which would mix 2 writes at any byte.
                 static WRITING: Mutex<()> = Mutex::new(());
                 let _alone = WRITING.lock();
                 match stream {
-                    Stream::Stdout => write_fully(io::stdout().lock(), &new),
-                    Stream::Stderr => write_fully(io::stderr().lock(), &new),
+                    StreamName::Stdout => write_fully(io::stdout().lock(), &new),
+                    StreamName::Stderr => write_fully(io::stderr().lock(), &new),
                 }
             }));
         }
@@ -231,13 +223,13 @@ impl Copy {
         let Some(writing) = &mut self.writing else { return Ok(()) };
         let written = writing.await.unwrap_or_else(|error| Err(error.into()));
         self.writing = None;
-        if self.stream == Stream::Stdout { place.output.after_stdout(written) } else { Ok(()) }
+        if self.stream == StreamName::Stdout { place.output.after_stdout(written) } else { Ok(()) }
     }
 
     /// Announces an attempt whose output differs from the printed one, or fails if stdout cannot tell them apart.
     fn start_over(&mut self, place: &Place<'_>) -> Result<(), CliError> {
         let (task, attempt) = (place.task, self.attempt);
-        if self.stream == Stream::Stdout && !place.stdout_is_terminal && !place.resumes {
+        if self.stream == StreamName::Stdout && !place.stdout_is_terminal && !place.resumes {
             let end = match self.earlier_end.as_str() {
                 "" => String::new(),
                 reason => format!(". That attempt ended because {reason}"),

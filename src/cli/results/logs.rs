@@ -2,49 +2,38 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ErrorCode, TaskList, TaskStatus};
+use grey_api::{Client, ClientError, Patience, StreamName, TaskStatus, calls};
 
 use super::expired::Expired;
+use super::task_results::task_page;
 use crate::cli::connection::retry::{BROKEN_RETRIES, has_ended};
 use crate::cli::connection::stop_signals::interrupts_while_printing;
 use crate::cli::error::{CliError, INTERRUPTED};
 use crate::cli::output::Output;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stream {
-    Stdout,
-    Stderr,
-}
-
-impl Stream {
-    /// The name of the stream in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Stream::Stdout => "stdout",
-            Stream::Stderr => "stderr",
-        }
-    }
-}
-
 /// A stream of a task, and the stream of this process on which it is printed.
 #[derive(Debug, Clone, Copy)]
 pub struct Route {
-    from: Stream,
-    to: Stream,
+    from: StreamName,
+    to: StreamName,
 }
 
 impl Route {
     /// Both streams, each on its own; or only stderr, which is the result then.
     pub fn of(only_stderr: bool) -> &'static [Route] {
-        const STDOUT: Route = Route { from: Stream::Stdout, to: Stream::Stdout };
-        const STDERR: Route = Route { from: Stream::Stderr, to: Stream::Stderr };
-        if only_stderr { &[Route { from: Stream::Stderr, to: Stream::Stdout }] } else { &[STDOUT, STDERR] }
+        const STDOUT: Route = Route { from: StreamName::Stdout, to: StreamName::Stdout };
+        const STDERR: Route = Route { from: StreamName::Stderr, to: StreamName::Stderr };
+        if only_stderr {
+            &[Route { from: StreamName::Stderr, to: StreamName::Stdout }]
+        } else {
+            &[STDOUT, STDERR]
+        }
     }
 
     fn print(self, bytes: &[u8], output: &Output) -> Result<(), CliError> {
         match self.to {
-            Stream::Stdout => output.bytes(bytes),
-            Stream::Stderr => {
+            StreamName::Stdout => output.bytes(bytes),
+            StreamName::Stderr => {
                 output.error_bytes(bytes);
                 Ok(())
             }
@@ -74,11 +63,8 @@ async fn print_stream(
     attempt: Option<u32>,
     output: &Output,
 ) -> Result<(), CliError> {
-    let mut path = format!("/v1/tasks/{task}/logs?stream={}", route.from.name());
-    if let Some(attempt) = attempt {
-        path.push_str(&format!("&attempt={attempt}"));
-    }
-    let (mut body, mut offset, mut retries) = (client.download(&path).await?, 0, 0..BROKEN_RETRIES);
+    let logs = calls::get_task_logs(task).stream(route.from).attempt(attempt);
+    let (mut body, mut offset, mut retries) = (client.open(logs.clone()).await?, 0, 0..BROKEN_RETRIES);
     loop {
         match body.next().await {
             Ok(None) => break,
@@ -87,7 +73,7 @@ async fn print_stream(
                 offset += piece.len() as u64;
             }
             Err(error) if retries.next().is_some() => {
-                let rest = client.download(&format!("{path}&offset={offset}")).await?;
+                let rest = client.open(logs.clone().offset(offset)).await?;
                 // The printed bytes belong to one attempt.
                 if offset > 0 && rest.attempt() != body.attempt() {
                     return Err(error.into());
@@ -111,8 +97,8 @@ pub async fn print_one_of_many(
     let of_result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
     for route in routes {
         let size_bytes = of_result.map(|result| match route.from {
-            Stream::Stdout => result.stdout.size_bytes,
-            Stream::Stderr => result.stderr.size_bytes,
+            StreamName::Stdout => result.stdout.size_bytes,
+            StreamName::Stderr => result.stderr.size_bytes,
         });
         // Without a result, a task that has run can still have output.
         if size_bytes == Some(0) || task.attempt == 0 || expired.is_deleted() {
@@ -126,8 +112,6 @@ pub async fn print_one_of_many(
     Ok(())
 }
 
-/// The time before each retry of a broken stream. The task goes on during an outage, so retries have no limit.
-const TAKE_UP_AFTER: Duration = Duration::from_millis(500);
 /// Maximum retries after the local cluster has ended, which only another command starts again.
 const RETRIES_WHEN_ENDED: u32 = 20;
 /// A request that was open for so long before it broke is no failed retry: a server had accepted it.
@@ -154,17 +138,6 @@ enum Copied {
     Broken(ClientError),
 }
 
-/// Whether a retry may succeed.
-fn may_pass(error: &ClientError) -> bool {
-    match error {
-        ClientError::Refused(problem) => {
-            matches!(problem.code, ErrorCode::Unavailable | ErrorCode::Overloaded | ErrorCode::OutcomeUnknown)
-        }
-        ClientError::Unreachable { .. } | ClientError::Broken { .. } => true,
-        _ => false,
-    }
-}
-
 /// Prints a stream until it ends or breaks. Only the first of several streams announces attempts.
 async fn copy_followed(
     client: &Client,
@@ -173,20 +146,18 @@ async fn copy_followed(
     output: &Output,
 ) -> Result<Copied, CliError> {
     let Followed { after, offset, .. } = *followed;
-    let stream = route.from.name();
-    let path = format!("/v1/tasks/{task}/logs?stream={stream}&follow=true&after={after}&offset={offset}");
-    let mut body = match client.stream(&path).await {
+    let logs = calls::get_task_logs(task).stream(route.from);
+    let mut body = match client.follow(logs.clone().follow(true).after(after).offset(offset)).await {
         Ok(body) => body,
         // The next leader continues the stream, even if the task has not started.
-        Err(error) if may_pass(&error) => return Ok(Copied::Broken(error)),
+        Err(error) if error.pause(Patience::Wait).is_some() => return Ok(Copied::Broken(error)),
         Err(error) => return Err(error.into()),
     };
     let Some(attempt) = body.attempt() else { return Ok(Copied::All) };
     if after == 0 && (1..attempt).contains(&followed.attempt) {
         // With `after=0`, the server has chosen the latest attempt. A lost one has no stored rest.
         let earlier = followed.attempt;
-        let path = format!("/v1/tasks/{task}/logs?stream={stream}&attempt={earlier}&offset={offset}");
-        match client.download(&path).await {
+        match client.open(logs.attempt(earlier).offset(offset)).await {
             Ok(mut rest) => loop {
                 match rest.next().await {
                     Ok(Some(piece)) => {
@@ -197,7 +168,7 @@ async fn copy_followed(
                     Err(error) => return Ok(Copied::Broken(error)),
                 }
             },
-            Err(error) if may_pass(&error) => return Ok(Copied::Broken(error)),
+            Err(error) if error.pause(Patience::Wait).is_some() => return Ok(Copied::Broken(error)),
             Err(_) => {}
         }
         *followed = Followed { after: earlier, attempt: earlier, offset: 0 };
@@ -245,7 +216,8 @@ async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Outpu
             Copied::Broken(error) if in_vain >= RETRIES_WHEN_ENDED && has_ended(client) => {
                 return Err(error.into());
             }
-            Copied::Broken(_) => tokio::time::sleep(TAKE_UP_AFTER).await,
+            // The task goes on during an outage, so retries have no limit.
+            Copied::Broken(error) => tokio::time::sleep(error.pause(Patience::Wait).ok_or(error)?).await,
             Copied::More => {}
         }
         in_touch |= !is_unreachable;
@@ -311,10 +283,10 @@ pub async fn follow_job(
 }
 
 async fn follow_tasks(client: &Client, job: &str, routes: &[Route], output: &Output) -> Result<(), CliError> {
-    let (mut from, expired) = (String::new(), Expired::default());
+    let (mut from, expired) = (None, Expired::default());
     loop {
         let listed = Instant::now();
-        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{from}")).await?;
+        let list = client.call(task_page(job, None, from.as_deref())).await?;
         let (mut tasks, mut next) = (list.tasks.into_iter(), list.next);
         while let Some(task) = tasks.next() {
             if has_all_output(&task) {
@@ -331,7 +303,7 @@ async fn follow_tasks(client: &Client, job: &str, routes: &[Route], output: &Out
             }
         }
         match next {
-            Some(next) => from = format!("&from={next}"),
+            Some(next) => from = Some(next),
             None => return expired.finish(),
         }
     }

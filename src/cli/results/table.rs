@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::Engine;
-use grey_api::{Client, EndedTasks, EndedTasksRequest, SmallContent, TaskList, TaskStatus};
+use grey_api::{Client, EndedTasksRequest, SmallContent, TaskStatus, calls};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
@@ -156,17 +156,23 @@ impl Table {
     }
 }
 
-/// Prints the table. `filter` selects tasks, as a part of the request.
-pub async fn print_csv(client: &Client, job: &str, filter: &str, output: &Output) -> Result<(), CliError> {
-    let (mut table, mut from) = (Table::default(), String::new());
+/// Prints the table. It has only the tasks in `state`, if that is given.
+pub async fn print_csv(
+    client: &Client,
+    job: &str,
+    state: Option<&str>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let (mut table, mut from) = (Table::default(), None);
     loop {
-        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=1000{filter}{from}")).await?;
+        let list =
+            client.call(calls::list_job_tasks(job).limit(1_000).state(state).from(from.as_deref())).await?;
         let mut wanted: Vec<String> =
             list.tasks.iter().filter(|task| task.ended()).map(|task| task.id.clone()).collect();
         let mut contents = BTreeMap::new();
         while !wanted.is_empty() {
             let request = EndedTasksRequest { tasks: wanted.clone(), with_content: true };
-            let found: EndedTasks = client.post_repeatable("/v1/tasks/ended", &request).await?;
+            let found = client.call(calls::list_ended_tasks(&request)).await?;
             let before = wanted.len();
             contents.extend(found.ended.into_iter().map(|task| (task.id, task.content.unwrap_or_default())));
             wanted.retain(|task| !contents.contains_key(task));
@@ -180,7 +186,7 @@ pub async fn print_csv(client: &Client, job: &str, filter: &str, output: &Output
         }
         output.progress(&format!("{} task(s)", table.rows.len()));
         match list.next {
-            Some(next) => from = format!("&from={next}"),
+            Some(next) => from = Some(next),
             None => break,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use grey_api::{Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus};
+use grey_api::{Call, Client, FileStatus, TaskList, TaskRequest, TaskResult, TaskStatus, calls, queries};
 use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::destination::Destination;
@@ -13,21 +13,29 @@ use crate::cli::files::object_storage::must_be_local;
 use crate::cli::output::harmless;
 use crate::cli::system::path_of;
 
+/// The tasks of a request that lists a job.
+const PAGE_TASKS: u64 = 500;
+
+/// The request for a page of a job's tasks, or of those in a state.
+pub fn task_page(job: &str, state: Option<&str>, from: Option<&str>) -> Call<TaskList, queries::Tasks> {
+    calls::list_job_tasks(job).limit(PAGE_TASKS).state(state).from(from)
+}
+
 /// Visits every task of a job, a page at a time.
 pub async fn every_task(
     client: &Client,
     job: &str,
-    filter: &str,
+    state: Option<&str>,
     mut visit: impl AsyncFnMut(TaskStatus) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut from = String::new();
+    let mut from = None;
     loop {
-        let list: TaskList = client.get(&format!("/v1/jobs/{job}/tasks?limit=500{filter}{from}")).await?;
+        let list = client.call(task_page(job, state, from.as_deref())).await?;
         for task in list.tasks {
             visit(task).await?;
         }
         match list.next {
-            Some(next) => from = format!("&from={next}"),
+            Some(next) => from = Some(next),
             None => return Ok(()),
         }
     }
@@ -43,14 +51,13 @@ pub async fn save_proof(
     must_be_local(path)?;
     let bytes = proof(client, task, attempt).await?;
     write_whole(path, &bytes)?;
-    let root = client.get_bytes("/v1/cluster/root").await?;
+    let root = client.call(calls::get_cluster_root()).await?;
     let root = RootFile::decode(&root).map_err(|error| CliError::failed(error.to_string()))?;
     Ok(root.class.name())
 }
 
 pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<Vec<u8>, CliError> {
-    let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-    Ok(client.get_bytes(&format!("/v1/tasks/{task}/proof{query}")).await?.to_vec())
+    Ok(client.call(calls::get_task_proof(task).attempt(attempt)).await?.to_vec())
 }
 
 /// Relative path of an output file; `None` if it would lead out of its directory.
@@ -90,8 +97,8 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
     to.create(Path::new(""))?;
     let expired = Expired::default();
     if let Some(directory) = &result.directory {
-        let source = format!("/v1/tasks/{}/outputs?attempt={}", result.task, result.attempt);
-        expired.tolerate(to.download_all(directory, (client, &source)).await)?;
+        let source = calls::get_task_outputs(&result.task).attempt(result.attempt);
+        expired.tolerate(to.download_all(directory, client, source).await)?;
     }
     for file in &result.files {
         let path = relative(file).ok_or_else(|| {
@@ -102,8 +109,7 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
             to.create(path.parent().unwrap_or(Path::new("")))?;
             continue;
         }
-        let source = format!("/v1/tasks/{}/outputs/{}?attempt={}", result.task, file.number, result.attempt);
-        expired.tolerate(to.download_output(&path, file, (client, &source)).await)?;
+        expired.tolerate(to.download_output(&path, client, result, file).await)?;
     }
     expired.finish()
 }

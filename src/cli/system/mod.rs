@@ -5,6 +5,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use futures_util::FutureExt;
 pub use grey_taskfile::inputs::{identity, is_executable, is_pipe, private};
 #[cfg(unix)]
 pub use unix::*;
@@ -24,4 +25,9 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
         .enable_all()
         .build()
         .map_err(|error| CliError::io("start", "the runtime", &error))
+}
+
+/// Runs the work of a client command. The box lets all work with one type of result share the runtime's code.
+pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    runtime()?.block_on(work.boxed_local())
 }

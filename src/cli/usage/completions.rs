@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use clap::Command;
 use clap_complete::Shell;
-use grey_api::{JobList, ScheduleList, TaskList, TaskState};
+use grey_api::{TaskState, calls};
 
 use crate::cli::connection::contexts::Contexts;
 use crate::cli::connection::session::Target;
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// How long a shell waits for a cluster. Completion offers nothing of one that is slower.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The most jobs and tasks that are offered.
-const OFFERED: usize = 50;
+const OFFERED: u64 = 50;
 
 /// The kinds of names that a shell completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -115,19 +115,16 @@ pub fn live(what: Live, target: Result<Target, CliError>, output: &Output) -> Re
         return contexts.named.keys().try_for_each(|name| output.line(name)).map(|()| 0);
     }
     let target = target?;
-    let of_tenant = target
-        .tenant()
-        .map(|tenant| format!("?tenant={}", grey_api::percent_encoded(&tenant)))
-        .unwrap_or_default();
+    let tenant = target.tenant();
     let client = target.client(output).with_retries(None);
-    runtime()?.block_on(async {
+    block_on(async {
         let offered = async {
             if what == Live::Schedules {
-                let list: ScheduleList = client.get(&format!("/v1/schedules{of_tenant}")).await?;
+                let list = client.call(calls::list_schedules().tenant(tenant.as_deref())).await?;
                 return list.schedules.iter().try_for_each(|schedule| output.line(&harmless(&schedule.name)));
             }
-            let jobs: JobList = client.get(&format!("/v1/jobs?limit={OFFERED}")).await?;
-            let tasks: TaskList = client.get(&format!("/v1/tasks?limit={OFFERED}")).await?;
+            let jobs = client.call(calls::list_jobs().limit(OFFERED)).await?;
+            let tasks = client.call(calls::list_tasks().limit(OFFERED)).await?;
             let mut offered = Vec::new();
             if what != Live::Tasks {
                 offered.extend(jobs.jobs.iter().map(|job| job.id.clone()));

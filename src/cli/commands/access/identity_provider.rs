@@ -1,16 +1,13 @@
 //! Requests of the command line to an identity provider (OpenID Connect).
 
-use std::time::Duration;
-
 use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
+use crate::cli::outside;
 
-/// Time limit for a request to a provider.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most bytes of a provider's answer.
 const ANSWER_BYTES: usize = 512 * 1024;
 /// How much of the description of a provider's error is shown.
@@ -46,16 +43,6 @@ impl Tokens {
         }
         error
     }
-}
-
-/// A client for identity providers. Certificates must lead to a root of this machine.
-pub fn outside() -> Result<reqwest::Client, CliError> {
-    let client = reqwest::Client::builder()
-        .timeout(REQUEST_TIMEOUT)
-        .redirect(reqwest::redirect::Policy::none())
-        .user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
-        .build();
-    client.map_err(|error| CliError::failed(format!("cannot connect to identity providers: {error}")))
 }
 
 /// The error of a request, with its first cause.
@@ -138,7 +125,7 @@ impl ProviderClient {
             CliError::usage(format!("the provider {} is for programs only", harmless(&provider.name)))
                 .hint("CI jobs use --id-token-env or --github-actions")
         })?;
-        let client = outside()?;
+        let client = outside::identity_provider()?;
         let published = format!("{}/.well-known/openid-configuration", provider.issuer.trim_end_matches('/'));
         let endpoints = answer(client.get(published)).await?;
         let (client_secret, scopes) = (provider.client_secret.clone(), provider.scopes.clone());

@@ -4,20 +4,21 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Client, LoginProvider, LoginProviders, LoginRequest, TokenCreated, Trust, code_challenge, form_encoded,
+    Client, LoginProvider, LoginProviders, LoginRequest, Trust, calls, code_challenge, form_encoded,
     login_scope,
 };
 use serde::Deserialize;
 
 use super::context::note_override;
-use super::identity_provider::{ProviderClient, answer, outside};
+use super::identity_provider::{ProviderClient, answer};
 use super::login_by_browser::by_browser;
 use crate::cli::connection::choice::{Choice, Said};
 use crate::cli::connection::contexts::{Context, Contexts, LOCAL, check_name, read_trust};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
+use crate::cli::outside;
 use crate::cli::random::fresh_key;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// The interval between two questions for the result of a login, in seconds, if the provider names none (RFC 8628).
 const POLL_S: u64 = 5;
@@ -297,7 +298,7 @@ async fn of_github(providers: LoginProviders, name: Option<&str>) -> Result<Stri
     })?;
     let audience = form_encoded(&[("audience", &provider.audience)]);
     let separator = if url.contains('?') { '&' } else { '?' };
-    let request = outside()?.get(format!("{url}{separator}{audience}")).bearer_auth(token);
+    let request = outside::identity_provider()?.get(format!("{url}{separator}{audience}")).bearer_auth(token);
     answer::<GithubToken>(request).await.map(|token| token.value)
 }
 
@@ -316,7 +317,7 @@ async fn request(
         }
         return Ok(LoginRequest { id_token: token.trim().to_owned(), nonce: None, access_token: None });
     }
-    let providers: LoginProviders = client.get("/v1/login/oidc").await?;
+    let providers = client.call(calls::list_login_providers()).await?;
     let name = arguments.provider.as_deref();
     if arguments.github_actions {
         let is_for_programs = |last: &&str| {
@@ -336,9 +337,9 @@ async fn request(
 pub fn login(arguments: &LoginArguments, said: &Said, output: &Output) -> Result<u8, CliError> {
     let (name, context) = context(arguments, said, &Contexts::read()?)?;
     let client = client(&context, output)?;
-    let created: TokenCreated = runtime()?.block_on(async {
+    let created = block_on(async {
         let request = request(arguments, &context, &client, output).await?;
-        client.post("/v1/login/oidc", &request, None).await.map_err(CliError::from)
+        client.call(calls::log_in(&request)).await.map_err(CliError::from)
     })?;
     // Another command can have changed the contexts while a person logged in.
     let _lock = Contexts::lock()?;

@@ -2,13 +2,13 @@
 
 use std::io::IsTerminal;
 
-use grey_api::{Address, Client, Identity, WebPage};
+use grey_api::{Address, Client, calls};
 
 use super::browser;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// Arguments of `grey ui`.
 #[derive(clap::Args)]
@@ -51,18 +51,18 @@ fn link(address: &str, page: Option<&str>, token: Option<&str>) -> String {
 async fn place(client: &Client, target: &Target) -> Result<(String, Option<String>), CliError> {
     if let Address::Unix(_) = client.address() {
         // A browser cannot open the socket, so the cluster also listens on the loopback interface.
-        let page: WebPage = client.post("/v1/cluster/web", &serde_json::json!({}), None).await?;
+        let page = client.call(calls::open_web_page()).await?;
         return Ok((page.address, Some(page.token)));
     }
     // Fails if the token is not valid.
-    client.get::<Identity>("/v1/identity").await?;
+    client.call(calls::get_identity()).await?;
     Ok((client.address().to_string(), target.token().map(str::to_owned)))
 }
 
 /// Prints the link to the web page, and opens it if a person is there to see it.
 pub fn ui(arguments: &UiArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let page = arguments.id.as_deref().map(page).transpose()?;
-    let (address, token) = runtime()?.block_on(async {
+    let (address, token) = block_on(async {
         let client = connect(target, output).await?;
         place(&client, target).await
     })?;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
-use grey_api::{AuditEntry, AuditList, Client, percent_encoded};
+use grey_api::{AuditEntry, AuditList, Call, Client, calls, queries};
 use grey_proof::{AuditLine, AuditRecord, AuditVerifier};
 
 use super::verify::trusted_root;
@@ -14,10 +14,10 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::{ANSWER_IS_NO, CliError, USAGE};
 use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::{identity, runtime};
+use crate::cli::system::{block_on, identity};
 
 /// Records in a request of an export.
-const EXPORT_PART: usize = 1_000;
+const EXPORT_PART: u64 = 1_000;
 /// Length of a line of an export, in bytes. A record has less than 16 KiB, and a checkpoint has at most a few hundred
 /// certificates.
 const MAX_LINE_BYTES: u64 = 4 * 1024 * 1024;
@@ -103,7 +103,10 @@ pub struct VerifyArguments {
 
 impl Page for AuditList {
     type Item = AuditEntry;
-    const NEXT: &'static str = "before";
+    type Query = queries::AuditRecords;
+    fn request(list: Call<Self, Self::Query>, limit: u64, next: Option<&str>) -> Call<Self, Self::Query> {
+        list.limit(limit).before(next)
+    }
     fn parts(&mut self) -> (&mut Vec<AuditEntry>, &mut Option<String>) {
         (&mut self.records, &mut self.next)
     }
@@ -141,19 +144,14 @@ impl Page for AuditList {
 }
 
 impl ListArguments {
-    fn path(&self) -> String {
-        let texts = [
-            ("tenant", &self.tenant),
-            ("actor", &self.actor),
-            ("action", &self.action),
-            ("outcome", &self.outcome),
-        ];
-        let texts =
-            texts.into_iter().filter_map(|(name, value)| Some((name, percent_encoded(value.as_ref()?))));
-        let times = [("since_ms", self.since), ("until_ms", self.until)];
-        let times = times.into_iter().filter_map(|(name, value)| Some((name, value?.to_string())));
-        let query: Vec<String> = texts.chain(times).map(|(name, value)| format!("{name}={value}")).collect();
-        if query.is_empty() { "/v1/audit".to_owned() } else { format!("/v1/audit?{}", query.join("&")) }
+    fn records(&self) -> Call<AuditList, queries::AuditRecords> {
+        calls::list_audit_records()
+            .tenant(self.tenant.as_deref())
+            .actor(self.actor.as_deref())
+            .action(self.action.as_deref())
+            .outcome(self.outcome.as_deref())
+            .since_ms(self.since)
+            .until_ms(self.until)
     }
 }
 
@@ -180,9 +178,8 @@ async fn number_after(client: &Client, path: &Path) -> Result<u64, CliError> {
         let error = CliError::usage(format!("{} does not end with an audit record", path.display()));
         return Err(error.hint("name the latest export that is not empty"));
     };
-    let record_from = async |from: u64| {
-        last_record(&client.get_bytes(&format!("/v1/audit/export?from={from}&limit=1")).await?)
-    };
+    let record_from =
+        async |from: u64| last_record(&client.call(calls::export_audit_records().from(from).limit(1)).await?);
     let continues = match record_from(last.number).await? {
         // A later record means that this one has expired.
         Some(found) => found == last || found.number > last.number,
@@ -211,7 +208,7 @@ async fn export(
     let mut file = path.map(AtomicFile::named).transpose()?;
     let mut records = 0;
     loop {
-        let part = client.get_bytes(&format!("/v1/audit/export?from={from}&limit={EXPORT_PART}")).await?;
+        let part = client.call(calls::export_audit_records().from(from).limit(EXPORT_PART)).await?;
         let Some(last) = last_record(&part)? else { break };
         match &mut file {
             Some(file) => file.write(&part)?,
@@ -292,14 +289,14 @@ pub fn audit(
 ) -> Result<u8, CliError> {
     match command {
         AuditCommand::Verify(arguments) => verify(arguments, target().ok().as_ref(), output),
-        AuditCommand::List(arguments) => runtime()?.block_on(async {
+        AuditCommand::List(arguments) => block_on(async {
             let client = connect(&target()?, output).await?;
-            if print::<AuditList>(&client, &arguments.path(), arguments.limit, output).await?.is_some() {
+            if print(&client, arguments.records(), arguments.limit, output).await?.is_some() {
                 output.note("there are more records; --limit 0 shows all");
             }
             Ok(0)
         }),
-        AuditCommand::Export(arguments) => runtime()?.block_on(async {
+        AuditCommand::Export(arguments) => block_on(async {
             if let Some((out, after)) = arguments.out.as_deref().zip(arguments.after.as_deref())
                 && identity(out).is_ok_and(|out| identity(after).is_ok_and(|after| after == out))
             {

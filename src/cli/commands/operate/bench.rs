@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClusterStatus, JobCreated, JobRequest, JobStatus, TaskRequest};
+use grey_api::{Client, JobCreated, JobRequest, JobStatus, TaskRequest, calls};
 use serde::Serialize;
 
 use crate::cli::commands::work::job::waiting_reason;
@@ -19,7 +19,7 @@ use crate::cli::connection::stop_signals::StopSignals;
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
 use crate::cli::random::fresh_key;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// A job that waits for so long gets a note with its reason.
 const NOTE_AFTER: Duration = Duration::from_secs(3);
@@ -166,7 +166,7 @@ impl OpenJobs {
     /// Waits until a job has ended.
     async fn ended(&self, client: &Client, job: &str) -> Result<JobStatus, CliError> {
         loop {
-            let status: JobStatus = client.get(&format!("/v1/jobs/{job}?wait_ms=30000")).await?;
+            let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
             if status.ended {
                 self.0.borrow_mut().remove(job);
                 return Ok(status);
@@ -187,7 +187,7 @@ impl Bench<'_> {
             let before = self.open.first();
             tokio::time::sleep(NOTE_AFTER).await;
             if let Some(job) = before.filter(|job| self.open.first().as_ref() == Some(job))
-                && let Ok(status) = client.get(&format!("/v1/jobs/{job}")).await
+                && let Ok(status) = client.call(calls::get_job(&job)).await
                 && let Ok(Some(reason)) = waiting_reason(&client, &status).await
             {
                 self.output.note(&format!("{job} waits: {reason}"));
@@ -200,8 +200,7 @@ impl Bench<'_> {
     async fn cancel(&self) -> Result<(), CliError> {
         let client = self.client();
         for job in self.open.0.take() {
-            let (path, key) = (format!("/v1/jobs/{job}/cancel"), fresh_key()?);
-            client.post::<_, serde_json::Value>(&path, &serde_json::json!({}), Some(&key)).await?;
+            client.call(calls::cancel_job(&job)).await?;
         }
         Ok(())
     }
@@ -239,7 +238,7 @@ pub fn bench(arguments: &BenchArguments, named: Option<Remote>, output: &Output)
             let (shown, target) = (remote.to_string(), Target::Remote(Box::new(remote)));
             let (tenant, open) = (target.tenant(), OpenJobs::default());
             let bench = Bench { target: &target, output, tenant, process_id: None, open };
-            let report = runtime()?.block_on(async {
+            let report = block_on(async {
                 let mut signals = StopSignals::watch()?;
                 let report = until_signal(&bench, arguments, &mut signals).await?;
                 tokio::select! {
@@ -272,19 +271,18 @@ fn measure_own(arguments: &BenchArguments, output: &Output) -> Result<Result<Rep
     let parent = std::path::absolute(&parent).map_err(|error| CliError::io("use", "--dir", &error))?;
     let directory = parent.join(format!("grey-bench-{}", fresh_key()?));
     output.note(&format!("measuring a temporary cluster in {}", directory.display()));
-    runtime()?.block_on(async {
+    block_on(async {
         let mut signals = StopSignals::watch()?;
         if !start(&directory)? {
             return Err(CliError::failed(format!("another process uses {}", directory.display())));
         }
         let target = Target::Local(directory.clone());
         let client = target.client(output);
-        let status: ClusterStatus = client.get("/v1/cluster").await?;
+        let status = client.call(calls::get_cluster()).await?;
         let (process_id, open) = (Some(status.process_id), OpenJobs::default());
         let bench = Bench { target: &target, output, tenant: None, process_id, open };
         let report = until_signal(&bench, arguments, &mut signals).await;
-        let ended =
-            client.post::<_, serde_json::Value>("/v1/cluster/shutdown", &serde_json::json!({}), None).await;
+        let ended = client.call(calls::shut_down_cluster()).await;
         if ended.is_ok() {
             for _ in 0..1_000 {
                 if facts(status.process_id).is_none() {
@@ -350,7 +348,7 @@ async fn commit(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliError> {
     for _ in 0..samples {
         let (request, key) = (noop(bench), key(bench.process_id.is_some())?);
         let begun = Instant::now();
-        let created: JobCreated = client.post("/v1/jobs", &request, key.as_deref()).await?;
+        let created = client.call(calls::submit_job(&request, key.as_deref())).await?;
         taken.push(micros(begun));
         // Wait for the job, so that samples do not overlap.
         bench.open.add(&created);
@@ -365,7 +363,7 @@ async fn one_at_a_time(bench: &Bench<'_>, samples: u32) -> Result<Latency, CliEr
     for _ in 0..samples {
         let (request, key) = (noop(bench), key(bench.process_id.is_some())?);
         let begun = Instant::now();
-        let created: JobCreated = client.post("/v1/jobs", &request, key.as_deref()).await?;
+        let created = client.call(calls::submit_job(&request, key.as_deref())).await?;
         bench.open.add(&created);
         must_be_completed(&bench.open.ended(&client, &created.job).await?)?;
         taken.push(micros(begun));
@@ -409,14 +407,11 @@ async fn throughput(
     kind: Kind,
 ) -> Result<Throughput, CliError> {
     let next = Arc::new(AtomicU32::new(0));
-    let path = match &bench.tenant {
-        Some(tenant) => format!("/v1/tasks?tenant={tenant}"),
-        None => "/v1/tasks".to_owned(),
-    };
     let (begun, cpu_before) = (Instant::now(), bench.cpu_us());
     let (mut connections, local) = (tokio::task::JoinSet::new(), tokio::task::LocalSet::new());
     for _ in 0..arguments.connections {
-        let (client, next, path, batch) = (bench.client(), next.clone(), path.clone(), arguments.batch);
+        let (client, next, tenant, batch) =
+            (bench.client(), next.clone(), bench.tenant.clone(), arguments.batch);
         let (is_own, open) = (bench.process_id.is_some(), bench.open.clone());
         let connection = async move {
             let mut jobs = Vec::new();
@@ -427,8 +422,8 @@ async fn throughput(
                 }
                 let body = lines(kind, first, batch.min(tasks - first)).into();
                 let key = key(is_own)?;
-                let created = client.post_bytes(&path, "application/x-ndjson", body, key.as_deref());
-                let created: JobCreated = created.await?;
+                let submit = calls::submit_tasks(key.as_deref()).tenant(tenant.as_deref());
+                let created = client.call(submit.with_lines(body)).await?;
                 open.add(&created);
                 jobs.push(created.job);
             }

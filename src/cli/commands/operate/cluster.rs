@@ -4,9 +4,8 @@ use std::ops::RangeInclusive;
 
 use clap::builder::PossibleValuesParser;
 use grey_api::{
-    Client, ClusterStatus, FeatureLevelRaised, JoinTokenCreated, JoinTokenRequest, LeadershipTransferred,
-    LeastIsolation, NodeList, QuotaCaps, QuotaLimits, RetentionTimes, SandboxName, ServiceHalfLife,
-    TransferRequest, WidestNetwork, WorkerTokenRequest,
+    Client, JoinTokenCreated, JoinTokenRequest, LeastIsolation, NodeList, QuotaCaps, RetentionTimes,
+    SandboxName, ServiceHalfLife, TransferRequest, WidestNetwork, WorkerTokenRequest, calls,
 };
 use grey_request::NEWEST_FEATURE_LEVEL;
 
@@ -23,7 +22,7 @@ use crate::cli::hosting::{
     SnapshotArguments,
 };
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 const INIT_EXAMPLES: &str = "\
@@ -116,7 +115,7 @@ impl JoinTokenArguments {
         let valid_ms = self.valid.unwrap_or(if self.uses.is_some() { 90 * 24 * HOUR_MS } else { HOUR_MS });
         if self.uses.is_none() && self.labels.is_empty() && self.tenants.is_empty() {
             let request = JoinTokenRequest { role: self.role.clone(), valid_ms };
-            return Ok(client.post("/v1/join-tokens", &request, None).await?);
+            return Ok(client.call(calls::create_join_token(&request)).await?);
         }
         if self.role != "worker" {
             let error = CliError::usage("`--uses`, `--label` and `--only-tenant` are only for workers");
@@ -128,7 +127,7 @@ impl JoinTokenArguments {
             labels: self.labels.iter().cloned().collect(),
             tenants: self.tenants.clone(),
         };
-        Ok(client.post("/v1/join-tokens/workers", &request, None).await?)
+        Ok(client.call(calls::create_worker_token(&request)).await?)
     }
 }
 
@@ -341,27 +340,64 @@ fn no_newer_level(level: u16, listed: &NodeList) -> String {
     format!("these servers run an earlier version: {}", names.join(", "))
 }
 
+async fn upgrade(client: &Client, output: &Output) -> Result<(), CliError> {
+    let now = client.call(calls::raise_feature_level()).await?;
+    if now.feature_level == now.before {
+        let why = no_newer_level(now.feature_level, &client.call(calls::list_nodes()).await?);
+        output.note(&format!("nothing was changed: {why}"));
+    }
+    output.result(&now, || format!("feature level {} is in force\n", now.feature_level))
+}
+
+async fn retention(
+    client: &Client,
+    arguments: &RetentionArguments,
+    target: &Target,
+    output: &Output,
+) -> Result<(), CliError> {
+    let request = arguments.request();
+    let now = if request == RetentionTimes::default() {
+        client.call(calls::get_retention()).await?
+    } else {
+        if let Target::Local(_) = target {
+            output.note(
+                "a local cluster keeps these times until it stops; for lasting ones, set variables such as \
+                 GREY_RETAIN_LOGS",
+            );
+        }
+        client.call(calls::set_retention(&request)).await?
+    };
+    output.result(&now, || retention_text(&now))
+}
+
+impl ClusterCommand {
+    /// Whether its result is a setting, which has no name.
+    fn prints_setting(&self) -> bool {
+        use ClusterCommand::{
+            Caps, Disconnect, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention, Upgrade,
+        };
+        matches!(
+            self,
+            Upgrade
+                | HalfLife { .. }
+                | Isolation { .. }
+                | Network { .. }
+                | Disconnect(_)
+                | Preemption(_)
+                | Retention(_)
+                | Quota(_)
+                | Caps { .. }
+                | Prices(_)
+        )
+    }
+}
+
 /// Runs a subcommand of `grey cluster`.
 pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    use ClusterCommand::{
-        Caps, Disconnect, HalfLife, Isolation, Network, Preemption, Prices, Quota, Retention, Upgrade,
-    };
-    if matches!(
-        command,
-        Upgrade
-            | HalfLife { .. }
-            | Isolation { .. }
-            | Network { .. }
-            | Disconnect(_)
-            | Preemption(_)
-            | Retention(_)
-            | Quota(_)
-            | Caps { .. }
-            | Prices(_)
-    ) {
+    if command.prints_setting() {
         output.must_not_be_names()?;
     }
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         match command {
             // `dispatch` in `cli/mod.rs` handles these subcommands.
@@ -380,84 +416,66 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::Transfer { server } => {
                 let request = TransferRequest { to: server.clone() };
-                let now: LeadershipTransferred = client.post("/v1/cluster/transfer", &request, None).await?;
+                let now = client.call(calls::transfer_leadership(&request)).await?;
                 if now.leader == now.before {
                     output.note("the server already leads; nothing was changed");
                 }
                 output.result(&now, || format!("{} leads, server {}\n", harmless(&now.name), now.leader))?;
             }
-            ClusterCommand::Upgrade => {
-                let nothing = serde_json::json!({});
-                let now: FeatureLevelRaised = client.post("/v1/cluster/upgrade", &nothing, None).await?;
-                if now.feature_level == now.before {
-                    let why = no_newer_level(now.feature_level, &client.get("/v1/nodes").await?);
-                    output.note(&format!("nothing was changed: {why}"));
-                }
-                output.result(&now, || format!("feature level {} is in force\n", now.feature_level))?;
-            }
+            ClusterCommand::Upgrade => upgrade(&client, output).await?,
             ClusterCommand::HalfLife { time } => {
                 let request = ServiceHalfLife { half_life_ms: time.0 };
-                let now: ServiceHalfLife = client.post_repeatable("/v1/cluster/half-life", &request).await?;
+                let now = client.call(calls::set_service_half_life(&request)).await?;
                 output.result(&now, || format!("{}\n", faded(now.half_life_ms)))?;
             }
             ClusterCommand::Isolation { level } => {
-                let now: LeastIsolation =
-                    client.post_repeatable("/v1/cluster/isolation", &least_isolation(level)).await?;
+                let now = client.call(calls::set_isolation(&least_isolation(level))).await?;
                 output.result(&now, || format!("{}\n", isolated(now.least.as_deref())))?;
             }
             ClusterCommand::Network { network } => {
-                let now: WidestNetwork =
-                    client.post_repeatable("/v1/cluster/network", &widest_network(network)).await?;
+                let now = client.call(calls::set_network(&widest_network(network))).await?;
                 output.result(&now, || format!("{}\n", networked(now.widest.as_deref())))?;
             }
             ClusterCommand::Disconnect(arguments) => {
-                let before = client.get::<ClusterStatus>("/v1/cluster").await?.disconnect;
+                let before = client.call(calls::get_cluster()).await?.disconnect;
                 let now = match arguments.applied_to(before) {
-                    Some(wanted) => client.post_repeatable("/v1/cluster/disconnect", &wanted).await?,
+                    Some(wanted) => client.call(calls::set_disconnect(&wanted)).await?,
                     None => before.unwrap_or_default(),
                 };
-                output.result(&now, || format!("{}\n", tolerated(now, "as long as they have run, up to 10 min")))?;
+                output.result(&now, || {
+                    format!("{}\n", tolerated(now, "as long as they have run, up to 10 min"))
+                })?;
             }
             ClusterCommand::Preemption(arguments) => {
                 let now = match arguments.request()? {
-                    Some(wanted) => client.post_repeatable("/v1/cluster/preemption", &wanted).await?,
-                    None => client.get::<ClusterStatus>("/v1/cluster").await?.preemption.unwrap_or_default(),
+                    Some(wanted) => client.call(calls::set_preemption(&wanted)).await?,
+                    None => client.call(calls::get_cluster()).await?.preemption.unwrap_or_default(),
                 };
                 output.result(&now, || format!("{}\n", preemption_text(&now)))?;
             }
-            ClusterCommand::Retention(arguments) => {
-                let request = arguments.request();
-                let now: RetentionTimes = if request == RetentionTimes::default() {
-                    client.get("/v1/cluster/retention").await?
-                } else {
-                    if let Target::Local(_) = target {
-                        output.note(
-                            "a local cluster keeps these times until it stops; for lasting ones, set variables such as \
-                             GREY_RETAIN_LOGS",
-                        );
-                    }
-                    client.post_repeatable("/v1/cluster/retention", &request).await?
-                };
-                output.result(&now, || retention_text(&now))?;
-            }
+            ClusterCommand::Retention(arguments) => retention(&client, arguments, target, output).await?,
             ClusterCommand::Quota(arguments) => {
                 let request = arguments.request()?;
-                let now: QuotaLimits = if request.is_empty() {
-                    client.get("/v1/cluster/quota").await?
+                let now = if request.is_empty() {
+                    client.call(calls::get_default_quota()).await?
                 } else {
-                    client.post_repeatable("/v1/cluster/quota", &request).await?
+                    client.call(calls::set_default_quota(&request)).await?
                 };
                 output.result(&now, || format!("{}\n", limits_text(&now)))?;
             }
             ClusterCommand::Caps { setting } => {
-                let now: QuotaCaps = client.post_repeatable("/v1/cluster/caps", &QuotaCaps { on: setting == "on" }).await?;
-                let effect = if now.on { "cap tasks from the sandbox level limits on" } else { "count only reservations" };
+                let now = client.call(calls::set_quota_caps(&QuotaCaps { on: setting == "on" })).await?;
+                let effect = if now.on {
+                    "cap tasks from the sandbox level limits on"
+                } else {
+                    "count only reservations"
+                };
                 output.result(&now, || format!("quotas {effect}\n"))?;
             }
             ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
-            ClusterCommand::ExportKey => output.bytes(&client.get_bytes("/v1/cluster/export-key").await?)?,
+            ClusterCommand::ExportKey => output.bytes(&client.call(calls::get_export_key()).await?)?,
             ClusterCommand::Root { quorum } => {
-                let bytes = client.get_bytes("/v1/cluster/root").await?;
+                let bytes = client.call(calls::get_cluster_root()).await?;
                 output.bytes(&root::asking(&bytes, *quorum)?)?;
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use grey_api::{ClientError, ClusterStatus};
+use grey_api::{ClientError, ClusterStatus, calls};
 use grey_request::NEWEST_FEATURE_LEVEL;
 
 use super::cluster::EARLIER_LOCAL;
@@ -13,7 +13,7 @@ use crate::cli::error::{ANSWER_IS_NO, CliError};
 use crate::cli::hosting::{OFF, look_at_directory, look_at_sandbox};
 use crate::cli::output::finding::{Finding, finding};
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// The most names of workers in a finding.
 const NAMES_SHOWN: usize = 5;
@@ -80,7 +80,7 @@ fn workers(status: &ClusterStatus) -> Finding {
 fn look_at_cluster(target: &Target, output: &Output, findings: &mut Vec<Finding>) -> Result<(), CliError> {
     let client = target.client(output).with_retries(Some(RETRIES));
     let status =
-        runtime()?.block_on(within(&client, ANSWER_TIMEOUT, client.get::<ClusterStatus>("/v1/cluster")));
+        block_on(async { Ok(within(&client, ANSWER_TIMEOUT, client.call(calls::get_cluster())).await) })?;
     if let Ok(status) = &status {
         if matches!(target, Target::Local(_)) && status.understood_by_all < NEWEST_FEATURE_LEVEL {
             findings.push(finding("version", true, EARLIER_LOCAL));

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeList, NodeStatus, WorkerShape,
+    Call, Client, ClientError, ClusterStatus, ErrorCode, NodeAppraisalStatus, NodeStatus, WorkerShape, calls,
 };
 use grey_proof::utc;
 
 use super::node_selection::{Selection, WorkerFilter};
 use super::servers::{keeps_up, stalled_removal};
-use crate::cli::connection::routes::path_of;
+use crate::cli::connection::routes::checked_name;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::{ANSWER_IS_NO, CliError, INTERRUPTED};
 use crate::cli::keys::SHOWN_DIGITS;
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::{interrupts, runtime};
+use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
 
 /// Poll interval for a worker that drains.
@@ -276,32 +276,31 @@ fn held(node: &NodeStatus) -> u32 {
 }
 
 /// Like [`cordon_and_wait`], and gives up shortly after `wait_ms` if the cluster does not answer.
-async fn drain(client: &Client, path: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, CliError> {
+async fn drain(client: &Client, node: &str, wait_ms: Option<u64>, output: &Output) -> Result<u8, CliError> {
     let limit = wait_ms
         .map_or(Duration::MAX, |wait_ms| Duration::from_millis(wait_ms).saturating_add(LAST_ANSWER_TIMEOUT));
-    let drained = tokio::time::timeout(limit, cordon_and_wait(client, path, wait_ms, output)).await;
+    let drained = tokio::time::timeout(limit, cordon_and_wait(client, node, wait_ms, output)).await;
     drained.map_err(|_| CliError::unreachable("the cluster has not answered within the time of --wait"))?
 }
 
 /// Cordons a worker and waits until it holds nothing, with its progress on a terminal.
 async fn cordon_and_wait(
     client: &Client,
-    path: &str,
+    node: &str,
     wait_ms: Option<u64>,
     output: &Output,
 ) -> Result<u8, CliError> {
     let mut interrupts = interrupts()?;
     let begun = Instant::now();
     let longest = wait_ms.map(Duration::from_millis);
-    let mut status: NodeStatus =
-        client.post_repeatable(&format!("{path}/cordon"), &serde_json::json!({})).await?;
+    let mut status = client.call(calls::cordon_node(node)).await?;
     let had_attempts = held(&status) > 0;
     while status.cordoned && held(&status) > 0 && longest.is_none_or(|longest| begun.elapsed() < longest) {
         let left = longest.map_or(POLL_INTERVAL, |longest| longest.saturating_sub(begun.elapsed()));
         output.progress(&format!("{} attempt(s) remain", held(&status)));
         let look = async {
             tokio::time::sleep(POLL_INTERVAL.min(left)).await;
-            client.get::<NodeStatus>(path).await
+            client.call(calls::get_node(node)).await
         };
         status = tokio::select! {
             looked = look => looked?,
@@ -332,10 +331,10 @@ async fn cordon_and_wait(
 }
 
 /// Removes a node. It waits until the others have copied a server's blobs, or a blocked worker's attempts have ended.
-async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStatus, ClientError> {
-    let (path, mut said) = (format!("{path}/remove"), String::new());
+async fn remove(client: &Client, node: &str, output: &Output) -> Result<NodeStatus, ClientError> {
+    let mut said = String::new();
     loop {
-        match client.post(&path, &serde_json::json!({}), None).await {
+        match client.call(calls::remove_node(node)).await {
             Err(ClientError::Refused(problem))
                 if problem.code == ErrorCode::Conflict && problem.retry_after_ms.is_some() =>
             {
@@ -354,36 +353,36 @@ async fn remove(client: &Client, path: &str, output: &Output) -> Result<NodeStat
 async fn note_stalled_removal(client: &Client, removed: &NodeStatus, output: &Output) {
     let Some(number) = removed.server else { return };
     // The removal is accepted without this fact.
-    let Ok(ClusterStatus { servers, .. }) = client.get("/v1/cluster").await else { return };
+    let Ok(ClusterStatus { servers, .. }) = client.call(calls::get_cluster()).await else { return };
     let removed = servers.iter().find(|server| server.server == number);
     if let Some(words) = removed.and_then(|removed| stalled_removal(removed, &servers)) {
         output.note(&words);
     }
 }
 
-fn path(node: &str) -> Result<String, CliError> {
-    path_of("nodes", node, "a node's name or identity")
+fn node_name(node: &str) -> Result<&str, CliError> {
+    checked_name(node, "a node's name or identity")
 }
 
-/// Applies an action such as `cordon` to a node, or only reads the node.
-async fn act(
-    client: &Client,
-    node: &str,
-    action: Option<&str>,
-    output: &Output,
-) -> Result<NodeStatus, CliError> {
-    let (path, nothing) = (path(node)?, serde_json::json!({}));
+/// The action of a command on each of its nodes.
+#[derive(Clone, Copy)]
+enum Action {
+    Show,
+    Remove,
+    /// A change that takes 1 request.
+    Change(fn(&str) -> Call<NodeStatus>),
+}
+
+async fn act(client: &Client, node: &str, action: Action, output: &Output) -> Result<NodeStatus, CliError> {
+    let node = node_name(node)?;
     Ok(match action {
-        None => client.get(&path).await?,
-        Some("remove") => {
-            let removed = remove(client, &path, output).await?;
+        Action::Show => client.call(calls::get_node(node)).await?,
+        Action::Remove => {
+            let removed = remove(client, node, output).await?;
             note_stalled_removal(client, &removed, output).await;
             removed
         }
-        Some(action @ ("cordon" | "uncordon")) => {
-            client.post_repeatable(&format!("{path}/{action}"), &nothing).await?
-        }
-        Some(action) => client.post(&format!("{path}/{action}"), &nothing, None).await?,
+        Action::Change(change) => client.call(change(node)).await?,
     })
 }
 
@@ -391,7 +390,7 @@ async fn act(
 async fn act_on_all(
     client: &Client,
     nodes: &Selection,
-    action: Option<&str>,
+    action: Action,
     output: &Output,
 ) -> Result<(Vec<NodeStatus>, u8), CliError> {
     let (names, mut changed, mut exit_status) = (nodes.resolve(client).await?, Vec::new(), 0);
@@ -421,7 +420,8 @@ async fn drain_all(
     wait_ms: Option<u64>,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let (mut workers, exit_status) = act_on_all(client, nodes, Some("cordon"), output).await?;
+    let (mut workers, exit_status) =
+        act_on_all(client, nodes, Action::Change(calls::cordon_node), output).await?;
     let (begun, ids) =
         (Instant::now(), workers.iter().map(|worker| worker.id.clone()).collect::<BTreeSet<_>>());
     let remaining =
@@ -431,7 +431,7 @@ async fn drain_all(
     {
         output.progress(&format!("{} attempt(s) remain", remaining(&workers)));
         tokio::time::sleep(4 * POLL_INTERVAL).await;
-        workers = client.get::<NodeList>("/v1/nodes").await?.nodes;
+        workers = client.call(calls::list_nodes()).await?.nodes;
         workers.retain(|worker| ids.contains(&worker.id));
     }
     output.progress("");
@@ -447,7 +447,7 @@ async fn drain_all(
 
 /// Runs a subcommand of `grey node`.
 pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         let (nodes, action) = match command {
             NodeCommand::List(filter) => {
@@ -462,29 +462,29 @@ pub fn node(command: &NodeCommand, target: &Target, output: &Output) -> Result<u
             }
             NodeCommand::Drain { nodes, wait } => {
                 return match nodes.single() {
-                    Some(node) => drain(&client, &path(node)?, *wait, output).await,
+                    Some(node) => drain(&client, node_name(node)?, *wait, output).await,
                     None => drain_all(&client, nodes, *wait, output).await,
                 };
             }
             NodeCommand::Promote { node } => {
-                let promoted = act(&client, node, Some("promote"), output).await?;
+                let promoted = act(&client, node, Action::Change(calls::promote_node), output).await?;
                 return output.result(&promoted, || described(&promoted)).map(|()| 0);
             }
-            NodeCommand::Show(nodes) => (nodes, None),
-            NodeCommand::Cordon(nodes) => (nodes, Some("cordon")),
-            NodeCommand::Uncordon(nodes) => (nodes, Some("uncordon")),
-            NodeCommand::Quarantine(nodes) => (nodes, Some("quarantine")),
-            NodeCommand::Release(nodes) => (nodes, Some("release")),
-            NodeCommand::Block(nodes) => (nodes, Some("block")),
-            NodeCommand::Unblock(nodes) => (nodes, Some("unblock")),
-            NodeCommand::Remove(nodes) => (nodes, Some("remove")),
-            NodeCommand::DeclareOff(nodes) => (nodes, Some("declare-off")),
+            NodeCommand::Show(nodes) => (nodes, Action::Show),
+            NodeCommand::Cordon(nodes) => (nodes, Action::Change(calls::cordon_node)),
+            NodeCommand::Uncordon(nodes) => (nodes, Action::Change(calls::uncordon_node)),
+            NodeCommand::Quarantine(nodes) => (nodes, Action::Change(calls::quarantine_node)),
+            NodeCommand::Release(nodes) => (nodes, Action::Change(calls::release_node)),
+            NodeCommand::Block(nodes) => (nodes, Action::Change(calls::block_node)),
+            NodeCommand::Unblock(nodes) => (nodes, Action::Change(calls::unblock_node)),
+            NodeCommand::Remove(nodes) => (nodes, Action::Remove),
+            NodeCommand::DeclareOff(nodes) => (nodes, Action::Change(calls::declare_node_off)),
         };
         let Some(node) = nodes.single() else {
             let (all, exit_status) = act_on_all(&client, nodes, action, output).await?;
             output.results(&all, || match action {
-                None => all.iter().map(described).collect::<Vec<_>>().join("\n"),
-                Some(_) => listed(&all, output.is_wide()),
+                Action::Show => all.iter().map(described).collect::<Vec<_>>().join("\n"),
+                Action::Remove | Action::Change(_) => listed(&all, output.is_wide()),
             })?;
             return Ok(exit_status);
         };

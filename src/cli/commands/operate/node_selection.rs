@@ -1,6 +1,6 @@
 //! The nodes that a command of `grey node` is for: by name, or by labels and state.
 
-use grey_api::{Client, NodeList, NodeStatus};
+use grey_api::{Client, NodeList, NodeStatus, calls};
 
 use crate::cli::error::CliError;
 use crate::cli::units;
@@ -50,7 +50,7 @@ impl WorkerFilter {
 
     /// The workers that meet the conditions. Without conditions, all nodes.
     pub async fn nodes(&self, client: &Client) -> Result<Vec<NodeStatus>, CliError> {
-        let NodeList { mut nodes } = client.get("/v1/nodes").await?;
+        let NodeList { mut nodes } = client.call(calls::list_nodes()).await?;
         nodes.retain(|node| {
             let has = |(key, value): &(String, String)| {
                 node.shape.as_ref().is_some_and(|shape| shape.labels.get(key) == Some(value))

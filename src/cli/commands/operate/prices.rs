@@ -1,6 +1,6 @@
 //! `grey cluster prices`.
 
-use grey_api::{Client, PriceChange, PriceList, PriceLists, price_micros};
+use grey_api::{Client, PriceChange, PriceList, calls, price_micros};
 use grey_proof::Priced;
 
 use crate::cli::clock::{minute, time_ms};
@@ -69,9 +69,9 @@ pub async fn prices(client: &Client, arguments: &PriceArguments, output: &Output
             Setting::Price(priced, micros) => drop(change.micros.insert(priced.to_string(), *micros)),
         }
     }
-    let now: PriceLists = match arguments.settings.as_slice() {
-        [] => client.get("/v1/prices").await?,
-        _ => client.post_repeatable("/v1/prices", &change).await?,
+    let now = match arguments.settings.as_slice() {
+        [] => client.call(calls::get_prices()).await?,
+        _ => client.call(calls::set_prices(&change)).await?,
     };
     output.result(&now, || match now.lists.as_slice() {
         [] => "the cluster has no prices\n".to_owned(),

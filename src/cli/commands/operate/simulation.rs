@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{Outlook, Preemption, TenantWhatIf, WhatIf, WhatIfRequest};
+use grey_api::{Outlook, Preemption, TenantWhatIf, WhatIf, WhatIfRequest, calls};
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 const EXAMPLES: &str = "\
@@ -93,9 +93,9 @@ pub fn simulate(arguments: &SimulationArguments, target: &Target, output: &Outpu
             .map(|setting| Preemption { on: setting == "on", ..Preemption::default() }),
         over_ms: Some(arguments.over),
     };
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
-        let result: WhatIf = client.post_repeatable("/v1/whatif", &request).await?;
+        let result = client.call(calls::simulate_changes(&request)).await?;
         if result.is_cut {
             let covered = units::shown_time(result.over_ms.saturating_mul(1_000));
             output.note(&format!(

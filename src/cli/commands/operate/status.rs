@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grey_api::{
     Client, ClientError, ClusterStatus, ErrorCode, RetentionStatus, RetryOptions, SecretsKeyStatus,
-    StorageStatus,
+    StorageStatus, calls,
 };
 use serde::Serialize;
 
@@ -110,11 +110,11 @@ pub async fn status(client: Client, here: bool, output: &Output) -> Result<u8, C
 }
 
 async fn of_leader(client: &Client) -> Result<ClusterStatus, ClientError> {
-    within(client, LEADER_TIMEOUT, client.get("/v1/cluster")).await
+    within(client, LEADER_TIMEOUT, client.call(calls::get_cluster())).await
 }
 
 async fn of_server(client: &Client) -> Result<ClusterStatus, ClientError> {
-    within(client, SERVER_TIMEOUT, client.get("/v1/cluster?stale=true")).await
+    within(client, SERVER_TIMEOUT, client.call(calls::get_cluster().stale(true))).await
 }
 
 /// Ends the wait for an answer after `longest`.

@@ -1,9 +1,7 @@
 //! `grey tenant`: manages the tenants of a cluster.
 
 use clap::builder::PossibleValuesParser;
-use grey_api::{
-    CacheSettings, SandboxName, TenantDefaults, TenantList, TenantRequest, TenantStatus, percent_encoded,
-};
+use grey_api::{CacheSettings, SandboxName, TenantDefaults, TenantRequest, TenantStatus, calls};
 
 use super::cluster::{NETWORKS, isolated, least_isolation, networked, widest_network};
 use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
@@ -11,11 +9,11 @@ use super::tenant_quota::{
     LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
 };
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
-use crate::cli::connection::routes::path_of;
+use crate::cli::connection::routes::tenant_name;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 /// A weight below this, in thousandths, is probably meant as a factor.
@@ -196,13 +194,11 @@ fn listed(tenants: &[TenantStatus]) -> String {
 
 /// Runs a subcommand of `grey tenant`.
 pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    let path = |name: &str| path_of("tenants", name, "a tenant's name");
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
-        let nothing = serde_json::json!({});
-        let one: TenantStatus = match command {
+        let one = match command {
             TenantCommand::List => {
-                let list: TenantList = client.get("/v1/tenants").await?;
+                let list = client.call(calls::list_tenants()).await?;
                 output.results(&list.tenants, || listed(&list.tenants))?;
                 return Ok(0);
             }
@@ -211,34 +207,35 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
                 return tenant_usage::fairness(&client, arguments, output).await;
             }
             TenantCommand::Create(arguments) => {
-                client.post("/v1/tenants", &arguments.request()?, None).await?
+                client.call(calls::create_tenant(&arguments.request()?)).await?
             }
             TenantCommand::Quota(arguments) => {
-                let path = format!("{}/quota", path(&arguments.name)?);
-                client.post_repeatable(&path, &arguments.request()?).await?
+                client
+                    .call(calls::set_tenant_quota(tenant_name(&arguments.name)?, &arguments.request()?))
+                    .await?
             }
-            TenantCommand::Show { name } => client.get(&path(name)?).await?,
+            TenantCommand::Show { name } => client.call(calls::get_tenant(tenant_name(name)?)).await?,
             TenantCommand::Isolation { name, level } => {
-                client.post_repeatable(&format!("{}/isolation", path(name)?), &least_isolation(level)).await?
+                client.call(calls::set_tenant_isolation(tenant_name(name)?, &least_isolation(level))).await?
             }
             TenantCommand::Network { name, network } => {
-                client.post_repeatable(&format!("{}/network", path(name)?), &widest_network(network)).await?
+                client.call(calls::set_tenant_network(tenant_name(name)?, &widest_network(network))).await?
             }
             TenantCommand::Disconnect { name, setting } => {
-                let before: TenantStatus = client.get(&path(name)?).await?;
+                let before = client.call(calls::get_tenant(tenant_name(name)?)).await?;
                 match setting.applied_to(before.disconnect) {
                     Some(wanted) => {
-                        client.post_repeatable(&format!("{}/disconnect", path(name)?), &wanted).await?
+                        client.call(calls::set_tenant_disconnect(tenant_name(name)?, &wanted)).await?
                     }
                     None => before,
                 }
             }
             TenantCommand::Cache { name, unproved } => {
-                let path = format!("/v1/cache?tenant={}", percent_encoded(name));
-                let settings: CacheSettings = match *unproved {
-                    Some(unproved) => client.post_repeatable(&path, &CacheSettings { unproved }).await?,
-                    None => client.get(&path).await?,
+                let call = match *unproved {
+                    Some(unproved) => calls::set_cache_settings(&CacheSettings { unproved }),
+                    None => calls::get_cache_settings(),
                 };
+                let settings = client.call(call.tenant(name.as_str())).await?;
                 let results = if settings.unproved {
                     "also the unproved results of clients"
                 } else {
@@ -248,12 +245,8 @@ pub fn tenant(command: &TenantCommand, target: &Target, output: &Output) -> Resu
                     .result(&settings, || format!("the cache of {name} has {results}\n"))
                     .map(|()| 0);
             }
-            TenantCommand::Suspend { name } => {
-                client.post_repeatable(&format!("{}/suspend", path(name)?), &nothing).await?
-            }
-            TenantCommand::Resume { name } => {
-                client.post_repeatable(&format!("{}/resume", path(name)?), &nothing).await?
-            }
+            TenantCommand::Suspend { name } => client.call(calls::suspend_tenant(tenant_name(name)?)).await?,
+            TenantCommand::Resume { name } => client.call(calls::resume_tenant(tenant_name(name)?)).await?,
         };
         output.result(&one, || described(&one))?;
         let has_weight = matches!(command, TenantCommand::Create(_) | TenantCommand::Quota(_));

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use grey_api::{Client, FairnessReport, TenantFairness, UsageReport, UsageRow, percent_encoded};
+use grey_api::{Call, Client, FairnessReport, TenantFairness, UsageReport, UsageRow, calls, queries};
 use grey_proof::utc_ms;
 
-use super::usage_files::{save_bill, save_proofs};
+use super::usage_files::{UsageFile, save_bill, save_proofs};
 use crate::cli::clock::{minute, time_ms};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, csv_cell, harmless, table};
@@ -77,28 +77,21 @@ fn month(text: &str) -> Result<(u64, u64), String> {
 }
 
 impl UsageArguments {
-    /// The path of a file about exactly the period of a report.
-    fn path_of_file(&self, path: &str, report: &UsageReport) -> String {
-        let tenant = self.tenant.as_ref().map(|tenant| format!("&tenant={}", percent_encoded(tenant)));
-        format!(
-            "{path}?from_ms={}&until_ms={}{}",
-            report.from_ms,
-            report.until_ms,
-            tenant.unwrap_or_default()
-        )
+    /// Limits the request for a file to exactly the tenant and the period of a report.
+    fn about(&self, file: UsageFile, report: &UsageReport) -> UsageFile {
+        file.from_ms(report.from_ms).until_ms(report.until_ms).tenant(self.tenant.as_deref())
     }
 
-    fn path(&self) -> String {
+    fn report(&self) -> Call<UsageReport, queries::Usage> {
         let (from_ms, until_ms) = match self.month {
             Some((from_ms, until_ms)) => (Some(from_ms), Some(until_ms)),
             None => (self.from, self.to),
         };
-        let times = [("from_ms", from_ms), ("until_ms", until_ms)];
-        let times = times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?)));
-        let texts = [("tenant", self.tenant.as_ref()), ("by", self.by.as_ref())];
-        let texts =
-            texts.into_iter().filter_map(|(name, text)| Some(format!("{name}={}", percent_encoded(text?))));
-        format!("/v1/usage?{}", times.chain(texts).collect::<Vec<_>>().join("&"))
+        calls::get_usage()
+            .from_ms(from_ms)
+            .until_ms(until_ms)
+            .tenant(self.tenant.as_deref())
+            .by(self.by.as_deref())
     }
 }
 
@@ -237,7 +230,7 @@ fn warn_if_incomplete(before_ms: Option<u64>, output: &Output) {
 
 /// Runs `grey tenant usage`.
 pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output) -> Result<u8, CliError> {
-    let report: UsageReport = client.get(&arguments.path()).await?;
+    let report = client.call(arguments.report()).await?;
     output.note(&match minute(report.from_ms) {
         from if report.from_ms > crate::cli::clock::wall_ms() => {
             format!("the period begins in the future, at {from} UTC")
@@ -246,13 +239,13 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
     });
     warn_if_incomplete(report.incomplete_before_ms, output);
     if let Some(file) = &arguments.proofs {
-        save_proofs(client, &arguments.path_of_file("/v1/usage/proofs", &report), file, output).await?;
+        save_proofs(client, arguments.about(calls::get_usage_proofs(), &report), file, output).await?;
         if report.rows.iter().any(|row| row.cancelled > 0) {
             output.note("cancelled attempts have no proof of a result; --bill also has their usage");
         }
     }
     if let Some(file) = &arguments.bill {
-        save_bill(client, &arguments.path_of_file("/v1/usage/bill", &report), file, output).await?;
+        save_bill(client, arguments.about(calls::get_bill(), &report), file, output).await?;
     }
     if report.currency.is_none() && !report.prices.is_empty() {
         output.line_on_stderr("the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
@@ -307,7 +300,7 @@ pub async fn fairness(
     arguments: &FairnessArguments,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let report: FairnessReport = client.get(&format!("/v1/fairness?over_ms={}", arguments.over)).await?;
+    let report = client.call(calls::get_fairness().over_ms(arguments.over)).await?;
     warn_if_incomplete(report.incomplete_before_ms, output);
     output.result(&report, || fair(&report))?;
     output.note(

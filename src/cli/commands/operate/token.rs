@@ -5,18 +5,17 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    Client, ErrorCode, JoinTokenList, JoinTokenStatus, Role, RootLoginRequest, TokenCreated, TokenList,
-    TokenRequest, TokenStatus, WorkersRemoved,
+    Client, ErrorCode, JoinTokenStatus, Role, RootLoginRequest, TokenRequest, TokenStatus, calls,
 };
 use grey_proof::{Digest, SigningKey};
 
 use super::node::pairs;
 use crate::cli::clock::{until, wall_ms};
-use crate::cli::connection::routes::path_of;
+use crate::cli::connection::routes::checked_name;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 /// Number of digits of a token's identity in a table, enough to revoke it.
@@ -150,7 +149,7 @@ async fn with_identities(client: &Client, name: &str, mut error: CliError) -> Cl
     if error.code != Some(ErrorCode::NotFound.name()) {
         return error;
     }
-    let tokens = client.get::<TokenList>("/v1/tokens").await.map(|list| list.tokens).unwrap_or_default();
+    let tokens = client.call(calls::list_tokens()).await.map(|list| list.tokens).unwrap_or_default();
     let ids: Vec<String> =
         tokens.iter().filter(|token| token.name == name).map(|token| shown_id(&token.id, false)).collect();
     if ids.is_empty() {
@@ -163,7 +162,7 @@ async fn with_identities(client: &Client, name: &str, mut error: CliError) -> Cl
 
 /// Runs a subcommand of `grey token`.
 pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         match command {
             TokenCommand::Create(arguments) => {
@@ -176,9 +175,11 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                     tenant: arguments.tenant.clone().or_else(usual),
                     valid_ms: arguments.valid,
                 };
-                let created: TokenCreated = match &arguments.root_key {
-                    Some(file) => client.post("/v1/login/root", &root_login(arguments, file)?, None).await?,
-                    None => client.post("/v1/tokens", &request, None).await?,
+                let created = match &arguments.root_key {
+                    Some(file) => {
+                        client.call(calls::log_in_with_root_key(&root_login(arguments, file)?)).await?
+                    }
+                    None => client.call(calls::create_token(&request)).await?,
                 };
                 output.result(&created, || format!("{}\n", created.token))?;
                 let status = &created.status;
@@ -192,14 +193,14 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                 ));
             }
             TokenCommand::List { join: true } => {
-                let list: JoinTokenList = client.get("/v1/join-tokens").await?;
+                let list = client.call(calls::list_join_tokens()).await?;
                 output.results(&list.tokens, || listed_to_join(&list.tokens, output.is_wide()))?;
             }
             TokenCommand::Revoke { id, join: true, remove_workers } => {
                 let wanted = "the identity of a join token; `grey token list --join` shows them";
-                let path = path_of("join-tokens", id, wanted)?;
+                let id = checked_name(id, wanted)?;
                 if *remove_workers {
-                    let removed: WorkersRemoved = client.delete(&format!("{path}/workers")).await?;
+                    let removed = client.call(calls::remove_workers_of_token(id)).await?;
                     output.result(&removed, || format!("{}\n", removed.id))?;
                     output.note(&format!(
                         "revoked the token; {} worker(s) leave once their tasks have ended",
@@ -207,17 +208,17 @@ pub fn token(command: &TokenCommand, target: &Target, output: &Output) -> Result
                     ));
                     return Ok(0);
                 }
-                let revoked: JoinTokenStatus = client.delete(&path).await?;
+                let revoked = client.call(calls::revoke_join_token(id)).await?;
                 output.result(&revoked, || format!("{}\n", revoked.id))?;
                 output.note(&format!("revoked a join token of the role {}", harmless(&revoked.role)));
             }
             TokenCommand::List { join: false } => {
-                let list: TokenList = client.get("/v1/tokens").await?;
+                let list = client.call(calls::list_tokens()).await?;
                 output.results(&list.tokens, || listed(&list.tokens, output.is_wide()))?;
             }
             TokenCommand::Revoke { id, join: false, .. } => {
-                let path = path_of("tokens", id, "the identity of a token; `grey token list` shows them")?;
-                let revoked: TokenStatus = match client.delete(&path).await {
+                let id = checked_name(id, "the identity of a token; `grey token list` shows them")?;
+                let revoked = match client.call(calls::revoke_token(id)).await {
                     Ok(revoked) => revoked,
                     Err(error) => return Err(with_identities(&client, id, error.into()).await),
                 };

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use grey_api::{TrustPolicyChange, TrustPolicyStatus};
+use grey_api::{TrustPolicyChange, TrustPolicyStatus, calls};
 
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::files::reading::read_policy_text;
 use crate::cli::hosting::{AppraiseArguments, IS_ABSENT, PolicyFile, appraise, check_policy};
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// The default policy as a file. A file that sets nothing is refused.
 const DEFAULT_POLICY: &str =
@@ -101,13 +101,10 @@ pub fn trust(
         }
     };
     let target = target()?;
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(&target, output).await?;
-        let path = "/v1/cluster/trust-policy";
-        let status: TrustPolicyStatus = match &change {
-            Some(change) => client.post(path, change, None).await?,
-            None => client.get(path).await?,
-        };
+        let call = change.as_ref().map_or_else(calls::get_trust_policy, calls::set_trust_policy);
+        let status = client.call(call).await?;
         output.result(&status, || match (&change, status.policy.is_empty()) {
             (Some(_), _) => change_text(&status),
             (None, true) => DEFAULT_POLICY.to_owned(),

@@ -2,23 +2,32 @@
 
 use std::path::Path;
 
-use grey_api::Client;
+use bytes::Bytes;
+use grey_api::{Call, Client, queries};
 use grey_proof::{BillEntry, BillHeader, BillReader, BillWriter, Proof, ProofError};
 
 use crate::cli::error::CliError;
 use crate::cli::files::atomic_file::AtomicFile;
 use crate::cli::output::Output;
 
+/// The request for the first page of a file.
+pub type UsageFile = Call<Bytes, queries::UsageProofs>;
+
 /// Writes the bill of a report to a file. Each page has the certificates that it needs, and the file has them once.
-pub async fn save_bill(client: &Client, path: &str, name: &Path, output: &Output) -> Result<(), CliError> {
+pub async fn save_bill(
+    client: &Client,
+    first: UsageFile,
+    name: &Path,
+    output: &Output,
+) -> Result<(), CliError> {
     let invalid = |error: ProofError| CliError::failed(format!("the cluster sent an invalid bill: {error}"));
     let (mut file, mut writer) = (AtomicFile::named(name)?, BillWriter::default());
-    let (mut after, mut attempts) = (String::new(), 0_u64);
+    let (mut after, mut attempts) = (None::<String>, 0_u64);
     loop {
-        let page = client.get_bytes(&format!("{path}{after}")).await?;
+        let page = client.call(first.clone().after(after.as_deref())).await?;
         let mut lines = page.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let (mut reader, mut written, mut last) = (BillReader::default(), Vec::new(), None);
-        if after.is_empty() {
+        if after.is_none() {
             BillHeader::decode(lines.next().unwrap_or_default()).map_err(invalid)?.write(&mut written);
         }
         for line in lines {
@@ -30,7 +39,7 @@ pub async fn save_bill(client: &Client, path: &str, name: &Path, output: &Output
         }
         file.write(&written)?;
         let Some((report, leaf)) = last else { break };
-        after = format!("&after={report}.{leaf}");
+        after = Some(format!("{report}.{leaf}"));
         output.progress(&format!("{attempts} attempt(s)"));
     }
     file.finish()?;
@@ -39,8 +48,13 @@ pub async fn save_bill(client: &Client, path: &str, name: &Path, output: &Output
 }
 
 /// Writes the proofs behind a report to a file, one per line.
-pub async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Output) -> Result<(), CliError> {
-    let proofs = write_proofs(client, path, AtomicFile::named(file)?, output).await?;
+pub async fn save_proofs(
+    client: &Client,
+    first: UsageFile,
+    file: &Path,
+    output: &Output,
+) -> Result<(), CliError> {
+    let proofs = write_proofs(client, first, AtomicFile::named(file)?, output).await?;
     let sums = if proofs > 1 { "sums them up" } else { "checks it" };
     output.note(&format!("{} has {proofs} proof(s); `grey verify` {sums}", file.display()));
     Ok(())
@@ -49,13 +63,13 @@ pub async fn save_proofs(client: &Client, path: &str, file: &Path, output: &Outp
 /// Returns the number of proofs.
 async fn write_proofs(
     client: &Client,
-    path: &str,
+    first: UsageFile,
     mut file: AtomicFile,
     output: &Output,
 ) -> Result<u64, CliError> {
-    let (mut after, mut proofs) = (String::new(), 0_u64);
+    let (mut after, mut proofs) = (None::<String>, 0_u64);
     loop {
-        let page = client.get_bytes(&format!("{path}{after}")).await?;
+        let page = client.call(first.clone().after(after.as_deref())).await?;
         let lines = page.trim_ascii_end();
         let Some(last) = lines.rsplit(|byte| *byte == b'\n').next().filter(|line| !line.is_empty()) else {
             break;
@@ -63,7 +77,7 @@ async fn write_proofs(
         let last = Proof::decode(last)
             .map_err(|error| CliError::failed(format!("the cluster sent an invalid proof: {error}")))?;
         let (report, leaf) = last.place();
-        after = format!("&after={report}.{leaf}");
+        after = Some(format!("{report}.{leaf}"));
         proofs += lines.split(|byte| *byte == b'\n').count() as u64;
         file.write(&page)?;
         output.progress(&format!("{proofs} proof(s)"));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Body, Client, ClientError, EventMessage, JobStatus};
+use grey_api::{Body, Client, ClientError, EventMessage, JobStatus, Patience, calls};
 
 use super::job::jobs_table;
 use crate::cli::connection::retry::await_cluster;
@@ -11,7 +11,7 @@ use crate::cli::connection::stop_signals::interrupts_while_printing;
 use crate::cli::error::CliError;
 use crate::cli::output::outcome::failure;
 use crate::cli::output::{Output, harmless};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -22,8 +22,6 @@ After an interruption, the command continues after its last event. It says so if
 
 /// Timeout of a silent stream. Servers send a keep-alive every 15 s.
 const SILENT_FOR: Duration = Duration::from_secs(45);
-/// Retry interval for errors without one, in milliseconds.
-const DEFAULT_RETRY_MS: u64 = 500;
 
 /// Calls `show` with the data of each event, until the stream ends or the reader of stdout closes the pipe. `last` is
 /// the id of the last event, after which another stream can continue. Returns the error of a broken stream.
@@ -114,20 +112,16 @@ fn show(data: &str, output: &Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Time until the next retry, in milliseconds. `None` if a retry is pointless.
-fn again_ms(error: &ClientError, listened: bool) -> Option<u64> {
-    match error {
-        ClientError::Refused(problem) => problem.retry_after_ms,
-        ClientError::Unreachable { .. } | ClientError::Broken { .. } => listened.then_some(DEFAULT_RETRY_MS),
-        ClientError::Unreadable { .. } => None,
-    }
+/// The pause until the next try; `None` if that is pointless. An address that never answered is probably wrong.
+fn pause_after(error: &ClientError, listened: bool) -> Option<Duration> {
+    if listened || error.problem().is_some() { error.pause(Patience::Wait) } else { None }
 }
 
 /// Prints events until the reader of stdout closes the pipe. Reconnects to any server that answers.
 async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
     let (mut listened, mut lost, mut last) = (false, false, None);
     while !output.is_closed() {
-        let failed = match client.stream_after("/v1/events", last.as_deref()).await {
+        let failed = match client.follow(calls::follow_events().after_event(last.as_deref())).await {
             Ok(mut body) => {
                 output.note(if lost { "listening again" } else { "listening until Ctrl-C" });
                 if lost && listened && last.is_none() {
@@ -144,8 +138,8 @@ async fn listen(client: &Client, output: &Output) -> Result<(), CliError> {
                 continue;
             }
             Err(error) => {
-                let Some(wait_ms) = again_ms(&error, listened) else { return Err(error.into()) };
-                tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                let Some(pause) = pause_after(&error, listened) else { return Err(error.into()) };
+                tokio::time::sleep(pause).await;
                 error.to_string()
             }
         };
@@ -170,11 +164,10 @@ fn show_of_job(data: &str, output: &Output) -> Result<bool, CliError> {
 
 /// Prints the status and the events of a job until it ends. Reconnects to any server that answers.
 pub async fn of_job(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
-    let path = format!("/v1/jobs/{job}/events");
     let (mut last, mut tries, mut has_ended) = (None, 0, false);
     loop {
         let (before, begun) = (last.clone(), Instant::now());
-        let error = match client.stream_after(&path, last.as_deref()).await {
+        let error = match client.follow(calls::follow_job_events(job).after_event(last.as_deref())).await {
             Ok(mut body) => {
                 let shown = |data: &str| show_of_job(data, output).map(|ended| has_ended |= ended);
                 let broken = each(client, &mut last, &mut body, output, shown).await?;
@@ -203,7 +196,7 @@ fn interrupted(client: &Client, reason: &str) -> ClientError {
 /// Prints the events of all jobs that the token may see, until an interrupt.
 pub fn events(target: &Target, output: &Output) -> Result<u8, CliError> {
     output.must_not_be_names()?;
-    runtime()?.block_on(async {
+    block_on(async {
         let mut interrupts = interrupts_while_printing(0)?;
         let client = connect(target, output).await?;
         tokio::select! {
@@ -265,12 +258,12 @@ mod tests {
         let gone = ClientError::Unreachable { address: "a".to_owned(), reason: "b".to_owned() };
         for (error, listened, expected) in [
             (&forbidden, true, None),
-            (&nobody_leads, false, Some(300)),
-            (&gone, true, Some(DEFAULT_RETRY_MS)),
+            (&nobody_leads, false, Some(Duration::from_millis(300))),
+            (&gone, true, Some(grey_api::OUTAGE_PAUSE)),
             // An address that never answered is probably wrong.
             (&gone, false, None),
         ] {
-            assert_eq!(again_ms(error, listened), expected, "{error}");
+            assert_eq!(pause_after(error, listened), expected, "{error}");
         }
     }
 }

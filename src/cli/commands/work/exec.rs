@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use grey_api::{Body, Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal};
+use grey_api::{Body, Client, ErrorCode, ExecEnd, ExecFrame, ExecFrames, ExecRequest, ExecTerminal, calls};
 use tokio::sync::mpsc::{Sender, channel};
 
 use crate::cli::connection::retry::again;
@@ -123,11 +123,11 @@ pub async fn open(
     first: &ExecFrame,
     output: &Output,
 ) -> Result<(Sender<io::Result<Bytes>>, Body), CliError> {
-    let (path, mut tries) = (format!("/v1/tasks/{task}/exec"), 0);
+    let mut tries = 0;
     loop {
         let (pieces, waiting) = channel(PIECES_WAITING);
         pieces.send(Ok(first.encode())).await.map_err(|_| broken())?;
-        match client.post_pieces(&path, "application/octet-stream", waiting, None).await {
+        match client.exchange(calls::exec_in_task(task), waiting).await {
             // After other errors, the program may have started.
             Err(error) if error.problem().is_some_and(|problem| problem.code == ErrorCode::Unavailable) => {
                 again(client, &mut tries, error, output).await?;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use grey_api::TaskRequest;
+use grey_api::{TaskRequest, calls};
 use grey_taskfile::{FlaggedTask, task_flags};
 
 use crate::cli::connection::session::{Target, connect};
@@ -10,7 +10,7 @@ use crate::cli::error::CliError;
 use crate::cli::files::object_storage::with_objects;
 use crate::cli::files::upload;
 use crate::cli::output::Output;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,10 +40,10 @@ pub fn image(
     let TaskRequest { image, image_layers, .. } =
         output.during_blocking("reading the image", || flags.request(&[], &mut inputs))?;
     let description = serde_json::json!({ "image": image, "image_layers": image_layers }).to_string();
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         upload::send(&inputs, &client, output).await?;
-        let blob = client.post_blob(description.into()).await?;
+        let blob = client.call(calls::upload_blob().with_bytes(description.into())).await?;
         output.result(&blob, || format!("{}/{}\n", blob.digest, blob.size_bytes)).map(|()| 0)
     })
 }

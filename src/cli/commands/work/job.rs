@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use grey_api::{
-    Client, ClientError, ContentDeleted, JobCreated, JobList, JobStatus, TaskList, percent_encoded,
-};
+use grey_api::{Call, Client, ClientError, JobList, JobStatus, calls, queries};
 
 use super::events;
 use super::listing::{self, TaskPrinter};
@@ -28,8 +26,8 @@ use crate::cli::results::job_results::{save_proofs, save_results};
 use crate::cli::results::junit;
 use crate::cli::results::logs::{self, Route};
 use crate::cli::results::table::print_csv;
-use crate::cli::results::task_results::every_task;
-use crate::cli::system::{interrupts, runtime};
+use crate::cli::results::task_results::{every_task, task_page};
+use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
 
 /// Subcommands of `grey job`.
@@ -55,22 +53,7 @@ pub enum JobCommand {
         follow: bool,
     },
     /// Show the results of a job's tasks
-    Result {
-        /// The job
-        job: String,
-        /// Show only tasks in this state
-        #[arg(long, value_parser = units::state)]
-        state: Option<String>,
-        /// Write a JUnit report of all tasks to this file
-        #[arg(long, value_name = "FILE")]
-        junit: Option<PathBuf>,
-        /// Directory or s3:// prefix for output, output files and proofs of these tasks
-        #[arg(long, value_name = "DIR")]
-        results: Option<PathBuf>,
-        /// Print one table in CSV, with each task's item, outcome and short output
-        #[arg(long, conflicts_with = "results")]
-        csv: bool,
-    },
+    Result(ResultArguments),
     /// Compare the resources that a job has requested with those that it has used, and suggest a request
     Usage {
         /// The job
@@ -145,6 +128,25 @@ pub enum JobCommand {
     },
 }
 
+/// Arguments of `grey job result`.
+#[derive(clap::Args)]
+pub struct ResultArguments {
+    /// The job
+    job: String,
+    /// Show only tasks in this state
+    #[arg(long, value_parser = units::state)]
+    state: Option<String>,
+    /// Write a JUnit report of all tasks to this file
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    /// Directory or s3:// prefix for output, output files and proofs of these tasks
+    #[arg(long, value_name = "DIR")]
+    results: Option<PathBuf>,
+    /// Print one table in CSV, with each task's item, outcome and short output
+    #[arg(long, conflicts_with = "results")]
+    csv: bool,
+}
+
 /// Arguments of `grey job list`. All filters must match.
 #[derive(clap::Args)]
 pub struct ListArguments {
@@ -176,20 +178,15 @@ pub struct ListArguments {
 
 impl ListArguments {
     /// The request for the first page.
-    fn path(&self) -> String {
-        let one = [
-            ("name", &self.name),
-            ("search", &self.search),
-            ("state", &self.state),
-            ("tenant", &self.tenant),
-            ("before", &self.before),
-        ];
-        let one = one.into_iter().filter_map(|(name, value)| Some((name, value.clone()?)));
-        let schedule = self.schedule.iter().map(|name| ("label", format!("schedule={name}")));
-        let all = one.chain(schedule).chain(self.labels.iter().map(|label| ("label", label.clone())));
-        let query: Vec<String> =
-            all.map(|(name, value)| format!("{name}={}", percent_encoded(&value))).collect();
-        if query.is_empty() { "/v1/jobs".to_owned() } else { format!("/v1/jobs?{}", query.join("&")) }
+    fn jobs(&self) -> Call<JobList, queries::Jobs> {
+        let schedule = self.schedule.as_ref().map(|name| format!("schedule={name}"));
+        let jobs = calls::list_jobs()
+            .name(self.name.as_deref())
+            .search(self.search.as_deref())
+            .state(self.state.as_deref())
+            .tenant(self.tenant.as_deref())
+            .before(self.before.as_deref());
+        schedule.iter().chain(&self.labels).fold(jobs, |jobs, label| jobs.label(label.as_str()))
     }
 }
 
@@ -308,34 +305,13 @@ fn webhook(status: &JobStatus) -> String {
 
 /// Runs a subcommand of `grey job`.
 pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         match command {
-            JobCommand::Status { job } => {
-                let status: JobStatus = client.get(&format!("/v1/jobs/{}", segment(job)?)).await?;
-                output.result(&status, || {
-                    let table = jobs_table(core::slice::from_ref(&status), output);
-                    let deleted = if status.content_deleted {
-                        "its logs, output files and inputs are deleted\n"
-                    } else {
-                        ""
-                    };
-                    table
-                        + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
-                        + deleted
-                        + &verdicts(&status)
-                        + &webhook(&status)
-                })?;
-                note_stopping(core::slice::from_ref(&status), output);
-                if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
-                    output.note(&note);
-                }
-                Ok(0)
-            }
+            JobCommand::Status { job } => show(&client, segment(job)?, output).await,
             JobCommand::List(arguments) => {
                 arguments.before.as_deref().map(segment).transpose()?;
-                let path = arguments.path();
-                let next = listing::print::<JobList>(&client, &path, arguments.limit, output).await?;
+                let next = listing::print(&client, arguments.jobs(), arguments.limit, output).await?;
                 if let Some(next) = next {
                     output.note(&format!("there are more: add --before {next}, or --limit 0 for all"));
                 }
@@ -347,7 +323,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                     return logs::follow_job(&client, segment(job)?, routes, output).await;
                 }
                 let expired = Expired::default();
-                let printing = every_task(&client, segment(job)?, "", async |task| {
+                let printing = every_task(&client, segment(job)?, None, async |task| {
                     logs::print_one_of_many(&client, &task, routes, &expired, output).await
                 });
                 tokio::select! {
@@ -358,54 +334,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Usage { job } => super::job_usage::usage(&client, segment(job)?, output).await,
             JobCommand::Events { job } => events::of_job(&client, segment(job)?, output).await,
-            JobCommand::Result { job, state, junit, results, csv } => {
-                let results = results.as_deref().map(Destination::of).transpose()?;
-                if let Some(results) = &results {
-                    results.check().await?;
-                }
-                if let Some(path) = junit {
-                    // The report may lie among the results.
-                    if let Some(Destination::Directory(directory)) = &results {
-                        client.get::<JobStatus>(&format!("/v1/jobs/{}", segment(job)?)).await?;
-                        std::fs::create_dir_all(directory)
-                            .map_err(|error| CliError::io("write", directory.display(), &error))?;
-                    }
-                    junit::write(&client, segment(job)?, path).await?;
-                }
-                let state = state.as_ref().map(|state| segment(state)).transpose()?;
-                let filter = state.map(|state| format!("&state={state}")).unwrap_or_default();
-                if *csv {
-                    return print_csv(&client, segment(job)?, &filter, output).await.map(|()| 0);
-                }
-                let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
-                if let Some(results) = &results {
-                    let unfinished = unfinished(&client, segment(job)?).await;
-                    // The default action of a signal would leave a part of a file.
-                    let mut stops = StopSignals::watch_for_cleanup()?;
-                    let saving = save_results(&client, segment(job)?, &filter, results, output, |page| {
-                        tasks.add(page)
-                    });
-                    tokio::select! {
-                        saved = saving => expired.tolerate(saved)?,
-                        () = stops.recv() => return Ok(stops.exit_status),
-                    }
-                    if let Some(unfinished) = unfinished {
-                        output.note(&unfinished);
-                    }
-                } else {
-                    let listing = every_task(&client, segment(job)?, &filter, async |task| {
-                        tasks.add([task]);
-                        Ok(())
-                    });
-                    expired.tolerate(listing.await)?;
-                }
-                let finished = expired.finish();
-                // Without tasks, the record of the job itself has expired.
-                if finished.is_ok() || !tasks.is_empty() {
-                    tasks.finish()?;
-                }
-                finished.map(|()| 0)
-            }
+            JobCommand::Result(arguments) => result(&client, arguments, output).await,
             JobCommand::Proof { job, bundle: Some(path), commands, .. } => {
                 let tasks = tasks_of_job(&client, segment(job)?).await?;
                 save_bundle(&client, tasks, (path, *commands), output).await.map(|()| 0)
@@ -417,19 +346,15 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 let job = segment(job)?;
                 // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
                 if matches!(target, Target::Remote(_)) {
-                    client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?;
+                    client.call(calls::get_job(job)).await?;
                 }
                 Ok(wait(&client, job, output).await?.unwrap_or(INTERRUPTED))
             }
             JobCommand::Rerun { job, failed: _, all, tasks, key, wait: waits } => {
-                let which = match tasks.as_slice() {
-                    [] if *all => "?which=all".to_owned(),
-                    [] => String::new(),
-                    tasks => format!("?tasks={}", ranges(tasks)?),
-                };
-                let path = format!("/v1/jobs/{}/rerun{which}", segment(job)?);
+                let tasks = if tasks.is_empty() { None } else { Some(ranges(tasks)?) };
                 let key = key.clone().map_or_else(fresh_key, Ok)?;
-                let created: JobCreated = client.post(&path, &serde_json::json!({}), Some(&key)).await?;
+                let rerun = calls::rerun_job(segment(job)?, Some(&key)).which(all.then_some("all"));
+                let created = client.call(rerun.tasks(tasks.as_deref())).await?;
                 note_duplicate(&created, output);
                 if *waits {
                     output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
@@ -441,8 +366,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             }
             JobCommand::Delete { jobs } => {
                 for job in jobs {
-                    let path = format!("/v1/jobs/{}/content", segment(job)?);
-                    let deleted: ContentDeleted = client.delete(&path).await?;
+                    let deleted = client.call(calls::delete_job_content(segment(job)?)).await?;
                     output.item(&deleted, || {
                         let size = units::shown_size(deleted.deleted_bytes);
                         format!("deleted the content of {} (charged: {size})\n", deleted.job)
@@ -450,10 +374,79 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 Ok(0)
             }
-            JobCommand::Cancel { jobs } => cancel(&client, "jobs", jobs, output).await,
-            JobCommand::Timeout { job, time } => change_timeout(&client, "jobs", job, *time, output).await,
+            JobCommand::Cancel { jobs } => cancel(&client, calls::cancel_job, jobs, output).await,
+            JobCommand::Timeout { job, time } => {
+                change_timeout(&client, calls::set_job_timeout, job, *time, output).await
+            }
         }
     })
+}
+
+async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
+    let status = client.call(calls::get_job(job)).await?;
+    output.result(&status, || {
+        let table = jobs_table(core::slice::from_ref(&status), output);
+        let deleted =
+            if status.content_deleted { "its logs, output files and inputs are deleted\n" } else { "" };
+        table
+            + &hits(&status).map(|hits| hits + "\n").unwrap_or_default()
+            + deleted
+            + &verdicts(&status)
+            + &webhook(&status)
+    })?;
+    note_stopping(core::slice::from_ref(&status), output);
+    if let Some(note) = only_assigned(status.counts.assigned, status.counts.running) {
+        output.note(&note);
+    }
+    Ok(0)
+}
+
+async fn result(client: &Client, arguments: &ResultArguments, output: &Output) -> Result<u8, CliError> {
+    let ResultArguments { job, state, junit, results, csv } = arguments;
+    let job = segment(job)?;
+    let results = results.as_deref().map(Destination::of).transpose()?;
+    if let Some(results) = &results {
+        results.check().await?;
+    }
+    if let Some(path) = junit {
+        // The report may lie among the results.
+        if let Some(Destination::Directory(directory)) = &results {
+            client.call(calls::get_job(job)).await?;
+            std::fs::create_dir_all(directory)
+                .map_err(|error| CliError::io("write", directory.display(), &error))?;
+        }
+        junit::write(client, job, path).await?;
+    }
+    let state = state.as_ref().map(|state| segment(state)).transpose()?;
+    if *csv {
+        return print_csv(client, job, state, output).await.map(|()| 0);
+    }
+    let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
+    if let Some(results) = &results {
+        let unfinished = unfinished(client, job).await;
+        // The default action of a signal would leave a part of a file.
+        let mut stops = StopSignals::watch_for_cleanup()?;
+        let saving = save_results(client, job, state, results, output, |page| tasks.add(page));
+        tokio::select! {
+            saved = saving => expired.tolerate(saved)?,
+            () = stops.recv() => return Ok(stops.exit_status),
+        }
+        if let Some(unfinished) = unfinished {
+            output.note(&unfinished);
+        }
+    } else {
+        let listing = every_task(client, job, state, async |task| {
+            tasks.add([task]);
+            Ok(())
+        });
+        expired.tolerate(listing.await)?;
+    }
+    let finished = expired.finish();
+    // Without tasks, the record of the job itself has expired.
+    if finished.is_ok() || !tasks.is_empty() {
+        tasks.finish()?;
+    }
+    finished.map(|()| 0)
 }
 
 /// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
@@ -517,17 +510,16 @@ async fn proofs(
 /// Prints the causes of failed tasks, the most frequent first.
 pub async fn causes(client: &Client, job: &str, failed: u64, output: &Output) -> Result<(), CliError> {
     let mut causes: BTreeMap<String, (u64, String)> = BTreeMap::new();
-    let (mut from, mut read) = (String::new(), 0);
+    let (mut from, mut read) = (None, 0);
     while read < MAX_FAILURES {
-        let path = format!("/v1/jobs/{job}/tasks?limit=500&state=failed{from}");
-        let list: TaskList = client.get(&path).await?;
+        let list = client.call(task_page(job, Some("failed"), from.as_deref())).await?;
         for task in list.tasks {
             let cause = task.last_result().map_or_else(|| "lost its worker too often".to_owned(), outcome);
             causes.entry(cause).or_insert((0, task.id)).0 += 1;
             read += 1;
         }
         match list.next {
-            Some(next) => from = format!("&from={next}"),
+            Some(next) => from = Some(next),
             None => break,
         }
     }
@@ -549,8 +541,7 @@ pub async fn causes(client: &Client, job: &str, failed: u64, output: &Output) ->
 /// The note for results that are saved before their job has ended.
 async fn unfinished(client: &Client, job: &str) -> Option<String> {
     // The request for the tasks gets the same error.
-    let status =
-        client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await.ok().filter(|status| !status.ended)?;
+    let status = client.call(calls::get_job(job)).await.ok().filter(|status| !status.ended)?;
     let why = if is_stopping(&status) { STOPPING } else { "tasks still wait or run" };
     Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }
@@ -563,7 +554,7 @@ pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<S
     if is_stopping(job) {
         return Ok(Some(STOPPING.to_owned()));
     }
-    let list: TaskList = client.get(&job.next_task_path()).await?;
+    let list = client.call(job.next_task()).await?;
     Ok(list.tasks.into_iter().find_map(|task| task.reason).map(|reason| harmless(&reason)))
 }
 
@@ -592,14 +583,13 @@ async fn wait_and_show(
 ) -> Result<Option<u8>, CliError> {
     let mut interrupts = interrupts()?;
     // On a terminal, poll every 500 ms to update the progress.
-    let (first_ms, wait_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
-    let mut path = format!("/v1/jobs/{job}?wait_ms={first_ms}");
+    let (mut wait_ms, later_ms) = if output.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
     let (begun, mut first, mut said) = (Instant::now(), None::<u64>, None);
     let mut tries = 0;
     let continues = || format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`");
     let status: JobStatus = loop {
         let looked = async {
-            let status = client.get::<JobStatus>(&path).await?;
+            let status = client.call(calls::get_job(job).wait_ms(wait_ms)).await?;
             let is_due = begun.elapsed().as_millis() >= SILENT_MS.into();
             let reason = if is_due { waiting_reason(client, &status).await? } else { None };
             Ok::<_, ClientError>((status, reason))
@@ -630,7 +620,7 @@ async fn wait_and_show(
                     tokio::time::sleep(STOPPING_INTERVAL).await;
                     continue;
                 }
-                path = format!("/v1/jobs/{job}?wait_ms={wait_ms}");
+                wait_ms = later_ms;
                 let done = u64::from(status.tasks) - status.counts.pending - status.counts.assigned - status.counts.running;
                 let rate = done.saturating_sub(*first.get_or_insert(done)) * 1_000
                     / u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
@@ -654,8 +644,8 @@ async fn wait_and_show(
     if status.counts.failed > 0 {
         causes(client, job, status.counts.failed, output).await?;
     } else if status.counts.cancelled > 0 {
-        let path = format!("/v1/jobs/{job}/tasks?limit=1&state=cancelled");
-        let first = client.get::<TaskList>(&path).await?.tasks.into_iter().next();
+        let cancelled = calls::list_job_tasks(job).limit(1).state("cancelled");
+        let first = client.call(cancelled).await?.tasks.into_iter().next();
         if let Some((task, reason)) = first.and_then(|task| Some((task.id, task.reason?))) {
             output.note(&format!(
                 "{} cancelled, first {task}: {}",

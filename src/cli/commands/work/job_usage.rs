@@ -1,6 +1,6 @@
 //! `grey job usage`: the part of its request that a job has used, and the request to make next time.
 
-use grey_api::{Client, GroupUsage, JobUsage, UsedAmount};
+use grey_api::{Client, GroupUsage, UsedAmount, calls};
 
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless, table};
@@ -46,7 +46,7 @@ fn described(group: &GroupUsage) -> String {
 }
 
 pub async fn usage(client: &Client, job: &str, output: &Output) -> Result<u8, CliError> {
-    let usage: JobUsage = client.get(&format!("/v1/jobs/{job}/usage")).await?;
+    let usage = client.call(calls::get_job_usage(job)).await?;
     output.result(&usage, || usage.groups.iter().map(described).collect::<Vec<_>>().join("\n"))?;
     if usage.is_partial {
         output.note("the job is large, so the figures cover only a part of it");

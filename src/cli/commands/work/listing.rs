@@ -1,8 +1,7 @@
 //! Paginated listings.
 
-use grey_api::{Client, JobList, JobStatus, TaskList, TaskStatus};
+use grey_api::{Call, Client, JobList, JobStatus, TaskList, TaskStatus, queries};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::job::{jobs_header, jobs_rows, note_stopping};
 use super::task::{tasks_header, tasks_rows};
@@ -15,10 +14,12 @@ const MAX_PAGE: u64 = 1_000;
 const PART_TASKS: usize = 10_000;
 
 /// A page of a listing.
-pub trait Page: Serialize + DeserializeOwned {
+pub trait Page: Serialize + Sized {
     type Item: Serialize;
-    /// Name of the query parameter for the next page.
-    const NEXT: &'static str;
+    /// The parameters of its request.
+    type Query;
+    /// The request for a page that begins at `next`.
+    fn request(list: Call<Self, Self::Query>, limit: u64, next: Option<&str>) -> Call<Self, Self::Query>;
     /// Its items and where the next page begins.
     fn parts(&mut self) -> (&mut Vec<Self::Item>, &mut Option<String>);
     /// The header of a table of them.
@@ -31,7 +32,10 @@ pub trait Page: Serialize + DeserializeOwned {
 
 impl Page for JobList {
     type Item = JobStatus;
-    const NEXT: &'static str = "before";
+    type Query = queries::Jobs;
+    fn request(list: Call<Self, Self::Query>, limit: u64, next: Option<&str>) -> Call<Self, Self::Query> {
+        list.limit(limit).before(next)
+    }
     fn parts(&mut self) -> (&mut Vec<JobStatus>, &mut Option<String>) {
         (&mut self.jobs, &mut self.next)
     }
@@ -48,7 +52,10 @@ impl Page for JobList {
 
 impl Page for TaskList {
     type Item = TaskStatus;
-    const NEXT: &'static str = "from";
+    type Query = queries::Tasks;
+    fn request(list: Call<Self, Self::Query>, limit: u64, next: Option<&str>) -> Call<Self, Self::Query> {
+        list.limit(limit).from(next)
+    }
     fn parts(&mut self) -> (&mut Vec<TaskStatus>, &mut Option<String>) {
         (&mut self.tasks, &mut self.next)
     }
@@ -102,18 +109,15 @@ impl<'a> TaskPrinter<'a> {
 /// other formats page by page, so that a listing may have any length. Returns the start of the next page.
 pub async fn print<P: Page>(
     client: &Client,
-    path: &str,
+    list: Call<P, P::Query>,
     limit: u64,
     output: &Output,
 ) -> Result<Option<String>, CliError> {
-    let separator = if path.contains('?') { '&' } else { '?' };
     let (mut whole, mut printed, mut from): (Option<P>, u64, Option<String>) = (None, 0, None);
     let (mut has_header, mut widths) = (false, Vec::new());
     loop {
         let left = if limit == 0 { MAX_PAGE } else { limit - printed };
-        let next = from.as_ref().map(|next| format!("&{}={next}", P::NEXT)).unwrap_or_default();
-        let page = format!("{path}{separator}limit={}{next}", left.min(MAX_PAGE));
-        let mut page: P = client.get(&page).await?;
+        let mut page = client.call(P::request(list.clone(), left.min(MAX_PAGE), from.as_deref())).await?;
         let (items, next) = page.parts();
         printed += items.len() as u64;
         from = next.clone();

@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use grey_api::{CancelResponse, Client, JobRequest, JobStatus, TaskResult};
+use grey_api::{Client, JobRequest, TaskResult, calls};
 use grey_request::{check_job, limits};
 use grey_taskfile::inputs::Inputs;
 use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_lines};
@@ -25,7 +25,7 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::logs;
 use crate::cli::results::logs::Route;
 use crate::cli::results::task_results::{every_task, keep_changes, save_outputs};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 /// Tasks whose files are fetched at the same time.
@@ -104,7 +104,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         JobRequest { name, tenant, parallel: arguments.parallel, tasks: vec![task], ..JobRequest::default() };
     check_job(request.clone()).map_err(|problem| with_options(CliError::usage(problem.detail)))?;
     note_uncached(&request.tasks, output);
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         if let Some(results) = &results {
             results.check().await?;
@@ -117,7 +117,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         let ending = async {
             logs::follow_job(&client, job, Route::of(false), output).await?;
             loop {
-                let status: JobStatus = client.get(&format!("/v1/jobs/{job}?wait_ms=30000")).await?;
+                let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
                 if status.ended {
                     return Ok::<_, CliError>(status);
                 }
@@ -126,7 +126,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         let status = tokio::select! {
             status = ending => status?,
             () = stops.recv() => {
-                client.post::<_, CancelResponse>(&format!("/v1/jobs/{job}/cancel"), &serde_json::json!({}), None).await?;
+                client.call(calls::cancel_job(job)).await?;
                 output.note(&format!("{job} is cancelled"));
                 return Ok(stops.exit_status);
             }
@@ -161,7 +161,7 @@ async fn save(
 ) -> Result<(), CliError> {
     let (mut taken, mut results) = (BTreeMap::<String, String>::new(), Vec::<(TaskResult, bool)>::new());
     let (mut files, mut first_apart) = (0, None);
-    every_task(client, job, "", async |task| {
+    every_task(client, job, None, async |task| {
         let Some(result) = task.result.filter(|result| !result.files.is_empty() || result.directory.is_some()) else {
             return Ok(());
         };

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
-use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, TaskStatus};
+use grey_api::{Client, ExecEnd, ExecFrame, ExecFrames, calls};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -68,7 +68,7 @@ pub async fn port(
     arguments: &PortArguments,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let mut status: TaskStatus = client.get(&format!("/v1/tasks/{task}")).await?;
+    let mut status = client.call(calls::get_task(task)).await?;
     if status.ended() {
         return Err(CliError::failed(format!(
             "task {task} has ended, so it has no ports: it is {}",
@@ -98,7 +98,7 @@ pub async fn port(
     }
     let mut ended = core::pin::pin!(async {
         while !status.ended() {
-            status = get_patiently(client, &format!("/v1/tasks/{task}?wait_ms=30000"), output).await?;
+            status = get_patiently(client, calls::get_task(task).wait_ms(30_000), output).await?;
         }
         Ok::<_, CliError>(status.state)
     });

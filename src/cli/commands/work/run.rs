@@ -5,9 +5,8 @@ use std::io::IsTerminal;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use grey_api::{
-    Address, Client, ClusterStatus, JobRequest, TaskExplanation, TaskRequest, TaskResult, TaskStatus,
-};
+use futures_util::FutureExt;
+use grey_api::{Address, Client, JobRequest, TaskRequest, TaskResult, TaskStatus, calls};
 
 use super::run_advice::{advice, unsent_stdin};
 pub use super::run_arguments::RunArguments;
@@ -22,7 +21,6 @@ use crate::cli::files::object_storage::with_objects;
 use crate::cli::files::upload;
 use crate::cli::output::outcome::summarise;
 use crate::cli::output::{Output, harmless, is_stopping};
-use crate::cli::random::fresh_key;
 use crate::cli::results::cache::note_uncached;
 use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::live_output::LiveOutput;
@@ -58,7 +56,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     }
     note_uncached(core::slice::from_ref(&asked), output);
     let runtime = runtime()?;
-    let ran = runtime.block_on(async {
+    let running = async {
         let client = connect(target, output).await?;
         if let Target::Local(_) = target {
             check_devices(&client, &asked).await?;
@@ -74,7 +72,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         // Before this, a signal ends the command, and there is no task to cancel.
         let mut stops = StopSignals::watch()?;
         let submit = async || submit_job(target, &client, &request, key, output).await;
-        let Some(created) = stops.during(upload::resending(&inputs, &client, output, submit), output).await else {
+        let Some(created) = stops.during(upload::resending(&inputs, &client, output, submit), output).await
+        else {
             return Ok(INTERRUPTED);
         };
         let created = created.map_err(with_options)?;
@@ -102,7 +101,9 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             let rest = async {
                 // The first member of a gang may have succeeded although its gang has failed.
                 let is_final = |result: &&TaskResult| status.state == "completed" || result.exit_code != 0;
-                if let Some(result) = status.last_result().filter(|_| status.state != "cancelled").filter(is_final) {
+                if let Some(result) =
+                    status.last_result().filter(|_| status.state != "cancelled").filter(is_final)
+                {
                     live.complete(result).await?;
                     return finish(arguments, results.as_ref(), &asked, &client, result, output).await;
                 }
@@ -127,7 +128,8 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
                 created.first_task, created.first_task
             ))
         })
-    });
+    };
+    let ran = runtime.block_on(running.boxed_local());
     // A write to a stalled reader may be left.
     runtime.shutdown_background();
     ran
@@ -151,7 +153,7 @@ async fn check_devices(client: &Client, task: &TaskRequest) -> Result<(), CliErr
     if asked.is_empty() {
         return Ok(());
     }
-    let status: ClusterStatus = client.get("/v1/cluster").await?;
+    let status = client.call(calls::get_cluster()).await?;
     for (kind, count) in asked.iter().map(|devices| (&devices.name, &devices.count)) {
         let devices = status.workers.iter().filter_map(|worker| worker.devices.get(kind));
         let most = devices.map(|devices| devices.count).max().unwrap_or(0);
@@ -177,9 +179,8 @@ async fn wait(
     let mut cancelling = false;
     let (mut wait_ms, mut said) = (SILENT_MS, None);
     loop {
-        let path = format!("/v1/tasks/{task}?wait_ms={wait_ms}");
         tokio::select! {
-            status = client.get::<TaskStatus>(&path) => match status {
+            status = client.call(calls::get_task(task).wait_ms(wait_ms)) => match status {
                 Ok(status) if status.ended() => return Ok(Some(status)),
                 Ok(status) => {
                     let is_silent = output.shows_progress() && !output.has_output();
@@ -206,11 +207,7 @@ async fn wait(
                 }
                 cancelling = true;
                 output.note(&format!("cancelling {task}; Ctrl-C again detaches from it"));
-                let cancel = format!("/v1/tasks/{task}/cancel");
-                // The key makes a retry safe, such as when the leader changes.
-                let key = Some(fresh_key()?);
-                let nothing = serde_json::json!({});
-                let mut request = pin!(client.post::<_, grey_api::CancelResponse>(&cancel, &nothing, key.as_deref()));
+                let mut request = client.call(calls::cancel_task(task));
                 tokio::select! {
                     answer = &mut request => answer.map(drop)?,
                     () = stops.recv() => {
@@ -228,7 +225,7 @@ async fn wait(
 /// Notes the tasks of the same tenant that start before a waiting task.
 async fn note_queue(client: &Client, task: &str, output: &Output) {
     // The wait goes on without this fact.
-    let Ok(found) = client.get::<TaskExplanation>(&format!("/v1/tasks/{task}/explain")).await else { return };
+    let Ok(found) = client.call(calls::explain_task(task)).await else { return };
     if let Some(ahead) = found.ahead.filter(|ahead| *ahead > 0) {
         let least = if found.ahead_is_lower_bound { "at least " } else { "" };
         output.note(&format!(

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use grey_api::{
-    Client, JobCreated, JobRequest, ScheduleList, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest,
+    Call, Client, JobRequest, ScheduleRequest, ScheduleStatus, ScheduledRun, TaskRequest, calls, queries,
 };
 use grey_proof::utc;
 use grey_request::Calendar;
@@ -12,13 +12,13 @@ use grey_taskfile::inputs::Inputs;
 
 use super::run_advice::unsent_program;
 use crate::cli::clock::{time_ms, wall_ms};
-use crate::cli::connection::routes::path_of;
+use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::files::object_storage::with_objects;
 use crate::cli::files::upload;
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 
 /// Subcommands of `grey schedule`.
 #[derive(clap::Subcommand)]
@@ -151,16 +151,14 @@ impl TenantArgument {
     }
 }
 
-fn path(name: &str, action: &str, tenant: Option<&str>) -> Result<String, CliError> {
-    let schedule = path_of("schedules", name, "a schedule's name; use letters, digits, `_`, `.` and `-`")?;
-    Ok(format!("{schedule}{action}{}", query(tenant)?))
-}
-
-fn query(tenant: Option<&str>) -> Result<String, CliError> {
-    // The name of a tenant is a part of paths elsewhere, so it needs no encoding.
-    let checked =
-        tenant.map(|tenant| path_of("tenants", tenant, "a tenant's name").map(|_| tenant)).transpose()?;
-    Ok(checked.map(|tenant| format!("?tenant={tenant}")).unwrap_or_default())
+/// The request of a command for the schedule that it names.
+fn request<T>(
+    named: &NamedSchedule,
+    target: &Target,
+    call: fn(&str) -> Call<T, queries::Tenant>,
+) -> Result<Call<T, queries::Tenant>, CliError> {
+    let name = checked_name(&named.schedule, "a schedule's name; use letters, digits, `_`, `.` and `-`")?;
+    Ok(call(name).tenant(named.tenant.named(target).as_deref().map(tenant_name).transpose()?))
 }
 
 /// The job of a schedule and its inputs, with the settings of a task file.
@@ -246,7 +244,7 @@ async fn create(
         replace: arguments.replace,
         job,
     };
-    let submit = async || Ok(client.post("/v1/schedules", &request, None).await?);
+    let submit = async || Ok(client.call(calls::set_schedule(&request)).await?);
     let created = upload::resending(&prepared.inputs, client, output, submit).await?;
     if let Some(since_ms) = since_ms {
         note_unused_since(since_ms, &created, output);
@@ -318,12 +316,8 @@ fn note_next(schedule: &ScheduleStatus, output: &Output) {
 
 /// Runs a subcommand of `grey schedule`.
 pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
-        let nothing = serde_json::json!({});
-        let path = |named: &NamedSchedule, action: &str| {
-            path(&named.schedule, action, named.tenant.named(target).as_deref())
-        };
         match command {
             ScheduleCommand::Create(arguments) => {
                 let created = create(arguments, &client, target, output).await?;
@@ -336,32 +330,31 @@ pub fn schedule(command: &ScheduleCommand, target: &Target, output: &Output) -> 
                 }
             }
             ScheduleCommand::List { tenant } => {
-                let query = query(tenant.named(target).as_deref())?;
-                let list: ScheduleList = client.get(&format!("/v1/schedules{query}")).await?;
+                let tenant = tenant.named(target);
+                let tenant = tenant.as_deref().map(tenant_name).transpose()?;
+                let list = client.call(calls::list_schedules().tenant(tenant)).await?;
                 output.results(&list.schedules, || listed(&list.schedules))?;
             }
             ScheduleCommand::Show(named) => {
-                let found: ScheduleStatus = client.get(&path(named, "")?).await?;
+                let found = client.call(request(named, target, calls::get_schedule)?).await?;
                 output.result(&found, || shown(&found))?;
             }
             ScheduleCommand::Pause(named) => {
-                let paused: ScheduleStatus =
-                    client.post_repeatable(&path(named, "/pause")?, &nothing).await?;
+                let paused = client.call(request(named, target, calls::pause_schedule)?).await?;
                 output.result(&paused, || format!("{}\n", paused.name))?;
             }
             ScheduleCommand::Resume(named) => {
-                let resumed: ScheduleStatus =
-                    client.post_repeatable(&path(named, "/resume")?, &nothing).await?;
+                let resumed = client.call(request(named, target, calls::resume_schedule)?).await?;
                 output.result(&resumed, || format!("{}\n", resumed.name))?;
                 note_next(&resumed, output);
             }
             ScheduleCommand::Run(named) => {
-                let created: JobCreated = client.post(&path(named, "/run")?, &nothing, None).await?;
+                let created = client.call(request(named, target, calls::run_schedule)?).await?;
                 output.result(&created, || format!("{}\n", created.job))?;
                 output.note(&format!("next: grey job wait {}", created.job));
             }
             ScheduleCommand::Remove(named) => {
-                let removed: ScheduleStatus = client.delete(&path(named, "")?).await?;
+                let removed = client.call(request(named, target, calls::remove_schedule)?).await?;
                 output.result(&removed, || format!("{}\n", removed.name))?;
             }
         }

@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use grey_api::{
-    Client, ClusterStatus, SecretList, SecretRequest, SecretStatus, SecretsKeyStatus, TenantList,
-};
+use grey_api::{Call, Client, SecretRequest, SecretStatus, SecretsKeyStatus, calls};
 use grey_request::{limits, text};
 
-use crate::cli::connection::routes::path_of;
+use crate::cli::connection::routes::{checked_name, tenant_name};
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::{CliError, INTERRUPTED};
 use crate::cli::output::{Output, harmless, table};
-use crate::cli::system::{InputMode, interrupts, runtime};
+use crate::cli::system::{InputMode, block_on, interrupts};
 
 /// How often the command looks whether all secrets have the next key.
 const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -202,24 +200,19 @@ async fn tenant_of(client: &Client, argument: &TenantArgument, target: &Target) 
     if let Some(named) = argument.tenant.clone().or_else(|| target.tenant()) {
         return Ok(named);
     }
-    let seen: TenantList = client.get("/v1/tenants").await?;
+    let seen = client.call(calls::list_tenants()).await?;
     Ok(match seen.tenants.as_slice() {
         [own] => own.name.clone(),
         _ => DEFAULT_TENANT.to_owned(),
     })
 }
 
-fn secrets_path(tenant: &str) -> Result<String, CliError> {
-    Ok(format!("{}/secrets", path_of("tenants", tenant, "a tenant's name")?))
+fn secret_name(name: &str) -> Result<&str, CliError> {
+    checked_name(name, "a secret's name; use letters, digits, `_`, `.` and `-`")
 }
 
-fn secret_path(tenant: &str, name: &str) -> Result<String, CliError> {
-    let collection = secrets_path(tenant)?;
-    path_of(
-        collection.trim_start_matches("/v1/"),
-        name,
-        "a secret's name; use letters, digits, `_`, `.` and `-`",
-    )
+fn removal(tenant: &str, name: &str) -> Result<Call<SecretStatus>, CliError> {
+    Ok(calls::remove_secret(tenant_name(tenant)?, secret_name(name)?))
 }
 
 fn request(value: Vec<u8>) -> SecretRequest {
@@ -235,8 +228,7 @@ async fn rekey(
     no_wait: bool,
     output: &Output,
 ) -> Result<Option<SecretsKeyStatus>, CliError> {
-    let nothing = serde_json::json!({});
-    let begun: SecretsKeyStatus = client.post("/v1/cluster/secrets-key", &nothing, None).await?;
+    let begun = client.call(calls::replace_secrets_key()).await?;
     if no_wait || begun.remaining.is_none() {
         return Ok(Some(begun));
     }
@@ -250,7 +242,7 @@ async fn rekey(
                 return Ok(None);
             }
         }
-        let status: ClusterStatus = client.get("/v1/cluster").await?;
+        let status = client.call(calls::get_cluster()).await?;
         let lost = status.servers.iter().find(|server| server.replication.state == "lost");
         let lost = lost.map(|server| harmless(&server.name));
         // The last secret may have been removed meanwhile.
@@ -283,29 +275,29 @@ fn listed(secrets: &[SecretStatus]) -> String {
 
 /// Runs a subcommand of `grey secret`.
 pub fn secret(command: &SecretCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         match command {
             SecretCommand::Set(arguments) => {
                 // A wrong name costs no typing.
-                secret_path(DEFAULT_TENANT, &arguments.name)?;
+                let name = secret_name(&arguments.name)?;
                 let Some(value) = value(arguments, output).await? else { return Ok(INTERRUPTED) };
                 let client = connect(target, output).await?;
                 let tenant = tenant_of(&client, &arguments.tenant, target).await?;
-                let path = secret_path(&tenant, &arguments.name)?;
-                let set: SecretStatus = client.post_repeatable(&path, &request(value)).await?;
+                let set =
+                    client.call(calls::set_secret(tenant_name(&tenant)?, name, &request(value))).await?;
                 output.result(&set, || format!("{}\n", set.name))?;
                 output.note(&format!("version {} of tenant {}", set.version, harmless(&tenant)));
             }
             SecretCommand::List { tenant } => {
                 let client = connect(target, output).await?;
                 let tenant = tenant_of(&client, tenant, target).await?;
-                let list: SecretList = client.get(&secrets_path(&tenant)?).await?;
+                let list = client.call(calls::list_secrets(tenant_name(&tenant)?)).await?;
                 output.results(&list.secrets, || listed(&list.secrets))?;
             }
             SecretCommand::Remove { name, tenant } => {
                 let client = connect(target, output).await?;
                 let tenant = tenant_of(&client, tenant, target).await?;
-                let removed: SecretStatus = client.delete(&secret_path(&tenant, name)?).await?;
+                let removed = client.call(removal(&tenant, name)?).await?;
                 output.result(&removed, || format!("{}\n", removed.name))?;
                 output.note(&format!("removed from tenant {}", harmless(&tenant)));
             }
@@ -370,9 +362,9 @@ mod tests {
 
     #[test]
     fn path_names_one_secret() {
-        assert_eq!(secret_path("acme", "tls.key").unwrap(), "/v1/tenants/acme/secrets/tls.key");
+        assert_eq!(removal("acme", "tls.key").unwrap().target(), "/v1/tenants/acme/secrets/tls.key");
         for (tenant, name) in [("a/b", "x"), ("a", "x/y"), ("a", ".."), ("a", "")] {
-            assert!(secret_path(tenant, name).is_err());
+            assert!(removal(tenant, name).is_err());
         }
     }
 }

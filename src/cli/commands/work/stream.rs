@@ -182,10 +182,8 @@ pub async fn send(
     if let Some(tenant) = tenant.as_ref().filter(|tenant| !plain(tenant)) {
         return Err(CliError::usage(format!("`{}` is not a tenant's name", harmless(tenant))));
     }
-    let query = tenant.map(|tenant| format!("?tenant={tenant}")).unwrap_or_default();
-    let path = format!("/v1/tasks/stream{query}");
     let key = arguments.key.clone().map_or_else(fresh_key, Ok)?;
-    let mut stream = TaskStream::new(client, &path, &key, pieces);
+    let mut stream = TaskStream::for_tenant(client, tenant.as_deref(), &key, pieces);
     let (mut jobs, mut duplicates) = (Vec::new(), 0u64);
     let mut interrupts = interrupts()?;
     loop {

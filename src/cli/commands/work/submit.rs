@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use grey_api::{Client, JobCreated, JobStatus};
+use grey_api::{Client, calls};
 use grey_taskfile::{PipedFile, Prepared};
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ use crate::cli::results::destination::{Destination, with_way_to_results};
 use crate::cli::results::job_results::save_results;
 use crate::cli::results::junit;
 use crate::cli::results::task_results::keep_changes_of_project;
-use crate::cli::system::{interrupts, runtime};
+use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
 
 /// Arguments of `grey submit`.
@@ -155,6 +155,27 @@ async fn results(arguments: &SubmitArguments) -> Result<Option<Destination>, Cli
     Ok(results)
 }
 
+/// Refuses the options that only a single job can have.
+fn check_stream_options(arguments: &SubmitArguments) -> Result<(), CliError> {
+    if !arguments.after.is_empty() || !arguments.after_any.is_empty() || !arguments.after_failure.is_empty() {
+        let error = CliError::usage("a stream of tasks cannot wait for jobs");
+        return Err(error.hint("submit a task file"));
+    }
+    if arguments.cache.is_some() {
+        return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
+    }
+    if arguments.junit.is_some() {
+        let error = CliError::usage("--junit needs a single job, and a stream of tasks can become several");
+        return Err(error.hint("`grey job result JOB --junit FILE` writes the report of one job"));
+    }
+    if arguments.within_quota {
+        let error =
+            CliError::usage("--within-quota needs a single job, and a stream of tasks can become several");
+        return Err(error.hint("submit a task file"));
+    }
+    Ok(())
+}
+
 /// Submits a task file.
 pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     if arguments.check {
@@ -163,27 +184,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     writable("--junit", arguments.junit.as_deref())?;
     let source = Source::of(&arguments.file)?;
     if let Source::Lines(lines) = source {
-        if !arguments.after.is_empty()
-            || !arguments.after_any.is_empty()
-            || !arguments.after_failure.is_empty()
-        {
-            let error = CliError::usage("a stream of tasks cannot wait for jobs");
-            return Err(error.hint("submit a task file"));
-        }
-        if arguments.cache.is_some() {
-            return Err(CliError::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
-        }
-        if arguments.junit.is_some() {
-            let error =
-                CliError::usage("--junit needs a single job, and a stream of tasks can become several");
-            return Err(error.hint("`grey job result JOB --junit FILE` writes the report of one job"));
-        }
-        if arguments.within_quota {
-            let error = CliError::usage(
-                "--within-quota needs a single job, and a stream of tasks can become several",
-            );
-            return Err(error.hint("submit a task file"));
-        }
+        check_stream_options(arguments)?;
         return stream(lines, arguments, target, output);
     }
     let read = output.during_blocking("reading the inputs", || match &source {
@@ -216,7 +217,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     }
     let tenant = &mut prepared.request.tenant;
     *tenant = arguments.tenant.clone().or(tenant.take()).or_else(|| target.tenant());
-    runtime()?.block_on(async {
+    block_on(async {
         let results = results(arguments).await?;
         let client = connect(target, output).await?;
         upload::send(&prepared.inputs, &client, output).await?;
@@ -224,7 +225,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         let client = if prepared.request.within_quota { client.with_retries(None) } else { client };
         let submit =
             async || submit_job(target, &client, &prepared.request, arguments.key.as_deref(), output).await;
-        let created: JobCreated = upload::resending(&prepared.inputs, &client, output, submit).await?;
+        let created = upload::resending(&prepared.inputs, &client, output, submit).await?;
         note_duplicate(&created, output);
         let grows = prepared.request.tasks.iter().any(|task| task.items_from.is_some());
         let least = if grows { "at least " } else { "" };
@@ -252,7 +253,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         }
         if status != 0 {
             let job = &created.job;
-            let counts = client.get::<JobStatus>(&format!("/v1/jobs/{job}")).await?.counts;
+            let counts = client.call(calls::get_job(job)).await?.counts;
             let state = if counts.failed > 0 { "failed" } else { "cancelled" };
             output.note(&format!("next: grey task list --job {job} --state {state}; grey job rerun {job}"));
         }
@@ -275,7 +276,7 @@ async fn save(
         }
         let Some(results) = results else { return Ok(()) };
         let fetching =
-            output.during("fetching the results", save_results(client, job, "", results, output, drop));
+            output.during("fetching the results", save_results(client, job, None, results, output, drop));
         fetching.await.map_err(|error| with_way_to_results(error, job))
     };
     // The wait has replaced the default action of the signal for good.
@@ -316,7 +317,7 @@ fn stream(
     target: &Target,
     output: &Output,
 ) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let results = results(arguments).await?;
         let client = connect(target, output).await?;
         let Some(jobs) = stream::send(lines, &client, arguments, target.tenant(), output).await? else {

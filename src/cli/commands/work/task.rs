@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use grey_api::{
-    CancelResponse, Client, ExecutionKey, Producer, TaskExplanation, TaskList, TaskResult, TaskStatus,
-    TimeoutChanged, TimeoutRequest,
+    Call, CancelResponse, Client, ExecutionKey, TaskExplanation, TaskResult, TaskStatus, TimeoutChanged,
+    TimeoutRequest, calls,
 };
 
 use super::exec::{EXEC_EXAMPLES, ExecArguments, exec};
@@ -27,7 +27,7 @@ use crate::cli::results::destination::Destination;
 use crate::cli::results::logs::{self, Route};
 use crate::cli::results::table::columns_of;
 use crate::cli::results::task_results::{proof, save_outputs, save_proof};
-use crate::cli::system::{interrupts, runtime};
+use crate::cli::system::{block_on, interrupts};
 use crate::cli::units;
 
 /// Subcommands of `grey task`.
@@ -326,39 +326,21 @@ fn explanation_text(explanation: &TaskExplanation) -> String {
 
 /// Runs a subcommand of `grey task`.
 pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u8, CliError> {
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         match command {
             TaskCommand::Status { task } => {
-                let status: TaskStatus = client.get(&format!("/v1/tasks/{}", segment(task)?)).await?;
+                let status = client.call(calls::get_task(segment(task)?)).await?;
                 output.result(&status, || status_text(&status))?;
                 Ok(0)
             }
             TaskCommand::Explain { task } => {
-                let path = format!("/v1/tasks/{}/explain", segment(task)?);
-                let explanation: TaskExplanation = client.get(&path).await?;
+                let explanation = client.call(calls::explain_task(segment(task)?)).await?;
                 output.result(&explanation, || explanation_text(&explanation))?;
                 Ok(0)
             }
             TaskCommand::List { job, state, limit } => {
-                let state = state.as_ref().map(|state| segment(state)).transpose()?;
-                let filter = state.map(|state| format!("?state={state}")).unwrap_or_default();
-                let path = match job {
-                    Some(job) => format!("/v1/jobs/{}/tasks{filter}", segment(job)?),
-                    None => format!("/v1/tasks{filter}"),
-                };
-                if job.is_none()
-                    && let Some(state) = state.filter(|state| ["completed", "failed", "cancelled"].contains(state))
-                {
-                    output.note(&format!(
-                        "this list has only unfinished tasks; `grey job list --state {state}` lists ended jobs, and \
-                         `grey task list --job JOB` their tasks"
-                    ));
-                }
-                if listing::print::<TaskList>(&client, &path, *limit, output).await?.is_some() {
-                    output.note("there are more: --limit 0 shows all");
-                }
-                Ok(0)
+                list(&client, job.as_deref(), state.as_deref(), *limit, output).await
             }
             TaskCommand::Logs { task, stderr, follow: true, .. } => {
                 logs::follow(&client, segment(task)?, Route::of(*stderr), output).await
@@ -368,12 +350,11 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 Ok(0)
             }
             TaskCommand::Result { task, attempt, results } => {
-                let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-                let path = format!("/v1/tasks/{}/result{query}", segment(task)?);
-                let result: TaskResult = client.get(&path).await?;
+                let result = client.call(calls::get_task_result(segment(task)?).attempt(*attempt)).await?;
                 if let Some(directory) = results {
                     // The default action of a signal would leave a part of a file.
-                    let (destination, mut stops) = (Destination::of(directory)?, StopSignals::watch_for_cleanup()?);
+                    let (destination, mut stops) =
+                        (Destination::of(directory)?, StopSignals::watch_for_cleanup()?);
                     tokio::select! {
                         saved = save_outputs(&client, &result, &destination) => saved?,
                         () = stops.recv() => return Ok(stops.exit_status),
@@ -383,12 +364,12 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 Ok(0)
             }
             TaskCommand::Proof { task, of, bundle: Some(path), commands, .. } => {
-let task = &proved_task(&client, task, of, output).await?;
+                let task = &proved_task(&client, task, of, output).await?;
                 save_bundle(&client, vec![(number_of(task)?, 1)], (path, *commands), output).await.map(|()| 0)
             }
             TaskCommand::Proof { task, of, out, slsa: true, commands, .. } => {
                 let task = &proved_task(&client, task, of, output).await?;
-                let envelope = client.get_bytes(&format!("/v1/tasks/{}/slsa?commands={commands}", segment(task)?)).await?;
+                let envelope = client.call(calls::get_task_slsa(segment(task)?).commands(*commands)).await?;
                 match out.as_deref().filter(|path| *path != Path::new("-")) {
                     Some(path) => write_whole(path, &envelope)?,
                     None => output.bytes(&envelope)?,
@@ -408,9 +389,7 @@ let task = &proved_task(&client, task, of, output).await?;
                 Ok(0)
             }
             TaskCommand::ExecKey { task, attempt } => {
-                let query = attempt.map(|attempt| format!("?attempt={attempt}")).unwrap_or_default();
-                let path = format!("/v1/tasks/{}/exec-key{query}", segment(task)?);
-                let key: ExecutionKey = client.get(&path).await?;
+                let key = client.call(calls::get_task_exec_key(segment(task)?).attempt(*attempt)).await?;
                 output.result(&key, || exec_key_text(&key))?;
                 Ok(0)
             }
@@ -418,17 +397,43 @@ let task = &proved_task(&client, task, of, output).await?;
             TaskCommand::Port(arguments) => port(&client, segment(&arguments.task)?, arguments, output).await,
             TaskCommand::Verify(arguments) => task_verify::verify(&client, arguments, output).await,
             TaskCommand::Wait { task } => wait_for(&client, segment(task)?, output).await,
-            TaskCommand::Cancel { tasks } => cancel(&client, "tasks", tasks, output).await,
+            TaskCommand::Cancel { tasks } => cancel(&client, calls::cancel_task, tasks, output).await,
             TaskCommand::Requeue { task } => {
-let status: TaskStatus = client.post(&format!("/v1/tasks/{}/requeue", segment(task)?), &(), None).await?;
-output.result(&status, || format!("task {task} stops, and returns to the queue\n"))?;
-Ok(0)
-}
-TaskCommand::Timeout { task, time } => {
-                change_timeout(&client, "tasks", task, *time, output).await
+                let status = client.call(calls::requeue_task(segment(task)?)).await?;
+                output.result(&status, || format!("task {task} stops, and returns to the queue\n"))?;
+                Ok(0)
+            }
+            TaskCommand::Timeout { task, time } => {
+                change_timeout(&client, calls::set_task_timeout, task, *time, output).await
             }
         }
     })
+}
+
+async fn list(
+    client: &Client,
+    job: Option<&str>,
+    state: Option<&str>,
+    limit: u64,
+    output: &Output,
+) -> Result<u8, CliError> {
+    let state = state.map(segment).transpose()?;
+    let tasks = match job {
+        Some(job) => calls::list_job_tasks(segment(job)?),
+        None => calls::list_tasks(),
+    };
+    if job.is_none()
+        && let Some(state) = state.filter(|state| ["completed", "failed", "cancelled"].contains(state))
+    {
+        output.note(&format!(
+            "this list has only unfinished tasks; `grey job list --state {state}` lists ended jobs, and \
+             `grey task list --job JOB` their tasks"
+        ));
+    }
+    if listing::print(client, tasks.state(state), limit, output).await?.is_some() {
+        output.note("there are more: --limit 0 shows all");
+    }
+    Ok(0)
 }
 
 /// The task that is named, or the one that has produced a file.
@@ -442,7 +447,7 @@ async fn proved_task(
     let ((_, digest), mut next) =
         (output.during_blocking("reading the file", || digest_of(file))?, Some(u64::MAX));
     while let Some(before) = next {
-        let found: Producer = client.get(&format!("/v1/producers/{digest}?before={before}")).await?;
+        let found = client.call(calls::find_producer(&digest.to_string()).before(before)).await?;
         if let Some(task) = found.task {
             output.note(&format!("task {task} has produced {}", file.display()));
             return Ok(task);
@@ -456,13 +461,12 @@ async fn proved_task(
 /// Changes a timeout, and prints for how many tasks.
 pub async fn change_timeout(
     client: &Client,
-    what: &str,
+    change: fn(&str, &TimeoutRequest) -> Call<TimeoutChanged>,
     id: &str,
     timeout_ms: u64,
     output: &Output,
 ) -> Result<u8, CliError> {
-    let path = format!("/v1/{what}/{}/timeout", segment(id)?);
-    let changed: TimeoutChanged = client.post_repeatable(&path, &TimeoutRequest { timeout_ms }).await?;
+    let changed = client.call(change(segment(id)?, &TimeoutRequest { timeout_ms })).await?;
     output.result(&About::new(id, &changed), || {
         format!(
             "{} task(s) may run for {} from their start\n",
@@ -473,13 +477,18 @@ pub async fn change_timeout(
     Ok(0)
 }
 
-/// Cancels `jobs` or `tasks`, and prints the results. Returns exit status 1 if there was nothing to cancel.
-pub async fn cancel(client: &Client, kind: &str, ids: &[String], output: &Output) -> Result<u8, CliError> {
+/// Cancels jobs or tasks, and prints the results. Returns exit status 1 if there was nothing to cancel.
+pub async fn cancel(
+    client: &Client,
+    request: fn(&str) -> Call<CancelResponse>,
+    ids: &[String],
+    output: &Output,
+) -> Result<u8, CliError> {
     ids.iter().try_for_each(|id| segment(id).map(drop))?;
     let (mut has_cancelled, mut failure) = (false, None::<CliError>);
     for (place, id) in ids.iter().enumerate() {
         let mut others = ids.get(place..).filter(|_| ids.len() > 1);
-        let printed = match cancel_one(client, &format!("/v1/{kind}/{id}/cancel")).await {
+        let printed = match cancel_one(client, request(id)).await {
             Ok((response, is_repeated)) => {
                 // The first request may have cancelled the tasks.
                 has_cancelled |= response.cancelled > 0 || is_repeated;
@@ -510,26 +519,23 @@ pub async fn cancel(client: &Client, kind: &str, ids: &[String], output: &Output
 }
 
 /// Also returns whether the request was repeated.
-async fn cancel_one(client: &Client, path: &str) -> Result<(CancelResponse, bool), grey_api::ClientError> {
-    let nothing = serde_json::json!({});
-    let is_unknown = |error: &grey_api::ClientError| match error.problem() {
-        Some(problem) => problem.code == grey_api::ErrorCode::OutcomeUnknown,
-        None => matches!(error, grey_api::ClientError::Broken { .. }),
-    };
-    match client.post(path, &nothing, None).await {
-        Err(error) if is_unknown(&error) => Ok((client.post_repeatable(path, &nothing).await?, true)),
+async fn cancel_one(
+    client: &Client,
+    cancel: Call<CancelResponse>,
+) -> Result<(CancelResponse, bool), grey_api::ClientError> {
+    match client.call(cancel.clone().at_most_once()).await {
+        Err(error) if error.may_have_effect() => Ok((client.call(cancel).await?, true)),
         answer => Ok((answer?, false)),
     }
 }
 
 async fn wait_for(client: &Client, task: &str, output: &Output) -> Result<u8, CliError> {
     // Retries of the first request would hide a wrong address.
-    let mut status: TaskStatus = client.get(&format!("/v1/tasks/{task}")).await?;
+    let mut status = client.call(calls::get_task(task)).await?;
     let mut interrupts = interrupts()?;
-    let path = format!("/v1/tasks/{task}?wait_ms=30000");
     while !status.ended() {
         tokio::select! {
-            found = get_patiently(client, &path, output) => status = found?,
+            found = get_patiently(client, calls::get_task(task).wait_ms(30_000), output) => status = found?,
             // An interrupt ends only the waiting, not the task.
             _ = interrupts.recv() => return Ok(INTERRUPTED),
         }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use grey_api::{Client, TaskVerification, VerifyRequest};
+use grey_api::{Client, TaskVerification, VerifyRequest, calls};
 
 use crate::cli::connection::retry::get_patiently;
 use crate::cli::connection::routes::segment;
@@ -84,8 +84,7 @@ pub async fn verify(
 ) -> Result<u8, CliError> {
     let task = segment(&arguments.task)?;
     let request = VerifyRequest { workers: arguments.workers };
-    let requested =
-        client.post::<_, TaskVerification>(&format!("/v1/tasks/{task}/verify"), &request, None).await;
+    let requested = client.call(calls::verify_task(task, &request)).await;
     // `ANSWER_IS_NO` means different results here, so a missing task must not have that status.
     let requested = requested.map_err(|error| match CliError::from(error) {
         error if error.exit_status == ANSWER_IS_NO => CliError { exit_status: REFUSED, ..error },
@@ -116,11 +115,10 @@ pub async fn verify(
 /// Waits for a verdict. `None` after an interrupt, which leaves the verification alone.
 async fn verdict(client: &Client, task: &str, output: &Output) -> Result<Option<TaskVerification>, CliError> {
     let mut interrupts = interrupts()?;
-    let path = format!("/v1/tasks/{task}/verification?wait_ms=30000");
     loop {
         output.progress(&format!("{task}: waiting for its re-execution"));
         tokio::select! {
-            found = get_patiently::<TaskVerification>(client, &path, output) => {
+            found = get_patiently(client, calls::get_task_verification(task).wait_ms(30_000), output) => {
                 let found = found?;
                 if found.verdict.is_some() {
                     output.progress("");

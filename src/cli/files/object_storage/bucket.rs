@@ -10,14 +10,14 @@ use grey_taskfile::inputs::Location;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum};
 use object_store::path::Path;
 use object_store::{
-    ClientOptions, Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig,
-    StaticCredentialProvider,
+    Error, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig, StaticCredentialProvider,
 };
 
 use super::settings::Settings;
 use super::upload::Parts;
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
+use crate::cli::outside;
 
 /// How much of an object one request reads, and the least that one request of a large upload writes.
 const PIECE_BYTES: u64 = 8 * 1024 * 1024;
@@ -25,9 +25,7 @@ const PIECE_BYTES: u64 = 8 * 1024 * 1024;
 const MAX_PARTS: u64 = 9_000;
 /// Retries of a request, and their time. It counts from the first try, so it must outlast one that stalls.
 const MAX_RETRIES: usize = 4;
-const RETRY_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_mul(2);
-/// The time for a request with its whole piece. The library's 30 s would need a link of 4.5 Mbit/s.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = outside::OBJECT_TIMEOUT.saturating_mul(2);
 /// How much of a server's message is shown.
 const MESSAGE_CHARACTERS: usize = 300;
 
@@ -120,7 +118,7 @@ impl Bucket {
         // The bucket is a part of the host's name at AWS. A name with dots would not match AWS's certificate.
         let is_host = settings.endpoint.is_none() && !location.bucket.contains('.');
         let mut builder = AmazonS3Builder::new()
-            .with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT))
+            .with_client_options(outside::object_storage())
             .with_bucket_name(&location.bucket)
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             .with_skip_signature(is_unsigned)

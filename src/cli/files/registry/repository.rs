@@ -1,7 +1,5 @@
 //! Requests to one repository of a registry, as the OCI Distribution Specification has them.
 
-use std::time::Duration;
-
 use grey_taskfile::inputs::{DEFAULT_REGISTRY, ImageName};
 use reqwest::header::{ACCEPT, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
@@ -10,10 +8,8 @@ use serde::Deserialize;
 use super::credentials::{self, Credentials};
 use crate::cli::error::CliError;
 use crate::cli::output::harmless;
+use crate::cli::outside;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest pause within an answer.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most bytes of a manifest, a configuration or a token.
 pub(super) const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 const MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
@@ -79,11 +75,8 @@ impl Repository {
         {
             origins.push(format!("http://{address}"));
         }
-        let builder = Client::builder().user_agent(concat!("Grey/", env!("CARGO_PKG_VERSION")));
-        let builder = if is_loopback(&host) { builder.no_proxy() } else { builder };
-        let client = builder.connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).build();
-        let client =
-            client.map_err(|error| CliError::failed(format!("cannot pull {name}: {}", cause(&error))))?;
+        let client = outside::registry(is_loopback(&host))
+            .map_err(|error| CliError::failed(format!("cannot pull {name}: {}", cause(&error))))?;
         Ok(Repository { name: name.clone(), client, origins, host, authorization: None })
     }
 

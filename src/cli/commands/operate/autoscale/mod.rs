@@ -9,10 +9,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_api::{
-    Client, JoinTokenCreated, JoinTokenList, MachinePool, MachinePools, MachinesWanted, NodeList, NodeStatus,
-    WorkerTokenRequest,
+    Client, JoinTokenList, MachinePool, MachinePools, NodeList, NodeStatus, WorkerTokenRequest, calls,
 };
-use serde_json::{Value, json};
 
 use self::config::{Config, Pool};
 use self::machines::{Machine, Machines, Phase};
@@ -21,7 +19,7 @@ use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::{Output, harmless};
 use crate::cli::random::fresh_key;
-use crate::cli::system::runtime;
+use crate::cli::system::block_on;
 use crate::cli::units;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -148,8 +146,8 @@ impl<'a> Autoscaler<'a> {
     async fn round(&mut self) -> Result<(), CliError> {
         let allocations = self.allocations();
         // A node replaces its token in 1 step. In this order, a machine that joins meanwhile is in at least 1 list.
-        let JoinTokenList { tokens } = self.client.get("/v1/join-tokens").await?;
-        let NodeList { nodes } = self.client.get("/v1/nodes").await?;
+        let JoinTokenList { tokens } = self.client.call(calls::list_join_tokens()).await?;
+        let NodeList { nodes } = self.client.call(calls::list_nodes()).await?;
         let by_token: BTreeMap<&str, &NodeStatus> =
             nodes.iter().filter_map(|node| Some((node.join_token.as_deref()?, node))).collect();
         let (mut censuses, mut seen) = (BTreeMap::<String, Census>::new(), Vec::new());
@@ -176,9 +174,7 @@ impl<'a> Autoscaler<'a> {
                 Phase::Failed(reason) => self.give_up(&machine, reason).await?,
                 Phase::Lost(node) => {
                     self.log(&format!("{} is lost", machine.name));
-                    self.client
-                        .post::<_, Value>(&format!("/v1/nodes/{node}/remove"), &json!({}), None)
-                        .await?;
+                    self.client.call(calls::remove_node(&node)).await?;
                 }
                 Phase::Gone if machine.stop_again_at.is_none_or(|at| at <= Instant::now()) => {
                     gone.push(machine)
@@ -204,7 +200,7 @@ impl<'a> Autoscaler<'a> {
         let pause = self.backoffs.entry(machine.pool.clone()).or_default().fail(Instant::now());
         let pause = units::shown_span(pause.as_secs() * 1_000);
         self.log(&format!("{} has not started: {reason}; the pool pauses for {pause}", machine.name));
-        match self.client.delete::<Value>(&format!("/v1/join-tokens/{}", machine.token)).await {
+        match self.client.call(calls::revoke_join_token(&machine.token)).await {
             Err(error) if error.problem().is_none_or(|problem| problem.status != 404) => Err(error.into()),
             _ => Ok(()),
         }
@@ -253,7 +249,7 @@ impl<'a> Autoscaler<'a> {
             }
         };
         let request = MachinePools { pools: config.pools.iter().map(offer).collect() };
-        let wanted: MachinesWanted = self.client.post_repeatable("/v1/cluster/demand", &request).await?;
+        let wanted = self.client.call(calls::report_pools(&request)).await?;
         for (pool, wanted) in config.pools.iter().zip(wanted.machines) {
             let most_starting = self
                 .backoffs
@@ -280,8 +276,7 @@ impl<'a> Autoscaler<'a> {
             tenants: shape.tenants,
         };
         for number in 0..count {
-            let created: JoinTokenCreated =
-                self.client.post("/v1/join-tokens/workers", &request, None).await?;
+            let created = self.client.call(calls::create_worker_token(&request)).await?;
             let name = format!("{}-{}", pool.name, fresh_key()?.get(..10).unwrap_or_default());
             let machine = Machine::new(name, pool.name.clone(), created.id, staying + number < pool.min);
             new.push((provider::script(pool, &machine, servers, &created.token), machine));
@@ -314,7 +309,7 @@ pub fn autoscale(arguments: &AutoscaleArguments, target: &Target, output: &Outpu
             CliError::usage(format!("the pool `{}` is not in the file, and still has machines", orphan.pool));
         return Err(error.hint("keep it with `max = 0` until they are stopped"));
     }
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?;
         let mut autoscaler = Autoscaler {
             config: &config,

@@ -17,7 +17,7 @@ use super::status::RETRIES;
 use crate::cli::connection::session::{Target, connect};
 use crate::cli::error::CliError;
 use crate::cli::output::Output;
-use crate::cli::system::{Interrupts, Terminations, interrupts, runtime};
+use crate::cli::system::{Interrupts, Terminations, block_on, interrupts};
 use crate::cli::units;
 
 /// Timeout of a refresh.
@@ -51,7 +51,7 @@ fn every_ms(text: &str) -> Result<u64, String> {
 
 pub fn top(arguments: &TopArguments, target: &Target, output: &Output) -> Result<u8, CliError> {
     let is_live = io::stdout().is_terminal() && !output.is_for_programs();
-    runtime()?.block_on(async {
+    block_on(async {
         let client = connect(target, output).await?.with_retries(Some(RETRIES));
         let every = Duration::from_millis(arguments.every);
         // An immediate error ends the command before the screen changes.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, ErrorCode, JobList, JobStatus, NodeList, NodeStatus, TaskList,
-    TaskStatus, TenantList, TenantStatus, UsageSample, WorkerStatus,
+    Client, ClientError, ClusterStatus, ErrorCode, JobStatus, NodeStatus, TaskStatus, TenantStatus,
+    UsageSample, WorkerStatus, calls,
 };
 use serde::Serialize;
 
@@ -210,27 +210,27 @@ fn tenants(cluster: &ClusterStatus, listed: &[TenantStatus]) -> Vec<TenantView> 
 impl Snapshot {
     /// Fetches the state of a cluster from its leader.
     pub async fn of(client: &Client) -> Result<Snapshot, ClientError> {
-        let cluster: ClusterStatus = client.get("/v1/cluster").await?;
-        let listed: NodeList = client.get("/v1/nodes").await?;
-        let tenants: TenantList = client.get("/v1/tenants").await?;
+        let cluster = client.call(calls::get_cluster()).await?;
+        let listed = client.call(calls::list_nodes()).await?;
+        let tenants = client.call(calls::list_tenants()).await?;
         let (mut jobs, mut tasks) = (Vec::new(), Vec::new());
         if cluster.jobs_live > 0 {
-            tasks = match client.get::<TaskList>("/v1/tasks/busiest").await {
+            tasks = match client.call(calls::list_busiest_tasks()).await {
                 // An earlier version has no such list.
                 Err(ClientError::Refused(_)) => Vec::new(),
                 busiest => busiest?.tasks.into_iter().filter_map(TaskView::new).collect(),
             };
-            let mut newest: JobList =
-                match client.get(&format!("/v1/jobs?state=active&limit={JOBS_SHOWN}")).await {
-                    // An earlier version has no such filter.
-                    Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
-                        client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?
-                    }
-                    newest => newest?,
-                };
+            let page = calls::list_jobs().limit(JOBS_SHOWN as u64);
+            let mut newest = match client.call(page.clone().state("active")).await {
+                // An earlier version has no such filter.
+                Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
+                    client.call(page.clone()).await?
+                }
+                newest => newest?,
+            };
             if newest.jobs.len() < JOBS_SHOWN && (newest.jobs.len() as u64) < cluster.jobs_live {
                 // The filter leaves out jobs whose cancelled tasks still use their workers.
-                let any: JobList = client.get(&format!("/v1/jobs?limit={JOBS_SHOWN}")).await?;
+                let any = client.call(page).await?;
                 let is_new = |job: &JobStatus| newest.jobs.iter().all(|listed| listed.id != job.id);
                 let stopping: Vec<_> = any.jobs.into_iter().filter(is_stopping).filter(is_new).collect();
                 newest.jobs.extend(stopping);
