@@ -2,8 +2,10 @@
 //! work. `tests/compat` has their files.
 
 mod interfaces;
+mod machine;
 mod schema;
 mod stored;
+mod work;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,6 +38,8 @@ struct Release {
     resumed_jobs: BTreeMap<String, Vec<String>>,
     /// Whether each cluster has a bill, and a bundle of the task file in `project.tar.zst`.
     has_bundles_and_bills: bool,
+    /// Whether it has the archives of `tests/record_release.rs`.
+    has_work: bool,
     /// Whether its OpenAPI description differed from what it sent and accepted.
     has_loose_description: bool,
 }

@@ -1,131 +1,19 @@
 //! Data directories, a snapshot and proofs of the releases, with the binary of this version.
 
-use std::fs::File;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_core::{NEWEST_FEATURE_LEVEL, RELEASED_LEVEL};
-use grey_testkit::machine::{Clock, Namespaces};
 use grey_testkit::metrics::free_port;
-use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
+use grey_testkit::{Ran, require, wait_until};
 use serde_json::Value;
 
+use super::machine::Machine;
 use super::{Release, releases};
 
-fn unpack(archive: &Path, directory: &Path) {
-    let mut archive = archive.to_owned();
-    // `tar` needs a further program for this compression.
-    if archive.extension().is_some_and(|extension| extension == "zst") {
-        let mut content = ruzstd::decoding::StreamingDecoder::new(File::open(&archive).unwrap()).unwrap();
-        archive = directory.join("kept.tar");
-        std::io::copy(&mut content, &mut File::create(&archive).unwrap()).unwrap();
-    }
-    // Contents are stamped with the time until which they are promised, which may lie ahead.
-    let mut tar = Command::new("tar");
-    tar.args(["--warning=no-timestamp", "-xf"]).arg(archive).arg("-C").arg(directory);
-    assert!(tar.status().unwrap().success());
-}
-
-/// A machine at the time and with the files of a release.
-struct Machine {
-    home: Home,
-    clock: Clock,
-    /// Its loopback interface, where it is not this machine's.
-    network: Option<Namespaces>,
-    running: Vec<Child>,
-    /// What a client needs besides the data directory.
-    environment: Vec<(&'static str, String)>,
-}
-
 impl Machine {
-    fn with(release: &Release, archive: &str) -> Machine {
-        let home = Home::new();
-        unpack(&release.path(&format!("{archive}.{}", release.archive_suffix)), &home.path(""));
-        let clock = Clock::new(&home.path(""));
-        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        clock.set("machine", release.now_s - i64::try_from(since_1970.as_secs()).unwrap());
-        Machine { home, clock, network: None, running: Vec::new(), environment: Vec::new() }
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.home.command(arguments);
-        self.clock.wear("machine", &mut command);
-        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        match &self.network {
-            Some(network) => network.enter(&command),
-            None => command,
-        }
-    }
-
-    fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    fn text(&self, arguments: &[&str]) -> String {
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.errors, self.log());
-        ran.text
-    }
-
-    fn json(&self, arguments: &[&str]) -> Value {
-        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).unwrap()
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.home.path("log")).unwrap_or_else(|_| self.home.log())
-    }
-
-    /// Starts a node in one of the directories.
-    fn start(&mut self, directory: &str, arguments: &[&str]) {
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(self.home.path("log"));
-        let directory = self.home.path(directory);
-        let mut command = self.command(&[&["--data-dir", directory.to_str().unwrap()], arguments].concat());
-        self.running.push(command.stdout(Stdio::null()).stderr(log.unwrap()).spawn().unwrap());
-    }
-
-    /// Ends the node that started last.
-    fn stop_latest(&mut self) {
-        if let Some(mut child) = self.running.pop() {
-            kill(i32::try_from(child.id()).unwrap(), "TERM");
-            drop(child.wait());
-        }
-    }
-
-    /// A command of this machine that verifies signatures as browsers do.
-    fn like_browser(&self, program: &str, arguments: &[&str]) -> Ran {
-        let mut command = Command::new(program);
-        self.clock.wear("machine", &mut command);
-        without_ed25519(command.args(arguments), &self.home.path(""));
-        let mut command = match &self.network {
-            Some(network) => network.enter(&command),
-            None => command,
-        };
-        Ran::of(command.output().unwrap())
-    }
-
-    /// Has commands go to a server, as whoever founded its cluster.
-    fn operate(&mut self, directory: &str, address: &str) {
-        let token = std::fs::read_to_string(self.home.path(directory).join("operator.token")).unwrap();
-        let authority = self.home.path(directory).join("ca.pem").to_str().unwrap().to_owned();
-        self.environment = vec![
-            ("GREY_ADDR", format!("https://{address}")),
-            ("GREY_CA", authority),
-            ("GREY_TOKEN", token.trim().to_owned()),
-        ];
-        wait_until("the server answers", || self.grey(&["cluster", "status"]).status == 0);
-    }
-
     fn verify(&self, root: &Path, proof: &Path) {
         let verified = self.text(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
         assert!(verified.contains("The proof holds"), "{verified}");
-    }
-
-    fn assert_jobs_complete(&self, jobs: &[String]) {
-        for job in jobs {
-            wait_until("the job has ended", || self.json(&["job", "status", job])["ended"] == true);
-            assert_eq!(self.json(&["job", "status", job])["state"], "completed", "{job}");
-        }
     }
 
     /// Fetches the proof of a task, which says what the kept one says, under the kept root.
@@ -138,14 +26,6 @@ impl Machine {
             assert_eq!(proof[part], kept[part], "{task}: {part}");
         }
         self.verify(&release.path(root), &fetched);
-    }
-}
-
-impl Drop for Machine {
-    fn drop(&mut self) {
-        while !self.running.is_empty() {
-            self.stop_latest();
-        }
     }
 }
 
@@ -248,8 +128,7 @@ fn kept_local_directory_stays_at_the_released_level_while_it_cannot_be_copied() 
 fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
     for release in releases() {
         let mut machine = Machine::with(&release, "cluster");
-        // The worker knows one address, which another process of this machine may have: theirs is a loopback interface of their own.
-        machine.network = require("ip").then(|| Namespaces::open(&["--net"], "ip link set lo up")).flatten();
+        machine.take_own_network();
         let server = release.server.as_str();
         machine.start("s1", &["server", "--name", "s1", "--listen", server, "--advertise", server]);
         machine.start("w1", &["worker", "--name", "w1", "--join", server]);
@@ -273,10 +152,7 @@ fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
         machine.stop_latest();
         machine.start("w1", &["worker", "--name", "w1", "--join", server, "--label", "zone=moon"]);
         for (task, logs) in &release.waiting_logs {
-            wait_until("the task has completed", || {
-                machine.json(&["task", "status", task])["state"] == "completed"
-            });
-            assert_eq!(machine.text(&["task", "logs", task]), *logs);
+            machine.assert_completes(task, logs);
         }
         machine.assert_jobs_complete(release.resumed_jobs("cluster"));
     }

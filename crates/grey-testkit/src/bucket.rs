@@ -1,9 +1,10 @@
 //! A real S3-compatible store on the loopback interface: SeaweedFS, behind a switch that can delay and cut its traffic.
 
 use std::fs::File;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::metrics::free_port;
@@ -14,6 +15,7 @@ const VERSION: &str = "4.18";
 const KEY_ID: &str = "grey-test";
 /// The secret key of the store, which only servers may have.
 pub const SECRET_KEY: &str = "secret-of-the-test-bucket";
+const ACTIONS: [&str; 4] = ["Admin", "Read", "Write", "List"];
 const PORT_FLAGS: [&str; 8] = [
     "s3.port",
     "s3.port.grpc",
@@ -37,11 +39,21 @@ pub struct TestBucket {
 impl TestBucket {
     /// `None` if this machine cannot run the store.
     pub fn start() -> Option<TestBucket> {
+        TestBucket::start_for(&[])
+    }
+
+    /// The same with a store that also takes requests without a signature.
+    pub fn start_public() -> Option<TestBucket> {
+        TestBucket::start_for(&[json!({ "name": "anonymous", "actions": ACTIONS })])
+    }
+
+    fn start_for(further_identities: &[Value]) -> Option<TestBucket> {
         let program = conda_program("seaweedfs", VERSION, "weed")?;
         let (directory, ports) = (tempfile::tempdir().unwrap(), PORT_FLAGS.map(|_| free_port()));
         let credentials = [json!({ "accessKey": KEY_ID, "secretKey": SECRET_KEY })];
-        let identity = json!({ "name": "grey", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] });
-        std::fs::write(directory.path().join("s3.json"), json!({ "identities": [identity] }).to_string())
+        let identity = json!({ "name": "grey", "credentials": credentials, "actions": ACTIONS });
+        let identities = [&[identity], further_identities].concat();
+        std::fs::write(directory.path().join("s3.json"), json!({ "identities": identities }).to_string())
             .unwrap();
         let mut bucket =
             TestBucket { program, directory, ports, switch: Switch::before(&ports[..1]), process: None };
@@ -123,11 +135,16 @@ impl TestBucket {
         ran.status.success().then(|| String::from_utf8_lossy(&ran.stdout).into_owned())
     }
 
-    /// Writes an object with the store's own key.
+    /// Writes an object with the store's own key. The content `@PATH` stands for that file.
     pub fn write(&self, key: &str, content: &str) -> bool {
         let put =
             ["-X", "PUT", "--header", "content-type: application/octet-stream", "--data-binary", content];
         self.request(&format!("/{key}"), &put).is_some()
+    }
+
+    /// Copies an object to a file.
+    pub fn save(&self, key: &str, file: &Path) {
+        self.request(&format!("/{key}"), &["--create-dirs", "--output", file.to_str().unwrap()]).unwrap();
     }
 
     /// The first 1,000 keys that contain a text.

@@ -1,0 +1,156 @@
+//! The binary of this version on the files of a release.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use grey_testkit::machine::{Clock, Namespaces};
+use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
+use serde_json::Value;
+
+use super::Release;
+
+fn unpack(archive: &Path, directory: &Path) {
+    let mut archive = archive.to_owned();
+    // `tar` needs a further program for this compression.
+    if archive.extension().is_some_and(|extension| extension == "zst") {
+        let mut content = ruzstd::decoding::StreamingDecoder::new(File::open(&archive).unwrap()).unwrap();
+        archive = directory.join("kept.tar");
+        std::io::copy(&mut content, &mut File::create(&archive).unwrap()).unwrap();
+    }
+    // Contents are stamped with the time until which they are promised, which may lie ahead.
+    let mut tar = Command::new("tar");
+    tar.args(["--warning=no-timestamp", "-xf"]).arg(archive).arg("-C").arg(directory);
+    assert!(tar.status().unwrap().success());
+}
+
+/// A machine at the time and with the files of a release.
+pub(super) struct Machine {
+    pub(super) home: Home,
+    clock: Clock,
+    /// Its loopback interface, where it is not this machine's.
+    pub(super) network: Option<Namespaces>,
+    running: Vec<Child>,
+    /// What a client needs besides the data directory.
+    pub(super) environment: Vec<(&'static str, String)>,
+}
+
+impl Machine {
+    pub(super) fn with(release: &Release, archive: &str) -> Machine {
+        let home = Home::new();
+        unpack(&release.path(&format!("{archive}.{}", release.archive_suffix)), &home.path(""));
+        let clock = Clock::new(&home.path(""));
+        let machine = Machine { home, clock, network: None, running: Vec::new(), environment: Vec::new() };
+        machine.set_clock(release.now_s);
+        machine
+    }
+
+    pub(super) fn set_clock(&self, now_s: i64) {
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        self.clock.set("machine", now_s - i64::try_from(since_1970.as_secs()).unwrap());
+    }
+
+    pub(super) fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = self.home.command(arguments);
+        self.clock.wear("machine", &mut command);
+        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
+        match &self.network {
+            Some(network) => network.enter(&command),
+            None => command,
+        }
+    }
+
+    pub(super) fn grey(&self, arguments: &[&str]) -> Ran {
+        Ran::of(self.command(arguments).output().unwrap())
+    }
+
+    pub(super) fn text(&self, arguments: &[&str]) -> String {
+        let ran = self.grey(arguments);
+        assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.errors, self.log());
+        ran.text
+    }
+
+    pub(super) fn json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).unwrap()
+    }
+
+    pub(super) fn log(&self) -> String {
+        std::fs::read_to_string(self.home.path("log")).unwrap_or_else(|_| self.home.log())
+    }
+
+    /// Starts a node in one of the directories.
+    pub(super) fn start(&mut self, directory: &str, arguments: &[&str]) {
+        let log = std::fs::OpenOptions::new().create(true).append(true).open(self.home.path("log"));
+        let directory = self.home.path(directory);
+        let mut command = self.command(&[&["--data-dir", directory.to_str().unwrap()], arguments].concat());
+        self.running.push(command.stdout(Stdio::null()).stderr(log.unwrap()).spawn().unwrap());
+    }
+
+    /// Gives later commands a loopback interface of their own. A kept worker knows one address, which another process of
+    /// this machine may have.
+    pub(super) fn take_own_network(&mut self) {
+        self.network = require("ip").then(|| Namespaces::open(&["--net"], "ip link set lo up")).flatten();
+    }
+
+    pub(super) fn stop_all(&mut self) {
+        while !self.running.is_empty() {
+            self.stop_latest();
+        }
+    }
+
+    /// Ends the node that started last.
+    pub(super) fn stop_latest(&mut self) {
+        if let Some(mut child) = self.running.pop() {
+            kill(i32::try_from(child.id()).unwrap(), "TERM");
+            drop(child.wait());
+        }
+    }
+
+    /// A command of this machine that verifies signatures as browsers do.
+    pub(super) fn like_browser(&self, program: &str, arguments: &[&str]) -> Ran {
+        let mut command = Command::new(program);
+        self.clock.wear("machine", &mut command);
+        without_ed25519(command.args(arguments), &self.home.path(""));
+        let mut command = match &self.network {
+            Some(network) => network.enter(&command),
+            None => command,
+        };
+        Ran::of(command.output().unwrap())
+    }
+
+    /// Has commands go to a server, as whoever founded its cluster.
+    pub(super) fn operate(&mut self, directory: &str, address: &str) {
+        let token = std::fs::read_to_string(self.home.path(directory).join("operator.token")).unwrap();
+        let authority = self.home.path(directory).join("ca.pem").to_str().unwrap().to_owned();
+        self.environment = vec![
+            ("GREY_ADDR", format!("https://{address}")),
+            ("GREY_CA", authority),
+            ("GREY_TOKEN", token.trim().to_owned()),
+        ];
+        wait_until("the server answers", || self.grey(&["cluster", "status"]).status == 0);
+    }
+
+    pub(super) fn assert_completes(&self, task: &str, logs: &str) {
+        let status = || self.json(&["task", "status", task]);
+        wait_until("the task has ended", || {
+            ["completed", "failed", "cancelled"].contains(&status()["state"].as_str().unwrap())
+        });
+        assert_eq!(self.text(&["task", "logs", task]), logs, "{task}");
+        let status = status();
+        assert_eq!(status["state"], "completed", "{status}");
+    }
+
+    pub(super) fn assert_jobs_complete(&self, jobs: &[String]) {
+        for job in jobs {
+            wait_until("the job has ended", || self.json(&["job", "status", job])["ended"] == true);
+            assert_eq!(self.json(&["job", "status", job])["state"], "completed", "{job}");
+        }
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        self.stop_all();
+    }
+}

@@ -1,0 +1,199 @@
+//! Cached results, directories, waiting jobs and a bucket of the releases. `tests/record_release.rs` records them.
+
+use std::process::Stdio;
+
+use bazel_remote_apis::build::bazel::remote::execution::v2::action_cache_client::ActionCacheClient;
+use bazel_remote_apis::build::bazel::remote::execution::v2::execution_client::ExecutionClient;
+use bazel_remote_apis::build::bazel::remote::execution::v2::{
+    ActionResult, Digest, ExecuteResponse, GetActionResultRequest, WaitExecutionRequest,
+};
+use bazel_remote_apis::google::longrunning::operation;
+use grey_testkit::bucket::TestBucket;
+use grey_testkit::metrics::free_port;
+use grey_testkit::{finish, runtime, wait_until};
+use prost::Message;
+use serde_json::Value;
+use tonic::Request;
+use tonic::transport::Channel;
+
+use super::machine::Machine;
+use super::{Release, releases};
+
+/// A recorded cluster.
+struct Work {
+    machine: Machine,
+    address: String,
+    /// The content of `recorded.json`.
+    facts: Value,
+}
+
+fn releases_with_work() -> impl Iterator<Item = Release> {
+    releases().filter(|release| release.has_work)
+}
+
+impl Work {
+    fn unpack(release: &Release, archive: &str) -> Work {
+        let machine = Machine::with(release, archive);
+        let facts: Value =
+            serde_json::from_slice(&std::fs::read(machine.home.path("recorded.json")).unwrap()).unwrap();
+        machine.set_clock(facts["now_s"].as_i64().unwrap());
+        Work { machine, address: String::new(), facts }
+    }
+
+    fn fact(&self, name: &str) -> &str {
+        self.facts[name].as_str().unwrap()
+    }
+
+    /// Starts the server where this process reaches it. Workers do not, because they know another address.
+    fn start_server(&mut self) {
+        self.start_server_at(format!("127.0.0.1:{}", free_port()));
+    }
+
+    fn start_server_at(&mut self, address: String) {
+        self.address = address;
+        let address = self.address.as_str();
+        self.machine.start("s1", &["server", "--name", "s1", "--listen", address, "--advertise", address]);
+        self.machine.operate("s1", address);
+    }
+
+    /// Starts the worker, and checks the output of the tasks that have waited for it.
+    fn run_waiting_tasks(&mut self) {
+        let worker = ["worker", "--name", "w1", "--join", &self.address, "--cpus", "2", "--device", "gpu=1"];
+        self.machine.start("w1", &worker);
+        let files: Vec<_> =
+            std::fs::read_dir(self.machine.home.path("expected")).unwrap().map(Result::unwrap).collect();
+        assert!(!files.is_empty());
+        for file in files {
+            let expected = std::fs::read_to_string(file.path()).unwrap();
+            self.machine.assert_completes(file.file_name().to_str().unwrap(), &expected);
+        }
+    }
+
+    /// Whether a command with a GPU, whose output differs at every run, has the recorded output.
+    fn gpu_task_hits(&self) -> bool {
+        let mut run = self.machine.command(&[
+            "run",
+            "--cache",
+            "--gpu",
+            "1",
+            "--",
+            "cat",
+            "/proc/sys/kernel/random/uuid",
+        ]);
+        let ran = finish(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
+        assert_eq!(ran.status, 0, "{}", ran.errors);
+        ran.text == self.fact("gpu_output")
+    }
+
+    async fn channel(&self) -> Channel {
+        let id = self.machine.json(&["cluster", "root"])["cluster"].as_str().unwrap().parse().unwrap();
+        grey_testkit::channel::connect((id, &self.address), None).await.unwrap()
+    }
+
+    fn call<T>(&self, message: T) -> Request<T> {
+        let token = std::fs::read_to_string(self.machine.home.path("s1/operator.token")).unwrap();
+        let mut request = Request::new(message);
+        request.metadata_mut().insert("authorization", format!("Bearer {}", token.trim()).parse().unwrap());
+        request
+    }
+
+    async fn cached_action(&self) -> ActionResult {
+        let [.., hash, size] = self.fact("cached_operation").split('/').collect::<Vec<_>>()[..] else {
+            panic!()
+        };
+        let action_digest = Some(Digest { hash: hash.to_owned(), size_bytes: size.parse().unwrap() });
+        let request = self.call(GetActionResultRequest { action_digest, ..Default::default() });
+        ActionCacheClient::new(self.channel().await).get_action_result(request).await.unwrap().into_inner()
+    }
+
+    async fn waiting_action(&self) -> ActionResult {
+        let request = self.call(WaitExecutionRequest { name: self.fact("waiting_operation").to_owned() });
+        let mut client = ExecutionClient::new(self.channel().await);
+        let mut operations = client.wait_execution(request).await.unwrap().into_inner();
+        loop {
+            if let Some(operation::Result::Response(response)) =
+                operations.message().await.unwrap().unwrap().result
+            {
+                return ExecuteResponse::decode(response.value.as_slice()).unwrap().result.unwrap();
+            }
+        }
+    }
+}
+
+fn assert_output(result: &ActionResult, content: &str) {
+    let files =
+        result.output_files.iter().map(|file| (file.path.as_str(), file.digest.clone().unwrap().hash));
+    assert_eq!(Vec::from_iter(files), [("out", grey_proof::Digest::of(content.as_bytes()).to_string())]);
+}
+
+#[test]
+fn cached_results_of_a_release_hit() {
+    for release in releases_with_work() {
+        // Given: no worker runs. So the keys have the recorded worker's architecture on every machine.
+        let mut work = Work::unpack(&release, "work");
+        work.start_server();
+        let job = work.machine.json(&["submit", "cached.yaml"])["job"].as_str().unwrap().to_owned();
+        let mut waiting = String::new();
+        wait_until("every task has hit", || {
+            let now =
+                work.machine.text(&["task", "list", "--job", &job, "--state", "pending", "-o", "jsonl"]);
+            if now != waiting {
+                println!("waiting:\n{now}");
+                waiting = now;
+            }
+            waiting.is_empty()
+        });
+        let [recorded, again] = ["j1", &job].map(|job| work.machine.json(&["job", "status", job]));
+        assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
+        assert!(work.gpu_task_hits());
+        assert_output(&runtime().block_on(work.cached_action()), "cached\ninput\n");
+    }
+}
+
+#[test]
+fn waiting_jobs_of_a_release_run_with_their_directories_also_those_of_slurm_and_bazel() {
+    for release in releases_with_work() {
+        let mut work = Work::unpack(&release, "work");
+        work.machine.take_own_network();
+        work.start_server_at(work.fact("server").to_owned());
+        work.run_waiting_tasks();
+        // Then: the worker of this version changes a key only by another architecture.
+        assert_eq!(work.gpu_task_hits(), work.fact("architecture") == std::env::consts::ARCH);
+        // Then: Bazel gets its result under the operation's name.
+        let task = work.fact("waiting_operation").split('/').nth(1).unwrap();
+        work.machine.assert_completes(task, "");
+        work.machine.stop_all();
+        work.machine.network = None;
+        work.start_server();
+        assert_output(&runtime().block_on(work.waiting_action()), "waiting\ninput\n");
+    }
+}
+
+#[test]
+fn objects_that_a_release_wrote_to_its_bucket_are_found_and_served() {
+    for release in releases_with_work() {
+        // The cluster has the clock of its recording, so the store would find its signatures expired.
+        let Some(bucket) = TestBucket::start_public() else { return };
+        let mut work = Work::unpack(&release, "bucket");
+        for key in work.facts["keys"].as_array().unwrap().iter().map(|key| key.as_str().unwrap()) {
+            assert!(
+                bucket.write(key, &format!("@{}", work.machine.home.path("objects").join(key).display())),
+                "{key}"
+            );
+        }
+        work.machine.environment = bucket.variables("content");
+        work.machine.environment.retain(|(name, _)| !name.contains("ACCESS_KEY"));
+        work.machine.environment.push(("AWS_SKIP_SIGNATURE", "true".to_owned()));
+        work.start_server();
+        assert!(work.machine.text(&["task", "logs", "t1"]).ends_with("\n4999\n5000\n"));
+        work.machine.text(&["task", "result", "t1", "--results", "results"]);
+        let output = std::fs::read_to_string(work.machine.home.path("results/output")).unwrap();
+        assert!(output == "onput\n".repeat(1_500_000), "the output differs");
+        // Then: a job with the same input needs no upload.
+        std::fs::write(work.machine.home.path("input"), "input\n".repeat(1_500_000)).unwrap();
+        let job = r#"{ "version": 1, "task": [{ "command": ["true"], "inputs": ["input"] }] }"#;
+        std::fs::write(work.machine.home.path("job.json"), job).unwrap();
+        let submitted = work.machine.grey(&["submit", "job.json"]);
+        assert!(submitted.status == 0 && !submitted.errors.contains("sent"), "{}", submitted.errors);
+    }
+}
