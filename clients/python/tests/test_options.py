@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import datetime as dt
+import json
+from pathlib import Path
 
 import pytest
 
@@ -11,6 +13,8 @@ import grey
 from grey import options, types
 from grey.task_options import TASK_MEMBERS
 
+# The tests of task files read the same cases.
+UNITS = json.loads((Path(__file__).parents[3] / "crates/grey-taskfile/tests/units.json").read_text(encoding="utf-8"))
 # The executor sets these members itself, or they make no sense for a call.
 WITHOUT_OPTION = {
     "after",
@@ -114,3 +118,25 @@ def test_request_has_each_option_in_the_form_of_the_api():
 def test_wrong_value_is_refused_by_the_name_of_its_option(name, value, advice):
     with pytest.raises(grey.ConfigurationError, match=f"`{name}` is .*{advice}"):
         grey.Options(**{name: value})
+
+
+@pytest.mark.parametrize("cases", UNITS, ids=lambda cases: cases["option"])
+def test_options_read_amounts_as_the_cases_shared_with_task_files_say(cases):
+    def read(written):
+        try:
+            return grey.Options(**{cases["option"]: written}).request()[cases["member"]]
+        except grey.ConfigurationError:
+            return None
+
+    expected = [
+        *map(tuple, cases["accepted"]),
+        *((written, None) for written in cases["refused"]),
+        *((case["written"], case["python"]) for case in cases["different"]),
+    ]
+    assert [(written, read(written)) for written, _ in expected] == expected
+
+
+@pytest.mark.parametrize(("option", "units"), [("memory", options.SIZES), ("timeout", options.TIMES)])
+def test_cases_shared_with_task_files_have_every_unit(option, units):
+    (accepted,) = (dict(cases["accepted"]) for cases in UNITS if cases["option"] == option)
+    assert {f"2{unit}" for unit in units} <= set(accepted)

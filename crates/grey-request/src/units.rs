@@ -1,4 +1,6 @@
 //! Sizes and times as users write them: always with a unit.
+//!
+//! Python reads the same notation. `grey-taskfile/tests/units.json` has the test cases of both readers.
 
 /// The decimals of a number that count.
 const MAX_DECIMALS: usize = 18;
@@ -8,13 +10,14 @@ const MAX_DECIMALS: usize = 18;
 /// # Errors
 /// The reason, and the accepted units.
 pub fn size_bytes(text: &str) -> Result<u64, String> {
-    const UNITS: [(&str, u64); 13] = [
+    const UNITS: [(&str, u64); 14] = [
         ("B", 1),
         ("KiB", 1 << 10),
         ("MiB", 1 << 20),
         ("GiB", 1 << 30),
         ("TiB", 1 << 40),
         ("kB", 1_000),
+        ("KB", 1_000),
         ("MB", 1_000_000),
         ("GB", 1_000_000_000),
         ("TB", 1_000_000_000_000),
@@ -26,7 +29,7 @@ pub fn size_bytes(text: &str) -> Result<u64, String> {
     with_unit(text, &UNITS, "a size needs a number and a unit, such as 64MiB or 1GB")
 }
 
-/// Milliseconds: `30s`, `500ms`, `1h30m`, `10min`.
+/// Milliseconds: `30s`, `500ms`, `1h30m`, `10min`. The parts may have any order.
 ///
 /// # Errors
 /// The reason, and the accepted units.
@@ -34,20 +37,21 @@ pub fn duration_ms(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, u64); 6] =
         [("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     const HELP: &str = "a time needs a number and a unit, such as 30s, 500ms or 1h30m";
-    let (mut rest, mut total_ms, mut smallest) = (text.trim(), 0u64, u64::MAX);
+    let (mut rest, mut total_ms, mut factors) = (text.trim(), 0u64, Vec::new());
     loop {
         let number =
             rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(rest.len());
         let unit = rest.get(number..).unwrap_or_default();
         let end = number + unit.find(|letter: char| letter.is_ascii_digit()).unwrap_or(unit.len());
         let (part, others) = rest.split_at(end);
-        let part_ms = with_unit(part.trim_end(), &UNITS, HELP)?;
+        let part_ms = with_unit(part, &UNITS, HELP)?;
         let name = part.get(number..).unwrap_or_default().trim();
         let factor = UNITS.iter().find(|(known, _)| *known == name).map_or(0, |(_, factor)| *factor);
-        if factor >= smallest {
-            return Err(format!("{HELP}; larger units come first"));
+        // `1m30m` is a typo for `1h30m` or `1m30s` more often than it means 31 minutes.
+        if factors.contains(&factor) {
+            return Err(format!("{HELP}; each unit may come only once"));
         }
-        smallest = factor;
+        factors.push(factor);
         total_ms = total_ms.checked_add(part_ms).ok_or_else(too_large)?;
         if others.is_empty() {
             return Ok(total_ms);
@@ -66,6 +70,7 @@ fn too_large() -> String {
 /// # Errors
 /// `help` and the accepted units, or that the value is too large or too fine.
 pub fn with_unit(text: &str, units: &[(&str, u64)], help: &str) -> Result<u64, String> {
+    let text = text.trim();
     let split = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
     let factor = units.iter().find(|(name, _)| *name == unit.trim_start()).map(|(_, factor)| *factor);
@@ -107,6 +112,7 @@ mod tests {
         for (text, ms) in [
             ("30s", 30_000),
             ("1h30m", 5_400_000),
+            ("30m1h", 5_400_000),
             ("10min", 600_000),
             ("1.5h", 5_400_000),
             ("0.0001s", 1),
@@ -121,7 +127,7 @@ mod tests {
         for text in ["64", "64G", "", "MiB", "1,5GiB", "1..5MiB", "0.3B", "-1MiB", "99999999999TiB"] {
             assert!(size_bytes(text).is_err(), "{text}");
         }
-        for text in ["90", "30m1h", "1h1h", "1h30", "h", "0.0001ms", "1e3s"] {
+        for text in ["90", "1m30min", "1h1h", "1h30", "h", "0.0001ms", "1e3s"] {
             assert!(duration_ms(text).is_err(), "{text}");
         }
         assert!(size_bytes("64G").unwrap_err().contains("units: B, KiB"));

@@ -95,11 +95,13 @@ fn clock_seconds(text: &str) -> Option<u64> {
 /// Thousandths of a processor core: `500m`, or `2` for two cores.
 pub fn cpu_millicores(text: &str) -> Result<u64, String> {
     const UNITS: [(&str, u64); 2] = [("m", 1), ("", 1_000)];
-    with_unit(
-        text,
-        &UNITS,
-        "a share of a processor is a number of cores, such as 2, or of thousandths, such as 500m",
-    )
+    const HELP: &str =
+        "a share of a processor is a number of cores, such as 2, or of thousandths, such as 500m";
+    with_unit(text, &UNITS, HELP).or_else(|reason| match text.trim().parse::<f64>() {
+        // Other ways to write a number, such as `.5` or `1e1`.
+        Ok(cores) => with_unit(&cores.to_string(), &UNITS, HELP),
+        Err(_) => Err(reason),
+    })
 }
 
 /// A variable: `NAME=VALUE`.

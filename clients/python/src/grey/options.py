@@ -34,8 +34,12 @@ SIZES = {
     "MiB": 2**20,
     "GiB": 2**30,
     "TiB": 2**40,
+    "Ki": 2**10,
+    "Mi": 2**20,
+    "Gi": 2**30,
+    "Ti": 2**40,
 }
-TIMES = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+TIMES = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 # The cluster's default of 64 MiB is too small for results such as arrays.
 OUTPUT_LIMIT = "4GiB"
 
@@ -215,19 +219,19 @@ def time_ms(what: str, value: float | str | timedelta) -> int:
         if not math.isfinite(value):
             raise ConfigurationError(f'`{what}` is {value}; write a time such as "7d"')
         return round(1000 * value)
-    parts = re.findall(r"[0-9.]+[a-z]+", value)
-    if not parts or "".join(parts) != value.replace(" ", ""):
+    parts = re.findall(r"[0-9.]+\s*[a-z]+\s*", value)
+    if not parts or "".join(parts) != value.lstrip():
         parts = [value]
     return sum(scaled(what, part, TIMES, '"30s" or "1h30m"') for part in parts)
 
 
 def millicores(value: float | str) -> int:
     """Read a processor share: cores, or thousandths such as `500m`."""
-    if isinstance(value, str) and re.fullmatch(r"[0-9]+m", value):
-        return int(value[:-1])
+    if isinstance(value, str) and (found := re.fullmatch(r"([0-9]+)(?:\.0+)?\s*m", value.strip())):
+        return int(found[1])
     try:
         return int(1000 * Decimal(str(value)))
-    except ArithmeticError:
+    except (ArithmeticError, ValueError):
         raise ConfigurationError(f'`cpu` is `{value}`; write cores such as 2 or 0.5, or thousandths: "500m"') from None
 
 
@@ -241,7 +245,7 @@ def thousandths(what: str, value: float | str) -> int:
 
 def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int:
     """Read a number with a unit."""
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([A-Za-z]+)", text.strip())
+    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]+)", text.strip())
     if not found or found[2] not in units:
         raise ConfigurationError(f"`{what}` is `{text}`; write a number and a unit, such as {examples}")
     return int(Decimal(found[1]) * units[found[2]])

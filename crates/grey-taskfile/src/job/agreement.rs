@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use boon::{Compiler, SchemaIndex, Schemas};
+use grey_api::JobRequest;
+use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::file::read;
 use crate::inputs::Inputs;
 use crate::keys::schema::schema;
+use crate::words;
 
 /// Tasks that are accepted. Each is the only one of its job.
 const GOOD: [&str; 57] = [
@@ -140,7 +143,7 @@ const BAD: [(&str, &str); 80] = [
     (r#"{"command":["x"],"timeout":"10"}"#, "10s"),
     (r#"{"command":["x"],"timeout":10}"#, "10s"),
     (r#"{"command":["x"],"timeout":"0s"}"#, "at least 1ms"),
-    (r#"{"command":["x"],"timeout":"30m1h"}"#, "larger units come first"),
+    (r#"{"command":["x"],"timeout":"1m30m"}"#, "each unit may come only once"),
     (r#"{"command":["x"],"timeout":""}"#, "10m"),
     (r#"{"command":["x"],"priority":256}"#, "from 0 to 255"),
     (r#"{"command":["x"],"priority":"high"}"#, "from 0 to 255"),
@@ -207,7 +210,7 @@ impl Checker {
     }
 
     /// The schema's verdict and those of the parser for every format that can express the job.
-    fn verdicts(&self, job: &Json) -> (Result<(), String>, Vec<Result<(), String>>) {
+    fn verdicts(&self, job: &Json) -> (Result<(), String>, Vec<Result<JobRequest, String>>) {
         let by_schema = self.schemas.validate(job, self.index).map_err(|error| format!("{error:#}"));
         let mut texts = vec![
             ("job.json", serde_json::to_string_pretty(job).unwrap()),
@@ -218,7 +221,7 @@ impl Checker {
         let read = |(name, text): (&str, String)| {
             let path: &Path = &self.directory.path().join(name);
             std::fs::write(path, &text).unwrap();
-            read(path, Inputs::default()).map(drop).map_err(|error| error.message)
+            read(path, Inputs::default()).map(|prepared| prepared.request).map_err(|error| error.message)
         };
         (by_schema, texts.into_iter().map(read).collect())
     }
@@ -226,8 +229,8 @@ impl Checker {
     /// How the verdicts on a job differ from the expected one. `said` is a part of the expected message.
     fn differences(&self, job: &Json, said: Option<&str>) -> Vec<String> {
         let (by_schema, by_parser) = self.verdicts(job);
-        let is_expected = |found: &Result<(), String>| match (found, said) {
-            (Ok(()), None) => true,
+        let is_expected = |found: &Result<JobRequest, String>| match (found, said) {
+            (Ok(_), None) => true,
             (Err(message), Some(said)) => message.contains(said) && message.contains("line "),
             _ => false,
         };
@@ -276,6 +279,59 @@ fn schema_and_parser_agree_on_every_limit_of_numbers() {
                     "{job}: {by_parser:?}"
                 );
             }
+        }
+    }
+}
+
+/// The cases of one kind of amount in `units.json`, which Python's tests read too.
+#[derive(Deserialize)]
+struct Amounts {
+    option: String,
+    /// The member of a task in the API that the option sets.
+    member: String,
+    accepted: Vec<(Json, u64)>,
+    refused: Vec<Json>,
+    different: Vec<Difference>,
+}
+
+/// An amount that Python reads in another way.
+#[derive(Deserialize)]
+struct Difference {
+    written: Json,
+    task_file: Option<u64>,
+}
+
+fn shared_cases() -> Vec<Amounts> {
+    serde_json::from_str(include_str!("../../tests/units.json")).unwrap()
+}
+
+#[test]
+fn schema_and_parser_read_amounts_as_the_cases_shared_with_python_say() {
+    let checker = Checker::new();
+    for Amounts { option, member, accepted, refused, different } in shared_cases() {
+        let cases = (accepted.into_iter().map(|(written, value)| (written, Some(value))))
+            .chain(refused.into_iter().map(|written| (written, None)))
+            .chain(different.into_iter().map(|case| (case.written, case.task_file)));
+        for (written, expected) in cases {
+            let job = json!({ "version": 1, "task": [{ "command": ["x"], &option: written }] });
+            let (by_schema, by_parser) = checker.verdicts(&job);
+            assert_eq!(by_schema.is_ok(), expected.is_some(), "{job}: {by_schema:?}");
+            for read in by_parser {
+                let value = read.as_ref().ok().map(|request| json!(request.tasks[0])[&member].clone());
+                assert_eq!(value, expected.map(Json::from), "{job}: {read:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn cases_shared_with_python_have_every_unit() {
+    let cases = shared_cases();
+    for (option, refusal) in [("memory", words::size_bytes("?")), ("timeout", words::duration_ms("?"))] {
+        let accepted = &cases.iter().find(|amounts| amounts.option == option).unwrap().accepted;
+        for unit in refusal.unwrap_err().split_once("units: ").unwrap().1.split(", ") {
+            let case = format!("2{unit}");
+            assert!(accepted.iter().any(|(written, _)| *written == case), "add `{case}` to units.json");
         }
     }
 }

@@ -7,12 +7,13 @@ use super::shape::Amount;
 use crate::words;
 
 /// Sizes as `size_bytes` reads them. Only the smallest unit has no fractions.
-const SIZE_PATTERN: &str = "^([0-9]+(\\.0+)?\\s*B|[0-9]+(\\.[0-9]+)?\\s*([KMGT]iB?|[kMGT]B))$";
-/// Times as `duration_ms` reads them: larger units first.
-const TIME_PATTERN: &str = "^\\s*([0-9]+(\\.[0-9]+)?\\s*d\\s*)?([0-9]+(\\.[0-9]+)?\\s*h\\s*)?\
-                            ([0-9]+(\\.[0-9]+)?\\s*(m|min)\\s*)?([0-9]+(\\.[0-9]+)?\\s*s\\s*)?\
-                            ([0-9]+(\\.0+)?\\s*ms\\s*)?$";
-const CORES_PATTERN: &str = "^([0-9]+(\\.0+)?\\s*m|[0-9]+(\\.[0-9]+)?\\s*)$";
+const SIZE_PATTERN: &str = r"^\s*([0-9]+(\.0+)?\s*B|[0-9]+(\.[0-9]+)?\s*([KMGT]iB?|[kKMGT]B))\s*$";
+/// Times as `duration_ms` reads them.
+const TIME_PATTERN: &str = r"^\s*(([0-9]+(\.[0-9]+)?\s*(d|h|m|min|s)|[0-9]+(\.0+)?\s*ms)\s*)+$";
+/// Times that have a unit twice.
+const REPEATED_UNIT_PATTERN: &str = "d.*d|h.*h|m[^s].*m([^s]|$)|[^m]s.*[^m]s|ms.*ms";
+const CORES_PATTERN: &str = r"^\s*([0-9]+(\.0+)?\s*m|\+?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?)\s*$";
+const CARDS_PATTERN: &str = r"^\s*\+?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?\s*$";
 
 pub static CORES: Amount = Amount {
     kind: "processor share",
@@ -28,15 +29,14 @@ pub static CORES: Amount = Amount {
     may_be_number: true,
     example: "500m",
     pattern: CORES_PATTERN,
+    except: None,
 };
 
 pub static CARDS: Amount = Amount {
     kind: "number of cards",
-    parse: |text| {
-        let milli = words::cpu_millicores(text).ok().filter(|_| !text.ends_with('m'));
-        milli.ok_or_else(|| {
-            "a number of cards such as 2, or a part of 1 card such as 0.25, is expected".to_owned()
-        })
+    parse: |text| match words::cpu_millicores(text) {
+        Ok(milli) if !text.contains('m') => Ok(milli),
+        _ => Err("a number of cards such as 2, or a part of 1 card such as 0.25, is expected".to_owned()),
     },
     from: 0,
     to: limits::DEVICES as u64 * 1_000,
@@ -49,7 +49,8 @@ pub static CARDS: Amount = Amount {
     repaired: |_| None,
     may_be_number: true,
     example: "0.25",
-    pattern: "^[0-9]+(\\.[0-9]+)?\\s*$",
+    pattern: CARDS_PATTERN,
+    except: None,
 };
 
 const fn size(to: u64) -> Amount {
@@ -67,6 +68,7 @@ const fn size(to: u64) -> Amount {
         may_be_number: false,
         example: "256MiB",
         pattern: SIZE_PATTERN,
+        except: None,
     }
 }
 
@@ -84,6 +86,7 @@ const fn time(from: u64, to: u64) -> Amount {
         may_be_number: false,
         example: "10m",
         pattern: TIME_PATTERN,
+        except: Some(REPEATED_UNIT_PATTERN),
     }
 }
 

@@ -169,10 +169,9 @@ impl<'a> Reader<'a> {
             return self.wrong(format!("an amount is expected, not {}, such as {example}", kind(node)));
         };
         let parsed = (amount.parse)(text).or_else(|reason| match node.value {
-            // A number may be written in another way, such as 1e1 or 0x10.
+            // A whole number may be written in another way, such as 1_000 or 0x10.
             Value::Bare(_) if amount.may_be_number => {
                 let number = whole(text).map(|number| number.to_string());
-                let number = number.or_else(|| Some(text.parse::<f64>().ok()?.to_string()));
                 (amount.parse)(&number.unwrap_or_default()).map_err(|_| reason)
             }
             _ => Err(reason),

@@ -27,8 +27,11 @@ outputs = ["*.gz"]
 
 ## Values
 
-- A size has a unit: `64MiB`, `512Mi` or `1.5GB`. So has a time: `500ms`, `30s` or `1h30m`. A processor share is a
-  number of cores, such as `2`, or of thousandths, such as `500m`.
+- A size has a unit: `B`; `kB` or `KB`, `MB`, `GB` and `TB`, which are powers of 1,000; or `KiB`, `MiB`, `GiB` and `TiB`,
+  which are powers of 1,024 and may leave out the `B`. Examples are `64MiB`, `512Mi` and `1.5GB`.
+- A time has the units `d`, `h`, `m` or `min`, `s` and `ms`, each at most once and in any order: `500ms` or `1h30m`.
+- `cpu` is a number of cores, such as `2` or `0.5`, or of thousandths, such as `500m`.
+- An amount is rounded up to a whole byte, millisecond or thousandth.
 - A path is relative to the directory of the task file.
 - A single value can stand for a list: `outputs = "*.gz"`. Only `command` and `each` need their brackets.
 - A key without a value is the same as none. The tenant's defaults apply to amounts that the file leaves out.

@@ -112,6 +112,7 @@ fn keywords(of: &'static Shape, definitions: &mut BTreeMap<&'static str, Json>) 
         }
         Shape::Amount(amount) => {
             let never = if amount.from > 0 { "^[^1-9]*$" } else { "^[^0-9]*$" };
+            let never = amount.except.map_or(never.to_owned(), |except| format!("{never}|{except}"));
             let mut schema =
                 json!({ "pattern": amount.pattern, "not": { "type": "string", "pattern": never } });
             if amount.may_be_number {

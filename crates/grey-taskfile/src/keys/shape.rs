@@ -53,7 +53,10 @@ pub struct Amount {
     /// Whether a number without a unit has a meaning.
     pub may_be_number: bool,
     pub example: &'static str,
+    /// The texts that `parse` reads, as a regular expression for the schema.
     pub pattern: &'static str,
+    /// Texts that match `pattern` and are still refused.
+    pub except: Option<&'static str>,
 }
 
 /// A key of a table.
