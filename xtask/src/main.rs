@@ -137,6 +137,29 @@ fn parse_bench(words: &[&str]) -> Option<Work> {
     }
 }
 
+fn parse_chaos(words: &[&str]) -> Option<Work> {
+    let [target, minutes, faults, state_mib, waiting, tenants, from] = options(
+        words,
+        ["--target", "--minutes", "--faults", "--state-mib", "--waiting", "--tenants", "--from"],
+    )?;
+    if let Some(target) = target {
+        let (minutes, faults) = (number(minutes, 0)?, faults.unwrap_or_default().to_owned());
+        let has_no_others = [state_mib, waiting, tenants, from].iter().all(Option::is_none);
+        let is_known = target == "compose" && has_no_others;
+        return is_known.then(|| -> Work { Box::new(move || deploy::chaos::torment(&faults, minutes)) });
+    }
+    let sizes = [("STATE_MIB", state_mib), ("WAITING", waiting), ("TENANTS", tenants)];
+    let mut settings = vec![("GREY_CHAOS_FAULTS".to_owned(), faults.unwrap_or_default().to_owned())];
+    settings.push(("GREY_CHAOS_MINUTES".to_owned(), number(minutes, 10u64)?.to_string()));
+    for (name, text) in sizes {
+        if let Some(text) = text {
+            settings.push((format!("GREY_CHAOS_{name}"), text.parse::<u64>().ok()?.to_string()));
+        }
+    }
+    let (from, is_large) = (from.map(str::to_owned), state_mib.or(waiting).is_some());
+    Some(Box::new(move || chaos(settings, is_large, from.as_deref())))
+}
+
 fn parse(words: &[&str]) -> Option<Work> {
     let (command, rest) = words.split_first()?;
     let owned = |text: Option<&str>| text.map(str::to_owned);
@@ -150,29 +173,7 @@ fn parse(words: &[&str]) -> Option<Work> {
             let stage = owned(stage);
             Box::new(move || build::build(stage.as_deref()))
         }
-        "chaos" => {
-            let [target, minutes, faults, state_mib, waiting, tenants, from] = options(
-                rest,
-                ["--target", "--minutes", "--faults", "--state-mib", "--waiting", "--tenants", "--from"],
-            )?;
-            if let Some(target) = target {
-                let (minutes, faults) = (number(minutes, 0)?, faults.unwrap_or_default().to_owned());
-                let has_no_others = [state_mib, waiting, tenants, from].iter().all(Option::is_none);
-                let is_known = target == "compose" && has_no_others;
-                return is_known
-                    .then(|| -> Work { Box::new(move || deploy::chaos::torment(&faults, minutes)) });
-            }
-            let sizes = [("STATE_MIB", state_mib), ("WAITING", waiting), ("TENANTS", tenants)];
-            let mut settings = vec![("GREY_CHAOS_FAULTS".to_owned(), faults.unwrap_or_default().to_owned())];
-            settings.push(("GREY_CHAOS_MINUTES".to_owned(), number(minutes, 10u64)?.to_string()));
-            for (name, text) in sizes {
-                if let Some(text) = text {
-                    settings.push((format!("GREY_CHAOS_{name}"), text.parse::<u64>().ok()?.to_string()));
-                }
-            }
-            let (from, is_large) = (owned(from), state_mib.or(waiting).is_some());
-            Box::new(move || chaos(settings, is_large, from.as_deref()))
-        }
+        "chaos" => parse_chaos(rest)?,
         "costs" => {
             let (directory, []) = split_word(rest) else { return None };
             let directory = directory.map(PathBuf::from);

@@ -78,9 +78,21 @@ fn times(bytes: &mut Bytes<'_>) -> BTreeMap<Retained, u64> {
     chosen.into_iter().map(|retained| (retained, bytes.near(86_400_000))).collect()
 }
 
-/// A membership command that the bytes choose.
+/// A membership command that the bytes choose. The numbers of the kinds give the stored inputs their meaning.
 pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
     let (kind, seed) = (bytes.below(42), bytes.below(5));
+    match kind {
+        0..=7 | 11..=14 | 20 | 28 | 37 => node_command(kind, seed, bytes),
+        10 | 16 | 18 | 22 | 23 | 32 | 38 => tenant_command(kind, seed, bytes),
+        24..=26 | 40 => storage_command(kind, seed, bytes),
+        29 | 30 | 34..=36 => secret_command(kind, seed, bytes),
+        31 if seed < 3 => secret_command(kind, seed, bytes),
+        _ => cluster_command(kind, seed, bytes),
+    }
+}
+
+/// A command that admits, changes or removes a node.
+fn node_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     let role = if seed.is_multiple_of(2) { NodeRole::Server } else { NodeRole::Worker };
     let (id, which) = (Digest([seed; 32]), node(seed, role).node);
     match kind {
@@ -124,19 +136,6 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
         }
         6 => Command::ForgetNode(ForgetNode { node: which }),
         7 => Command::RevokeJoinToken(RevokeJoinToken { id }),
-        8 => Command::CreateToken(CreateToken { token: token(bytes) }),
-        9 => Command::RevokeToken(RevokeToken { id }),
-        10 => {
-            let defaults = TaskDefaults {
-                resources: grey_core::Resources::default(),
-                timeout_ms: bytes.near(1_000),
-                output_limit_bytes: 0,
-                priority: 0,
-            };
-            let name = String::from_utf8_lossy(bytes.slice(4)).into_owned();
-            let weight_milli = bytes.near(1_000) as u32;
-            Command::CreateTenant(CreateTenant { name, defaults, weight_milli })
-        }
         11 => Command::Recover(Recover { keeper: RecoverySource::Survivor(which), wall_ms: WALL_MS }),
         12 => {
             let issuers = vec![(Digest([bytes.below(8); 32]), bytes.slice(8).to_vec())];
@@ -144,6 +143,7 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 RecoverySource::Newcomer { node: Box::new(node(seed, role)), token: token(bytes), issuers };
             Command::Recover(Recover { keeper, wall_ms: WALL_MS })
         }
+        13 => Command::CordonNode(CordonNode { node: which, cordoned: bytes.chance(2) }),
         14 => Command::SetNodeVersion(SetNodeVersion {
             node: which,
             version: NodeVersion {
@@ -151,15 +151,36 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
             },
         }),
-        15 => Command::RaiseFeatureLevel(RaiseFeatureLevel::to(3 + u16::from(bytes.below(4)))),
-        16 => Command::SetTenantQuota(SetTenantQuota {
-            tenant: TenantId(seed.into()),
-            weight_milli: bytes.chance(2).then(|| bytes.near(1_000) as u32),
-            queued_tasks: bytes.chance(2).then(|| bytes.chance(2).then(|| bytes.near(20))),
-            rate: bytes.chance(2).then(|| {
-                bytes.chance(2).then(|| RateLimit { tasks_per_second: bytes.near(5), burst: bytes.near(20) })
-            }),
+        20 => Command::SetSpare(SetSpare {
+            node: which,
+            spare: bytes.chance(2),
+            replaces: bytes.chance(2).then(|| Digest([bytes.below(8); 32])),
         }),
+        28 => {
+            let tier = bytes.pick(&Tier::ASKED_FOR).unwrap_or(Tier::None);
+            let appraisal = NodeAppraisal {
+                tier,
+                claimed: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+                lab: bytes.chance(2),
+                policy: Digest::ZERO,
+                claims: Vec::new(),
+                note: String::new(),
+                wall_ms: WALL_MS,
+                until_wall_ms: None,
+            };
+            Command::AppraiseNode(AppraiseNode { node: which, appraisal })
+        }
+        _ => Command::DeclareOff(DeclareOff { node: which }),
+    }
+}
+
+/// A command about tokens, audit records, webhooks or the whole cluster.
+fn cluster_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
+    let id = Digest([seed; 32]);
+    match kind {
+        8 => Command::CreateToken(CreateToken { token: token(bytes) }),
+        9 => Command::RevokeToken(RevokeToken { id }),
+        15 => Command::RaiseFeatureLevel(RaiseFeatureLevel::to(3 + u16::from(bytes.below(4)))),
         17 => Command::SetIssuingAuthority(SetIssuingAuthority {
             follows: bytes.chance(2).then(|| Digest([bytes.below(8); 32])),
             previous: bytes.chance(2).then(|| (Digest([bytes.below(8); 32]), bytes.slice(8).to_vec())),
@@ -171,25 +192,6 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
         19 => Command::SetServiceHalfLife(SetServiceHalfLife {
             half_life_ms: bytes.chance(2).then(|| bytes.near(60_000)),
         }),
-        22 => Command::SetIsolation(SetIsolation {
-            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
-            least: bytes.pick(&SandboxLevel::ALL).filter(|_| bytes.chance(2)),
-        }),
-        33 => Command::RecordExec(RecordExec {
-            tenant: TenantId(seed.into()),
-            attempt: AttemptId { task: TaskId(seed.into()), epoch: Epoch(1) },
-            program: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
-            event: if bytes.chance(2) { ExecEvent::Begun } else { ExecEvent::Ended(Some(seed)) },
-        }),
-        32 => Command::SetNetwork(SetNetwork {
-            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
-            widest: bytes.pick(&TaskNetwork::ALL).filter(|_| bytes.chance(2)),
-        }),
-        20 => Command::SetSpare(SetSpare {
-            node: which,
-            spare: bytes.chance(2),
-            replaces: bytes.chance(2).then(|| Digest([bytes.below(8); 32])),
-        }),
         21 => Command::RecordRefusals(RecordRefusals {
             refusals: vec![Refusals {
                 requester: requester(bytes),
@@ -198,23 +200,84 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 count: bytes.near(2),
             }],
         }),
-        23 => {
-            let limited = match bytes.below(8) {
-                0 => QuotaResource::Memory,
-                1 => QuotaResource::Cpu,
-                2 => QuotaResource::ConcurrentTasks,
-                3 => QuotaResource::Storage,
-                4 => QuotaResource::QueuedTasks,
-                5 => QuotaResource::TasksPerSecond,
-                6 => QuotaResource::BurstTasks,
-                _ => QuotaResource::Devices(String::from_utf8_lossy(bytes.slice(4)).into_owned()),
+        27 => Command::SetTrustPolicy(SetTrustPolicy { file: bytes.slice(8).to_vec(), lab: bytes.chance(2) }),
+        31 if seed == 4 => {
+            let outcome = if bytes.chance(2) {
+                WebhookOutcome::Delivered
+            } else {
+                WebhookOutcome::Failed { error: String::new(), next_wall_ms: None }
             };
-            let amount = bytes.chance(4).then(|| bytes.near(20));
-            Command::SetResourceQuota(SetResourceQuota {
-                tenant: (seed > 0).then(|| TenantId(seed.into())),
-                limits: [(limited, amount)].into_iter().collect(),
-            })
+            let result = WebhookResult { job: JobId(bytes.below(8).into()), wall_ms: WALL_MS, outcome };
+            Command::RecordWebhooks(RecordWebhooks { results: vec![result] })
         }
+        31 => {
+            let nonce = LoginNonce { digest: id, expires_wall_ms: WALL_MS };
+            Command::CreateLoginToken(Box::new(CreateLoginToken {
+                token: token(bytes),
+                issuer: String::new(),
+                subject: String::new(),
+                nonce: Some(nonce),
+            }))
+        }
+        33 => Command::RecordExec(RecordExec {
+            tenant: TenantId(seed.into()),
+            attempt: AttemptId { task: TaskId(seed.into()), epoch: Epoch(1) },
+            program: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+            event: if bytes.chance(2) { ExecEvent::Begun } else { ExecEvent::Ended(Some(seed)) },
+        }),
+        39 => Command::SetPrices(SetPrices {
+            list: PriceList {
+                from_ms: bytes.near(WALL_MS),
+                currency: String::from_utf8_lossy(bytes.slice(3)).into_owned(),
+                micros: [("storage_gib_month".to_owned(), bytes.near(9))].into(),
+            },
+            wall_ms: bytes.near(WALL_MS),
+        }),
+        _ => Command::SetQuotaCaps(SetQuotaCaps { is_on: bytes.chance(2) }),
+    }
+}
+
+/// A command about secrets or their key.
+fn secret_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
+    match kind {
+        29 => Command::SetSecret(Box::new(SetSecret {
+            tenant: TenantId(seed.into()),
+            name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+            secret: SealedSecret {
+                version: bytes.near(1),
+                key: Digest([bytes.below(2); 32]),
+                nonce: [0; 12],
+                sealed: bytes.slice(8).to_vec(),
+                changed_wall_ms: WALL_MS,
+                changed_by: String::new(),
+            },
+        })),
+        30 => Command::RemoveSecret(RemoveSecret {
+            tenant: TenantId(seed.into()),
+            name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+        }),
+        31 => Command::LockSecrets(LockSecrets {
+            key: Digest([bytes.below(2); 32]),
+            is_locked: bytes.chance(2),
+        }),
+        34 => Command::ReplaceSecretsKey(ReplaceSecretsKey { key: Digest([bytes.below(3); 32]) }),
+        35 => Command::ReencryptSecrets(ReencryptSecrets {
+            key: Digest([bytes.below(3); 32]),
+            secrets: vec![ReencryptedSecret {
+                tenant: TenantId(seed.into()),
+                name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+                version: bytes.near(1),
+                nonce: [1; 12],
+                sealed: bytes.slice(8).to_vec(),
+            }],
+        }),
+        _ => Command::FinishSecretsKey(FinishSecretsKey { key: Digest([bytes.below(3); 32]) }),
+    }
+}
+
+/// A command about stored data.
+fn storage_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
+    match kind {
         24 => Command::SetRetention(SetRetention { times_ms: times(bytes) }),
         25 if seed > 1 => Command::RecordUpload(RecordUpload {
             tenant: TenantId(seed.into()),
@@ -233,73 +296,57 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 added: Default::default(),
             })
         }
-        27 => Command::SetTrustPolicy(SetTrustPolicy { file: bytes.slice(8).to_vec(), lab: bytes.chance(2) }),
-        28 => {
-            let tier = bytes.pick(&Tier::ASKED_FOR).unwrap_or(Tier::None);
-            let appraisal = NodeAppraisal {
-                tier,
-                claimed: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
-                lab: bytes.chance(2),
-                policy: Digest::ZERO,
-                claims: Vec::new(),
-                note: String::new(),
-                wall_ms: WALL_MS,
-                until_wall_ms: None,
+        _ => Command::MeterStorage(MeterStorage { wall_ms: bytes.near(WALL_MS) }),
+    }
+}
+
+/// A command that creates a tenant or changes its settings.
+fn tenant_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
+    match kind {
+        10 => {
+            let defaults = TaskDefaults {
+                resources: grey_core::Resources::default(),
+                timeout_ms: bytes.near(1_000),
+                output_limit_bytes: 0,
+                priority: 0,
             };
-            Command::AppraiseNode(AppraiseNode { node: which, appraisal })
+            let name = String::from_utf8_lossy(bytes.slice(4)).into_owned();
+            let weight_milli = bytes.near(1_000) as u32;
+            Command::CreateTenant(CreateTenant { name, defaults, weight_milli })
         }
-        29 => Command::SetSecret(Box::new(SetSecret {
+        16 => Command::SetTenantQuota(SetTenantQuota {
             tenant: TenantId(seed.into()),
-            name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
-            secret: SealedSecret {
-                version: bytes.near(1),
-                key: Digest([bytes.below(2); 32]),
-                nonce: [0; 12],
-                sealed: bytes.slice(8).to_vec(),
-                changed_wall_ms: WALL_MS,
-                changed_by: String::new(),
-            },
-        })),
-        30 => Command::RemoveSecret(RemoveSecret {
-            tenant: TenantId(seed.into()),
-            name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
+            weight_milli: bytes.chance(2).then(|| bytes.near(1_000) as u32),
+            queued_tasks: bytes.chance(2).then(|| bytes.chance(2).then(|| bytes.near(20))),
+            rate: bytes.chance(2).then(|| {
+                bytes.chance(2).then(|| RateLimit { tasks_per_second: bytes.near(5), burst: bytes.near(20) })
+            }),
         }),
-        // Another kind would change the meaning of stored inputs.
-        31 if seed == 4 => {
-            let outcome = if bytes.chance(2) {
-                WebhookOutcome::Delivered
-            } else {
-                WebhookOutcome::Failed { error: String::new(), next_wall_ms: None }
+        22 => Command::SetIsolation(SetIsolation {
+            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
+            least: bytes.pick(&SandboxLevel::ALL).filter(|_| bytes.chance(2)),
+        }),
+        23 => {
+            let limited = match bytes.below(8) {
+                0 => QuotaResource::Memory,
+                1 => QuotaResource::Cpu,
+                2 => QuotaResource::ConcurrentTasks,
+                3 => QuotaResource::Storage,
+                4 => QuotaResource::QueuedTasks,
+                5 => QuotaResource::TasksPerSecond,
+                6 => QuotaResource::BurstTasks,
+                _ => QuotaResource::Devices(String::from_utf8_lossy(bytes.slice(4)).into_owned()),
             };
-            let result = WebhookResult { job: JobId(bytes.below(8).into()), wall_ms: WALL_MS, outcome };
-            Command::RecordWebhooks(RecordWebhooks { results: vec![result] })
+            let amount = bytes.chance(4).then(|| bytes.near(20));
+            Command::SetResourceQuota(SetResourceQuota {
+                tenant: (seed > 0).then(|| TenantId(seed.into())),
+                limits: [(limited, amount)].into_iter().collect(),
+            })
         }
-        31 if seed == 3 => {
-            let nonce = LoginNonce { digest: id, expires_wall_ms: WALL_MS };
-            Command::CreateLoginToken(Box::new(CreateLoginToken {
-                token: token(bytes),
-                issuer: String::new(),
-                subject: String::new(),
-                nonce: Some(nonce),
-            }))
-        }
-        31 => Command::LockSecrets(LockSecrets {
-            key: Digest([bytes.below(2); 32]),
-            is_locked: bytes.chance(2),
+        32 => Command::SetNetwork(SetNetwork {
+            tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
+            widest: bytes.pick(&TaskNetwork::ALL).filter(|_| bytes.chance(2)),
         }),
-        34 => Command::ReplaceSecretsKey(ReplaceSecretsKey { key: Digest([bytes.below(3); 32]) }),
-        35 => Command::ReencryptSecrets(ReencryptSecrets {
-            key: Digest([bytes.below(3); 32]),
-            secrets: vec![ReencryptedSecret {
-                tenant: TenantId(seed.into()),
-                name: String::from_utf8_lossy(bytes.slice(4)).into_owned(),
-                version: bytes.near(1),
-                nonce: [1; 12],
-                sealed: bytes.slice(8).to_vec(),
-            }],
-        }),
-        36 => Command::FinishSecretsKey(FinishSecretsKey { key: Digest([bytes.below(3); 32]) }),
-        37 => Command::DeclareOff(DeclareOff { node: which }),
         38 => Command::SetDisconnect(SetDisconnect {
             tenant: bytes.chance(2).then(|| TenantId(bytes.below(4).into())),
             setting: DisconnectSetting {
@@ -307,17 +354,6 @@ pub(crate) fn command(bytes: &mut Bytes<'_>) -> Command {
                 longest_ms: bytes.chance(2).then(|| bytes.near(9_000)),
             },
         }),
-        39 => Command::SetPrices(SetPrices {
-            list: PriceList {
-                from_ms: bytes.near(WALL_MS),
-                currency: String::from_utf8_lossy(bytes.slice(3)).into_owned(),
-                micros: [("storage_gib_month".to_owned(), bytes.near(9))].into(),
-            },
-            wall_ms: bytes.near(WALL_MS),
-        }),
-        40 => Command::MeterStorage(MeterStorage { wall_ms: bytes.near(WALL_MS) }),
-        41 => Command::SetQuotaCaps(SetQuotaCaps { is_on: bytes.chance(2) }),
-        13 => Command::CordonNode(CordonNode { node: which, cordoned: bytes.chance(2) }),
         _ => Command::SetTenantSuspended(SetTenantSuspended {
             tenant: TenantId(seed.into()),
             suspended: bytes.chance(2),

@@ -244,8 +244,15 @@ pub(crate) fn verify_as<S: Statement>(
         "the signed result hash matches the described result",
         result(&claims, &bundle.result),
     );
+    compare_execution(&mut verification, &bundle.statement, evidence);
+    compare_evidence(&mut verification, &bundle.result, evidence);
+    disclaim(&mut verification, &claims, root, evidence);
+    verification
+}
+
+fn compare_execution(verification: &mut Verification, statement: &impl Statement, evidence: &Evidence) {
     if let Some(execution) = &evidence.execution {
-        let outcome = match bundle.statement.is_of(execution) {
+        let outcome = match statement.is_of(execution) {
             Some(holds) => ensure(holds, "the statement is about another command, environment or input"),
             None => ensure(false, "the statement has a salted execution key, and the salt is missing"),
         };
@@ -257,9 +264,6 @@ pub(crate) fn verify_as<S: Statement>(
         let open = "Command, environment and inputs were not compared: give --exec-key KEY --exec-salt SALT.";
         verification.not_checked.push(open.to_owned());
     }
-    compare_evidence(&mut verification, &bundle.result, evidence);
-    disclaim(&mut verification, &claims, root, evidence);
-    verification
 }
 
 const NO_CERTIFICATE: &str = "there is no certificate to check it against";

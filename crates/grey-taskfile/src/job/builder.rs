@@ -251,28 +251,7 @@ impl<'a> Builder<'a> {
 
     fn add_task(&mut self, position: usize, entry: Entry, defaults: &Options) {
         let mut inputs = self.prepared.inputs.another();
-        let mut inputs_from = Vec::new();
-        for (number, input) in entry.inputs.iter().enumerate() {
-            let added = match (&input.path, &input.from) {
-                (_, Some(task)) => {
-                    let name = earlier_job(task).and_then(|(_, name)| name).unwrap_or(task);
-                    let path = input.to.as_deref().map_or_else(|| name.to_owned(), plain);
-                    if path.is_empty() {
-                        let task = shown(task);
-                        Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
-                    } else {
-                        inputs_from.push(OutputsRequest { task: task.clone(), path });
-                        Ok(())
-                    }
-                }
-                (path, None) => {
-                    self.add_input(&mut inputs, path.as_deref().unwrap_or_default(), input.to.as_deref())
-                }
-            };
-            if let Err(message) = added {
-                self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
-            }
-        }
+        let inputs_from = self.add_inputs(position, &entry.inputs, &mut inputs);
         for (number, pattern) in entry.outputs.iter().enumerate() {
             if let Some(message) = items::variable_in_output(pattern) {
                 self.problems.note(&at(position, &["outputs".into(), number.into()]), message);
@@ -334,48 +313,81 @@ impl<'a> Builder<'a> {
         };
         notes.extend(items::variable_in_itself(&task.env).filter(|note| !notes.contains(note)));
         self.prepared.inputs.absorb(&mut inputs);
-        if let Some(each) = entry.each {
-            let (key, allow_empty) = (each.key(), each.allow_empty);
-            (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
-            task.placeholders = each.placeholders.unwrap_or(each.from.is_some() || !each.after.is_empty());
-            let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
-            let Prepared { inputs, notes, .. } = &mut self.prepared;
-            let earlier_notes = notes.len();
-            match each.read(self.directory, &task.inputs, inputs, notes) {
-                Ok(Items::Numbers { first, count }) => {
-                    (task.first_item, task.count) = (Some(first), Some(count));
-                }
-                Ok(Items::OfOtherTasks) if !follows_empty => {
-                    let note =
-                        "`allow_empty` has no effect with `from`: without files, the task is cancelled";
-                    notes.extend((allow_empty && task.items_from.is_some()).then(|| note.to_owned()));
-                }
-                Ok(Items::List { count: 0, .. }) if !allow_empty => {
-                    let allow = written(self.format, "allow_empty", &true.into());
-                    // A refusal shows no notes, and these may have the cause.
-                    let causes: String = notes.drain(earlier_notes..).map(|note| note + "; ").collect();
-                    let message = format!(
-                        "it has no items, so there are no tasks; {causes}add {allow} if that is fine"
-                    );
-                    self.problems.note(&at(position, &["each".into(), key.into()]), message);
-                }
-                Ok(Items::List { count: 0, .. } | Items::OfOtherTasks) => {
-                    self.empty.add(&task);
-                    let name = task.name.map(|name| format!(" `{}`", shown(&name))).unwrap_or_default();
-                    notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
-                    return;
-                }
-                Ok(Items::List { lines, count, columns }) => {
-                    notes.extend(items::misspelt_column(&task.command, &columns));
-                    task.columns = columns;
-                    (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
-                }
-                Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
-            }
+        if let Some(each) = entry.each
+            && !self.add_items(position, each, &mut task)
+        {
+            return;
         }
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.request.tasks.push(task);
         self.positions.push(position);
+    }
+
+    /// Adds the files of a task to `inputs`, and returns its inputs from other tasks.
+    fn add_inputs(&mut self, position: usize, given: &[Input], inputs: &mut Inputs) -> Vec<OutputsRequest> {
+        let mut inputs_from = Vec::new();
+        for (number, input) in given.iter().enumerate() {
+            let added = match (&input.path, &input.from) {
+                (_, Some(task)) => {
+                    let name = earlier_job(task).and_then(|(_, name)| name).unwrap_or(task);
+                    let path = input.to.as_deref().map_or_else(|| name.to_owned(), plain);
+                    if path.is_empty() {
+                        let task = shown(task);
+                        Err(format!("`to` must be a subdirectory of the working directory, such as `{task}`"))
+                    } else {
+                        inputs_from.push(OutputsRequest { task: task.clone(), path });
+                        Ok(())
+                    }
+                }
+                (path, None) => {
+                    self.add_input(inputs, path.as_deref().unwrap_or_default(), input.to.as_deref())
+                }
+            };
+            if let Err(message) = added {
+                self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
+            }
+        }
+        inputs_from
+    }
+
+    /// Makes an array of a task. Returns whether the job gets it: an array that may be empty and is stays out.
+    fn add_items(&mut self, position: usize, each: Each, task: &mut TaskRequest) -> bool {
+        let (key, allow_empty) = (each.key(), each.allow_empty);
+        (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
+        task.placeholders = each.placeholders.unwrap_or(each.from.is_some() || !each.after.is_empty());
+        let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
+        let Prepared { inputs, notes, .. } = &mut self.prepared;
+        let earlier_notes = notes.len();
+        match each.read(self.directory, &task.inputs, inputs, notes) {
+            Ok(Items::Numbers { first, count }) => {
+                (task.first_item, task.count) = (Some(first), Some(count));
+            }
+            Ok(Items::OfOtherTasks) if !follows_empty => {
+                let note = "`allow_empty` has no effect with `from`: without files, the task is cancelled";
+                notes.extend((allow_empty && task.items_from.is_some()).then(|| note.to_owned()));
+            }
+            Ok(Items::List { count: 0, .. }) if !allow_empty => {
+                let allow = written(self.format, "allow_empty", &true.into());
+                // A refusal shows no notes, and these may have the cause.
+                let causes: String = notes.drain(earlier_notes..).map(|note| note + "; ").collect();
+                let message =
+                    format!("it has no items, so there are no tasks; {causes}add {allow} if that is fine");
+                self.problems.note(&at(position, &["each".into(), key.into()]), message);
+            }
+            Ok(Items::List { count: 0, .. } | Items::OfOtherTasks) => {
+                self.empty.add(task);
+                let name = task.name.as_ref().map(|name| format!(" `{}`", shown(name))).unwrap_or_default();
+                notes.push(format!("task {}{name} has no items, so it does not run", position + 1));
+                return false;
+            }
+            Ok(Items::List { lines, count, columns }) => {
+                notes.extend(items::misspelt_column(&task.command, &columns));
+                task.columns = columns;
+                (task.items, task.count) = (Some(inputs.add_bytes(lines)), Some(count));
+            }
+            Err(message) => self.problems.note(&at(position, &["each".into(), key.into()]), message),
+        }
+        true
     }
 
     /// Notes the first program that lies beside the task file and is no input. A generated file can have 100,000.

@@ -133,17 +133,7 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
             }),
             None => Command::Tick,
         },
-        Step::Quarantine { worker, ordered } => match (pick_worker(state, *worker), *ordered) {
-            (Some((_, row)), Some(quarantined)) => {
-                Command::SetQuarantine(grey_core::SetQuarantine { node: row.node, quarantined })
-            }
-            (Some((worker, row)), None) => Command::QuarantineWorker(grey_core::QuarantineWorker {
-                worker,
-                incarnation: row.incarnation,
-                session: row.session,
-            }),
-            (None, _) => Command::Tick,
-        },
+        Step::Quarantine { worker, ordered } => random_quarantine(state, *worker, *ordered),
         Step::Lose { worker, late } => match pick_worker(state, *worker) {
             Some((worker, row)) => Command::LoseWorker(LoseWorker {
                 worker,
@@ -189,6 +179,20 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
     };
     let ms = if let Step::Tick { ms } = step { u64::from(*ms) } else { number };
     Entry { time_ms: state.meta().time_ms + ms, command }
+}
+
+fn random_quarantine(state: &State, worker: u8, ordered: Option<bool>) -> Command {
+    match (pick_worker(state, worker), ordered) {
+        (Some((_, row)), Some(quarantined)) => {
+            Command::SetQuarantine(grey_core::SetQuarantine { node: row.node, quarantined })
+        }
+        (Some((worker, row)), None) => Command::QuarantineWorker(grey_core::QuarantineWorker {
+            worker,
+            incarnation: row.incarnation,
+            session: row.session,
+        }),
+        (None, _) => Command::Tick,
+    }
 }
 
 fn random_secret(state: &State, kind: u8, tenant: u32, name: u8, key: u8) -> Command {
