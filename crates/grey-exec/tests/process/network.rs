@@ -229,13 +229,20 @@ fn worker() {
     assert_eq!(executed.outcome, Outcome::Exited(2), "{executed:?}");
 }
 
-/// The error of a connection, and that it came at once.
+/// The error of a connection, and that the first request gets it. Without an answer to that request, every try takes
+/// more than a second. A busy machine delays only some of them.
 fn refused(address: &str, port: u16) -> std::io::ErrorKind {
-    let begun = Instant::now();
     let address = SocketAddr::new(address.parse().unwrap(), port);
-    let error = TcpStream::connect_timeout(&address, PATIENCE).expect_err("it is refused");
-    assert!(begun.elapsed() < AT_ONCE, "{address}: {error} after {:?}", begun.elapsed());
-    error.kind()
+    let (first_try, mut kind) = (Instant::now(), None);
+    loop {
+        let begun = Instant::now();
+        let error = TcpStream::connect_timeout(&address, PATIENCE).expect_err("it is refused");
+        assert_eq!(*kind.get_or_insert(error.kind()), error.kind(), "{address}");
+        if begun.elapsed() < AT_ONCE {
+            return error.kind();
+        }
+        assert!(first_try.elapsed() < PATIENCE, "{address}: {error} never came at once");
+    }
 }
 
 /// Sends a datagram, and returns the answer.

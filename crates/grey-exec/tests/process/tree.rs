@@ -200,12 +200,14 @@ fn infrastructure_stop_kills_without_grace() {
         let rig = Rig::with(level, 4);
         let mark = mark();
         let attempt = fresh_attempt();
-        rig.executor.start(execution(attempt, script(&stubborn(&mark))));
+        // The script ignores SIGTERM, and its grace outlasts the rig's wait for an event. So only a kill ends it in time.
+        let mut wanted = script(&stubborn(&mark));
+        (wanted.timeout_ms, wanted.options.stop_grace_ms) = (600_000, Some(600_000));
+        rig.executor.start(execution(attempt, wanted));
         rig.expect_started(attempt);
-        let begin = Instant::now();
+        wait_until("the sleep of the script", || lives(&mark));
         rig.executor.stop(attempt, StopReason::Infrastructure);
         assert_eq!(rig.expect_finished().outcome, Outcome::Infrastructure);
-        assert!(begin.elapsed() < Duration::from_secs(2));
         assert!(!lives(&mark));
     }
 }
