@@ -61,7 +61,7 @@ enum Fault {
     PullCableOfWorkerPastItsLease,
     ChangeVersion,
     RestoreSnapshot,
-    /// The control: a round without a fault.
+    /// The control: a round without a fault, in which the leader must stay.
     Nothing,
 }
 
@@ -181,9 +181,84 @@ impl Chaos {
         }
     }
 
+    /// Upgrades the servers, goes back, upgrades them again, and raises the feature level.
+    fn change_version(&self) {
+        let Some(earlier) = std::env::var_os(EARLIER_VERSION).filter(|_| !self.has_newest_features()) else {
+            println!("no server has an earlier version");
+            return;
+        };
+        for version in [grey_binary().as_ref(), Path::new(&earlier), grey_binary().as_ref()] {
+            self.cluster.install(version, None);
+            self.restart_all();
+        }
+        wait_until("the features are in force", || {
+            self.cluster.grey(&["cluster", "upgrade"]).status == 0 && self.has_newest_features()
+        });
+    }
+
+    fn wipe_follower(&self) {
+        let name = self.a_follower();
+        self.cluster.kill_9(&name);
+        let removed = self.cluster.grey(&["node", "remove", &name]);
+        assert_eq!(removed.status, 0, "{}", removed.errors);
+        std::fs::remove_dir_all(self.cluster.data_seen(&name)).unwrap();
+        // A server that lost its disk has lost its identity, and joins like a new one.
+        wait_until("it is forgotten", || self.cluster.node(&name).is_none());
+        let token = self.cluster.token("server");
+        self.cluster.start_new_server(Chaos::number(&name), &token);
+        wait_until("it votes", || self.cluster.voters() == 3);
+    }
+
+    fn fill_disk(&self) {
+        let Some(disk) = self.cluster.disk() else {
+            println!("no disk of its own can be mounted here, so none is filled");
+            return;
+        };
+        disk.fill();
+        std::thread::sleep(2 * LASTS);
+        // The cluster works with or without this server.
+        let ran = self.cluster.grey(&["cluster", "status"]);
+        assert_eq!(ran.status, 0, "{}", ran.errors);
+        disk.free();
+        let ended = self.cluster.revive(ON_SMALL_DISK);
+        println!("the server on the full disk {}", if ended { "ended" } else { "went on" });
+    }
+
+    /// Keeps a follower away until it needs a snapshot, and changes the leader while it fetches one.
+    fn outrun_follower(&self) {
+        const FETCHES: &str = "fetching a snapshot";
+        const TOOK_OVER: &str = "installed a snapshot";
+        let name = self.a_follower();
+        let [fetched, taken] = [FETCHES, TOOK_OVER].map(|line| self.times_said(&name, line));
+        self.cluster.kill_9(&name);
+        self.cluster.fill_log();
+        let started = Instant::now();
+        self.cluster.start_server(&name);
+        wait_until("it fetches a snapshot", || self.times_said(&name, FETCHES) > fetched);
+        let leader = self.a_leader();
+        let other = self.servers.iter().find(|other| **other != name && **other != leader).unwrap();
+        let transferred = self.cluster.grey(&["cluster", "transfer", other]);
+        println!("the leader changes meanwhile: {}", transferred.status == 0);
+        wait_until("it takes over a snapshot", || self.times_said(&name, TOOK_OVER) > taken);
+        println!("{name} took over a snapshot {:.1?} after its start", started.elapsed());
+        for server in &self.servers {
+            println!("  {server} has used up to {} MiB of memory", self.cluster.peak_memory_mib(server));
+        }
+    }
+
+    /// Checks that the leader stays for several election timeouts while nothing fails. A busy machine can starve a leader
+    /// too, so an election starts the check again, and only a cluster that never calms down fails it.
+    fn keeps_its_leader(&self) {
+        wait_until("the cluster keeps its leader without a fault", || {
+            let term = self.term();
+            std::thread::sleep(2 * LASTS);
+            self.term() == term
+        });
+    }
+
     fn strike(&self, fault: Fault) {
         match fault {
-            Fault::Nothing => std::thread::sleep(2 * LASTS),
+            Fault::Nothing => self.keeps_its_leader(),
             Fault::KillLeader | Fault::KillFollower => {
                 let name =
                     if matches!(fault, Fault::KillLeader) { self.a_leader() } else { self.a_follower() };
@@ -226,49 +301,12 @@ impl Chaos {
                 self.cluster.switch().set_all(Weather::default());
             }
             Fault::RestartAll => self.restart_all(),
-            Fault::ChangeVersion => {
-                let Some(earlier) = std::env::var_os(EARLIER_VERSION).filter(|_| !self.has_newest_features())
-                else {
-                    println!("no server has an earlier version");
-                    return;
-                };
-                for version in [grey_binary().as_ref(), Path::new(&earlier), grey_binary().as_ref()] {
-                    self.cluster.install(version, None);
-                    self.restart_all();
-                }
-                wait_until("the features are in force", || {
-                    self.cluster.grey(&["cluster", "upgrade"]).status == 0 && self.has_newest_features()
-                });
-            }
+            Fault::ChangeVersion => self.change_version(),
             Fault::RestoreSnapshot => {
                 restore_from_snapshot(&self.cluster, self.cluster.path("root.key").to_str().unwrap());
             }
-            Fault::WipeFollower => {
-                let name = self.a_follower();
-                self.cluster.kill_9(&name);
-                let removed = self.cluster.grey(&["node", "remove", &name]);
-                assert_eq!(removed.status, 0, "{}", removed.errors);
-                std::fs::remove_dir_all(self.cluster.data_seen(&name)).unwrap();
-                // A server that lost its disk has lost its identity, and joins like a new one.
-                wait_until("it is forgotten", || self.cluster.node(&name).is_none());
-                let token = self.cluster.token("server");
-                self.cluster.start_new_server(Chaos::number(&name), &token);
-                wait_until("it votes", || self.cluster.voters() == 3);
-            }
-            Fault::FillDisk => {
-                let Some(disk) = self.cluster.disk() else {
-                    println!("no disk of its own can be mounted here, so none is filled");
-                    return;
-                };
-                disk.fill();
-                std::thread::sleep(2 * LASTS);
-                // The cluster works with or without this server.
-                let ran = self.cluster.grey(&["cluster", "status"]);
-                assert_eq!(ran.status, 0, "{}", ran.errors);
-                disk.free();
-                let ended = self.cluster.revive(ON_SMALL_DISK);
-                println!("the server on the full disk {}", if ended { "ended" } else { "went on" });
-            }
+            Fault::WipeFollower => self.wipe_follower(),
+            Fault::FillDisk => self.fill_disk(),
             Fault::PullCableOfLeader => self.unplugged_for(&self.a_leader(), 2 * LASTS),
             // Long enough that TCP retransmits only rarely by then.
             Fault::PullCableOfFollowerForLong => self.unplugged_for(&self.a_follower(), PAST_THE_LEASE),
@@ -285,29 +323,7 @@ impl Chaos {
                 std::thread::sleep(2 * LASTS);
                 self.servers.iter().for_each(|name| network.widen(name));
             }
-            Fault::OutrunFollower => {
-                const FETCHES: &str = "fetching a snapshot";
-                const TOOK_OVER: &str = "installed a snapshot";
-                let name = self.a_follower();
-                let [fetched, taken] = [FETCHES, TOOK_OVER].map(|line| self.times_said(&name, line));
-                self.cluster.kill_9(&name);
-                self.cluster.fill_log();
-                let started = Instant::now();
-                self.cluster.start_server(&name);
-                wait_until("it fetches a snapshot", || self.times_said(&name, FETCHES) > fetched);
-                let leader = self.a_leader();
-                let other = self.servers.iter().find(|other| **other != name && **other != leader).unwrap();
-                let transferred = self.cluster.grey(&["cluster", "transfer", other]);
-                println!("the leader changes meanwhile: {}", transferred.status == 0);
-                wait_until("it takes over a snapshot", || self.times_said(&name, TOOK_OVER) > taken);
-                println!("{name} took over a snapshot {:.1?} after its start", started.elapsed());
-                for server in &self.servers {
-                    println!(
-                        "  {server} has used up to {} MiB of memory",
-                        self.cluster.peak_memory_mib(server)
-                    );
-                }
-            }
+            Fault::OutrunFollower => self.outrun_follower(),
             Fault::MoveClocks => {
                 for (name, seconds) in [(self.a_leader(), DAYS_S), (self.a_follower(), -DAYS_S)] {
                     self.cluster.clock().set(&name, seconds);
@@ -366,6 +382,8 @@ impl Chaos {
             }
             rounds += 1;
         }
+        // No fault may leave a server behind that keeps starting elections.
+        self.keeps_its_leader();
         elections += self.term() - term;
         assert!(all.len() > faults.len(), "next to nothing was acknowledged: {}", all.len());
         println!("{rounds} round(s) of {} faults, {} jobs", faults.len(), all.len());

@@ -42,10 +42,11 @@ mod webhooks;
 mod weights;
 
 use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::{exposed, free_port, listed, scrape};
-use grey_testkit::{Ran, is_alive, kill, wait_until};
+use grey_testkit::{Ran, finish, is_alive, kill, wait_until};
 use serde_json::Value;
 
 /// Name of the leader, if the node list has it.
@@ -229,20 +230,24 @@ fn cluster_without_majority_acknowledges_nothing_and_recovers_with_it() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    wait_until("all servers have the same state", || cluster.states_agree(3));
     cluster.kill_9("s2");
     cluster.kill_9("s3");
     let mut command =
         cluster.command(&["submit", "--key", "k", cluster.task_file("one", "echo one").to_str().unwrap()]);
-    let mut waiting = command.spawn().unwrap();
-    std::thread::sleep(std::time::Duration::from_millis(1_500));
-    assert!(
-        waiting.try_wait().unwrap().is_none_or(|status| !status.success()),
-        "one of three acknowledged it"
-    );
+    let errors = std::fs::File::create(cluster.path("submit.log")).unwrap();
+    let mut waiting = command.stdout(Stdio::piped()).stderr(errors).spawn().unwrap();
+    // Then: the remaining server answers the client, and with a refusal.
+    wait_until("the server refuses the submission", || {
+        assert_eq!(waiting.try_wait().unwrap(), None, "the client has exited: {}", cluster.said("submit"));
+        cluster.said("submit").contains("this server knows no leader at the moment; trying again")
+    });
+    let known = cluster.json(&["cluster", "status", "--here"]).unwrap();
+    assert_eq!(known["jobs_submitted"], 1, "one of three applied it");
+    // When: the majority is back. Then: the same client gets its job.
     cluster.start_server("s2");
-    wait_until("somebody leads", || leader(&cluster).is_some());
-    kill(i32::try_from(waiting.id()).unwrap(), "KILL");
-    waiting.wait().unwrap();
+    let ran = finish(waiting);
+    assert_eq!((ran.status, ran.text.as_str()), (0, "j2\n"), "{}", cluster.said("submit"));
     let again = cluster.grey(&[
         "submit",
         "--key",

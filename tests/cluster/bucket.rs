@@ -200,7 +200,7 @@ fn attempt_waits_for_a_store_that_is_slow_and_restarts() {
 #[test]
 fn directories_arrive_whole_while_one_node_after_another_is_killed() {
     let Some(bucket) = TestBucket::start() else { return };
-    super::directories::storm(&founded(&bucket, 3).grown(), |_, _| bucket.keys_with("/copies/").len());
+    super::directories::storm(&founded(&bucket, 3).grown(), bucket.switch(), &[]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 const OUTAGE: Duration = Duration::from_secs(5);
 
 fn with_worker() -> TestCluster {
-    let cluster = TestCluster::of_one_behind_a_switch();
+    let cluster = TestCluster::founded_behind_a_switch(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     cluster

@@ -154,6 +154,11 @@ impl TestBucket {
         keys.filter(|key| key.contains(text) && !key.ends_with('/')).map(str::to_owned).collect()
     }
 
+    /// The switch between Grey and the store.
+    pub fn switch(&self) -> &Switch {
+        &self.switch
+    }
+
     /// Sets the faults of all connections that Grey makes.
     pub fn set(&self, weather: Weather) {
         self.switch.set_all(weather);

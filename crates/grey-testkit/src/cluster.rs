@@ -3,15 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
+use grey_api::{Client, ClientError, Trust};
 use serde_json::Value;
 
 use crate::machine::{Clock, SmallDisk};
 use crate::metrics::free_port;
 use crate::network::Network;
 use crate::switch::Switch;
-use crate::{EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, missing, wait_until};
+use crate::{
+    EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, grey_binary, kill, missing, owner_of_socket, poll,
+    wait_until,
+};
 
 pub struct TestCluster {
     home: Home,
@@ -32,6 +37,18 @@ pub struct TestCluster {
     metrics_ports: Vec<u16>,
     /// Further variables of servers.
     variables: Mutex<Vec<(&'static str, String)>>,
+    /// Whether nodes may run another executable, whose documents can lack fields.
+    has_other_version: AtomicBool,
+    kept_clients: Mutex<BTreeMap<Route, Arc<Client>>>,
+}
+
+/// Everything that a kept client was made from. Tests replace the files of the operator.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    /// The only server to ask; `None` for any.
+    server: Option<usize>,
+    token: String,
+    roots: Vec<u8>,
 }
 
 /// Size of a server's separate disk when many tasks wait, in MiB.
@@ -60,6 +77,8 @@ impl TestCluster {
             clock: None,
             metrics_ports: Vec::new(),
             variables: Mutex::default(),
+            has_other_version: AtomicBool::new(false),
+            kept_clients: Mutex::default(),
         }
     }
 
@@ -112,6 +131,7 @@ impl TestCluster {
 
     /// Sets the executable of nodes that start later, and the newest feature level of servers.
     pub fn install(&self, binary: &Path, level: Option<u16>) {
+        self.has_other_version.fetch_or(binary != Path::new(grey_binary()), Ordering::Relaxed);
         binary.clone_into(&mut self.binary.lock().unwrap());
         self.set_limit(level);
     }
@@ -145,11 +165,11 @@ impl TestCluster {
         cluster.begun().grown()
     }
 
-    /// A cluster of 1 server that its workers reach only through a switch.
-    pub fn of_one_behind_a_switch() -> TestCluster {
-        let mut cluster = TestCluster::new(1);
+    /// A cluster of its first server, with room for others. Nodes reach a server only through a switch.
+    pub fn founded_behind_a_switch(servers: usize) -> TestCluster {
+        let mut cluster = TestCluster::new(servers);
         cluster.switch = Some(Switch::before(&cluster.ports));
-        cluster.metrics_ports = free_ports(1);
+        cluster.metrics_ports = free_ports(servers);
         cluster.begun()
     }
 
@@ -266,6 +286,12 @@ impl TestCluster {
         }
     }
 
+    /// Addresses for a client whose traffic passes the switch too, if there is one.
+    pub fn advertised_addresses(&self) -> String {
+        let addresses = (1..=self.ports.len()).map(|number| format!("https://{}", self.advertise(number)));
+        addresses.collect::<Vec<_>>().join(",")
+    }
+
     /// Addresses for a new node: all possible servers, whether they run or not.
     pub fn join(&self) -> String {
         (1..=self.ports.len()).map(|number| self.advertise(number)).collect::<Vec<_>>().join(",")
@@ -281,11 +307,42 @@ impl TestCluster {
     }
 
     /// A client of one server with the operator's token.
-    pub fn client(&self, number: usize) -> grey_api::Client {
-        let token = std::fs::read_to_string(self.path("operator.token")).unwrap();
-        let trust = grey_api::Trust::from_pem(&std::fs::read(self.path("ca.pem")).unwrap()).unwrap();
-        grey_api::Client::new(self.address(number).parse().unwrap(), Some(token.trim().to_owned()))
-            .with_trust(trust)
+    pub fn client(&self, number: usize) -> Client {
+        self.client_for(&self.route(Some(number)).unwrap()).unwrap()
+    }
+
+    fn route(&self, server: Option<usize>) -> Option<Route> {
+        let token = std::fs::read_to_string(self.path("operator.token")).ok()?.trim().to_owned();
+        Some(Route { server, token, roots: std::fs::read(self.path("ca.pem")).ok()? })
+    }
+
+    fn client_for(&self, route: &Route) -> Option<Client> {
+        let numbers = route.server.map_or(1..=self.ports.len(), |number| number..=number);
+        let mut addresses = numbers.map(|number| self.address(number).parse().unwrap());
+        let client =
+            Client::new(addresses.next()?, Some(route.token.clone())).with_others(addresses.collect());
+        Some(client.with_trust(Trust::from_pem(&route.roots).ok()?))
+    }
+
+    /// A document from one server or from any, through a connection that stays open. `None` if only the command line
+    /// can tell what the operator would see.
+    fn look(&self, server: Option<usize>, path: String) -> Option<Result<Value, ClientError>> {
+        if self.has_other_version.load(Ordering::Relaxed) || self.clock.as_ref().is_some_and(Clock::is_moved)
+        {
+            return None;
+        }
+        let route = self.route(server)?;
+        let kept = self.kept_clients.lock().unwrap().remove(&route);
+        let client = kept.or_else(|| Some(self.client_for(&route)?.with_retries(None).into()))?;
+        let answer = poll::look(client.clone(), path)?;
+        if answer.is_ok() {
+            self.kept_clients.lock().unwrap().insert(route, client);
+        }
+        Some(answer)
+    }
+
+    fn polled(&self, arguments: &[&str]) -> Option<Value> {
+        poll::instead_of(arguments, |path| self.look(None, path)?.ok())
     }
 
     /// The binary as an operator uses it.
@@ -311,14 +368,19 @@ impl TestCluster {
         Ran::of(self.command(arguments).output().unwrap())
     }
 
-    /// JSON output of a command; `None` if it fails.
+    /// JSON output of a command; `None` if it fails. During a wait, the API may answer instead.
     pub fn json(&self, arguments: &[&str]) -> Option<Value> {
-        let ran = self.grey(&[arguments, &["--json"]].concat());
-        (ran.status == 0).then(|| serde_json::from_slice(&ran.stdout).unwrap())
+        self.polled(arguments).or_else(|| {
+            let ran = self.grey(&[arguments, &["--json"]].concat());
+            (ran.status == 0).then(|| serde_json::from_slice(&ran.stdout).unwrap())
+        })
     }
 
-    /// Rows of a listing; none if it fails.
+    /// Rows of a listing; none if it fails. During a wait, the API may answer instead.
     pub fn rows(&self, arguments: &[&str]) -> Vec<Value> {
+        if let Some(Value::Array(rows)) = self.polled(arguments) {
+            return rows;
+        }
         let ran = self.grey(&[arguments, &["-o", "jsonl"]].concat());
         if ran.status != 0 {
             return Vec::new();
@@ -458,13 +520,7 @@ impl TestCluster {
         let sockets = std::fs::read_to_string("/proc/net/unix").unwrap();
         let mut lines = sockets.lines().filter(|line| line.contains(LISTENS));
         let line = lines.find(|line| line.ends_with(admission.to_str().unwrap()))?;
-        let socket = PathBuf::from(format!("socket:[{}]", line.split_whitespace().nth(6)?));
-        std::fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
-            let process: i32 = entry.file_name().to_str()?.parse().ok()?;
-            let mut open = std::fs::read_dir(entry.path().join("fd")).ok()?.flatten();
-            let has = open.any(|open| std::fs::read_link(open.path()).is_ok_and(|to| to == socket));
-            has.then_some(process)
-        })
+        owner_of_socket(line.split_whitespace().nth(6)?)
     }
 
     pub fn kill_9(&self, name: &str) {
@@ -490,15 +546,23 @@ impl TestCluster {
         level == "full"
     }
 
+    /// The status that one server has, whether it leads or not.
+    fn status_at(&self, number: usize) -> Option<Value> {
+        match self.look(Some(number), "/v1/cluster?stale=true".to_owned()) {
+            Some(Ok(status)) => return Some(status),
+            Some(Err(ClientError::Unreachable { .. })) => return None,
+            Some(Err(_)) | None => {}
+        }
+        let mut command = self.command(&["cluster", "status", "--here", "--json"]);
+        serde_json::from_slice(&command.env("GREY_ADDR", self.address(number)).output().unwrap().stdout).ok()
+    }
+
     /// Applied index of a server; of the leader if none is named.
     pub fn applied(&self, server: Option<&str>) -> Option<u64> {
-        let mut command = self.command(&["cluster", "status", "--json"]);
-        if let Some(name) = server {
-            let number = name.trim_start_matches('s').parse().unwrap();
-            command.arg("--here").env("GREY_ADDR", self.address(number));
-        }
-        let ran = Ran::of(command.output().unwrap());
-        let status = (ran.status == 0).then(|| serde_json::from_slice::<Value>(&ran.stdout).unwrap());
+        let status = match server {
+            Some(name) => self.status_at(name.trim_start_matches('s').parse().unwrap()),
+            None => self.json(&["cluster", "status"]),
+        };
         status?["applied_index"].as_u64()
     }
 
@@ -506,9 +570,7 @@ impl TestCluster {
     pub fn states_agree(&self, servers: usize) -> bool {
         let states: Vec<(u64, String)> = (1..=self.ports.len())
             .filter_map(|number| {
-                let mut command = self.command(&["cluster", "status", "--here", "--json"]);
-                let ran = Ran::of(command.env("GREY_ADDR", self.address(number)).output().unwrap());
-                let status: Value = serde_json::from_slice(&ran.stdout).ok()?;
+                let status = self.status_at(number)?;
                 Some((status["applied_index"].as_u64()?, status["state_hash"].as_str()?.to_owned()))
             })
             .collect();

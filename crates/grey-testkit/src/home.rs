@@ -9,6 +9,8 @@ use grey_api::{Address, Client, ClientError, ErrorCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::poll::{self, wait_until};
+
 /// The tested binary. Cargo names it, and a test that runs without Cargo finds it above its own folder.
 pub fn grey_binary() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| {
@@ -101,8 +103,14 @@ impl Home {
         Ran::of(self.command(arguments).output().unwrap())
     }
 
-    /// Runs it and takes its standard output as JSON.
+    /// Runs it and takes its standard output as JSON. During a wait, the API may answer instead.
     pub fn json(&self, arguments: &[&str]) -> Value {
+        let get = |path| poll::look(self.client().into(), path)?.ok();
+        if let Some(document) =
+            arguments.strip_suffix(&["--json"]).and_then(|read| poll::instead_of(read, get))
+        {
+            return document;
+        }
         let ran = self.grey(arguments);
         assert_eq!(ran.status, 0, "{arguments:?}: {}", ran.errors);
         serde_json::from_slice(&ran.stdout).unwrap()
@@ -249,17 +257,15 @@ pub fn processes_with(text: &str) -> Vec<i32> {
     found
 }
 
-/// Polls until a condition holds. Polling takes at most 1/6 of the time, so that the nodes have the processor.
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    let mut looked = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < patience(), "in vain waited until {what}");
-        std::thread::sleep(
-            (5 * looked.elapsed()).clamp(Duration::from_millis(10), Duration::from_millis(300)),
-        );
-        looked = Instant::now();
-    }
+/// A process that has the socket with this inode open.
+pub(crate) fn owner_of_socket(inode: &str) -> Option<i32> {
+    let socket = PathBuf::from(format!("socket:[{inode}]"));
+    std::fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
+        let process: i32 = entry.file_name().to_str()?.parse().ok()?;
+        let mut open = std::fs::read_dir(entry.path().join("fd")).ok()?.flatten();
+        let has = open.any(|open| std::fs::read_link(open.path()).is_ok_and(|to| to == socket));
+        has.then_some(process)
+    })
 }
 
 /// Waits for a child to end, and returns its result.

@@ -29,6 +29,8 @@ pub mod metrics;
 #[cfg(feature = "nodes")]
 pub mod network;
 #[cfg(feature = "nodes")]
+mod poll;
+#[cfg(feature = "nodes")]
 pub mod provider;
 #[cfg(feature = "nodes")]
 pub mod python;
@@ -50,7 +52,14 @@ use std::path::Path;
 
 #[cfg(feature = "nodes")]
 pub use home::*;
+#[cfg(feature = "nodes")]
+pub use poll::wait_until;
 pub use require::{conda_program, missing, require};
+
+/// Whether tests run at their full size, as they do in CI.
+pub fn is_thorough() -> bool {
+    std::env::var_os("GREY_TEST_THOROUGH").is_some_and(|value| value == "1")
+}
 
 /// The root of the checkout.
 pub fn repository() -> &'static Path {

@@ -1,10 +1,12 @@
 //! Faults of a server's machine: a full disk and a moved wall clock.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 /// Size of a server's separate disk, in MiB.
 const DISK_MIB: u64 = 256;
@@ -171,6 +173,8 @@ impl SmallDisk {
 /// A wall clock that can be moved under processes that run.
 pub struct Clock {
     shared_object: PathBuf,
+    /// The machines whose clocks are wrong.
+    moved: Mutex<BTreeSet<String>>,
 }
 
 impl Clock {
@@ -181,7 +185,7 @@ impl Clock {
         let mut compiler = Command::new("cc");
         compiler.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&shared_object).arg(&source);
         assert!(compiler.status().unwrap().success());
-        Clock { shared_object }
+        Clock { shared_object, moved: Mutex::default() }
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -201,5 +205,16 @@ impl Clock {
     pub fn set(&self, name: &str, seconds: i64) {
         let file = File::options().write(true).create(true).truncate(false).open(self.file(name)).unwrap();
         file.write_all_at(&seconds.to_le_bytes(), 0).unwrap();
+        let mut moved = self.moved.lock().unwrap();
+        if seconds == 0 {
+            moved.remove(name)
+        } else {
+            moved.insert(name.to_owned())
+        };
+    }
+
+    /// Whether any machine has another time than this process.
+    pub(crate) fn is_moved(&self) -> bool {
+        !self.moved.lock().unwrap().is_empty()
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::cluster::{FILLER, TestCluster};
-use crate::{Ran, patience, wait_until};
+use crate::poll::comes_true;
+use crate::{Ran, wait_until};
 
 /// How long a tenant rests between two submissions.
 const PACE: Duration = Duration::from_millis(100);
@@ -55,7 +56,7 @@ impl Drop for EndsWithMe<'_> {
 }
 
 /// Jobs of this tenant, newest first, without those that only fill the state.
-fn jobs(cluster: &TestCluster) -> Vec<Value> {
+fn own_jobs(cluster: &TestCluster) -> Vec<Value> {
     let mut jobs = cluster.rows(&["job", "list", "--limit", "0"]);
     jobs.retain(|job| job["tenant"] == "default" && job["name"] != FILLER);
     jobs
@@ -74,23 +75,19 @@ pub fn agree(cluster: &TestCluster) {
 
 /// Waits until every acknowledged job is done, once.
 pub fn done(cluster: &TestCluster, acknowledged: &BTreeSet<u64>) {
-    let begun = Instant::now();
-    loop {
-        let jobs = jobs(cluster);
-        let left: Vec<_> = jobs.iter().filter(|job| job["ended"] != true).collect();
-        if left.is_empty() && !jobs.is_empty() {
-            break;
-        }
-        if begun.elapsed() > patience() {
-            let nodes = cluster.grey(&["node", "list"]).text;
-            let tasks = cluster.grey(&["task", "list", "-o", "wide", "--limit", "100"]).text;
-            let why = left.first().and_then(|job| job["first_task"].as_str());
-            let why = why.map(|task| cluster.grey(&["task", "explain", task]).text);
-            panic!("{} job(s) do not end: {left:?}\n{nodes}\n{tasks}\n{why:?}", left.len());
-        }
-        std::thread::sleep(Duration::from_millis(50));
+    let mut jobs = Vec::new();
+    let have_ended = comes_true(&mut || {
+        jobs = own_jobs(cluster);
+        !jobs.is_empty() && jobs.iter().all(|job| job["ended"] == true)
+    });
+    if !have_ended {
+        jobs.retain(|job| job["ended"] != true);
+        let nodes = cluster.grey(&["node", "list"]).text;
+        let tasks = cluster.grey(&["task", "list", "-o", "wide", "--limit", "100"]).text;
+        let why = jobs.first().and_then(|job| job["first_task"].as_str());
+        let why = why.map(|task| cluster.grey(&["task", "explain", task]).text);
+        panic!("{} job(s) do not end: {jobs:?}\n{nodes}\n{tasks}\n{why:?}", jobs.len());
     }
-    let mut jobs = jobs(cluster);
     jobs.retain(|job| job["name"].as_str().unwrap().parse::<u64>().is_ok());
     let names: Vec<u64> = jobs.iter().map(|job| job["name"].as_str().unwrap().parse().unwrap()).collect();
     let distinct: BTreeSet<u64> = names.iter().copied().collect();
